@@ -1,21 +1,11 @@
-"""A worker runs the connectors of its own files itself, also in a cluster, and no other worker lists them.
+"""Manages the connectors that run in this process alone, and their tasks.
 
-`--once` runs only these connectors, and joins no cluster. If such a connector has the name of another:
+Connectors from configuration files last as long as the process. They run on this worker even if it is in a cluster.
+Connectors from the REST API are stored in a `ConnectorFile`, or in a cluster by `moldau.connect.cluster`. Offsets are
+stored in topics.
 
-- It replaces a connector that the worker has stored, with a warning. The stored one returns when the file is gone,
-  unless you delete the name.
-- The worker does not start if the other connector is the cluster's, because both would use the same offsets.
-- A request to create the other connector fails with status 409, on any worker.
-
-If a stored connector's class is missing or a setting is not supported, the connector is `FAILED` with the reason in its
-status. The others run. Correct it with `PUT /connectors/NAME/config`, or fix the cause and restart the connector. A
-cluster also retries by itself.
-
-Implementation:
-The Connect worker: manages the connectors that run in this process alone, and their tasks.
-
-Those from files last as long as the process. Those from the REST API are kept in a `ConnectorFile`, unless the worker
-belongs to a cluster (`moldau.connect.cluster`), which then has them. Offsets are stored in topics.
+A connector from a configuration file takes precedence over a stored connector of the same name. A stored connector that
+is no longer valid is shown as FAILED, and the other connectors still run.
 """
 
 from __future__ import annotations
@@ -68,7 +58,7 @@ class WorkerConnector:
 
     @property
     def topics(self) -> set[str]:
-        """The topics that it has used since the last reset."""
+        """The topics that the connector has used since the last reset."""
         return self.former_topics.union(*(task.topics for task in self.tasks))
 
     def forget_topics(self) -> None:
@@ -85,7 +75,7 @@ class WorkerConnector:
 
 
 class ConnectWorker:
-    """Thread-safe: changes are serialized."""
+    """Creates, changes and runs the connectors of a single worker. Thread-safe: changes are serialized."""
 
     def __init__(
         self, settings: WorkerSettings, connection: Connection, *, once: bool = False, file: ConnectorFile | None = None
@@ -100,7 +90,7 @@ class ConnectWorker:
         self._storing_topics = threading.Lock()
         self._invalid: dict[str, ConnectorView] = {}  # kept connectors that cannot run, with their target states
         self._changing = threading.RLock()
-        self._growing = threading.Lock()  # for a task that starts others: `_changing` is held while it is awaited
+        self._growing = threading.Lock()  # for a task that starts others; taking `_changing` could deadlock
         self._closed = False
 
     @property
@@ -108,14 +98,14 @@ class ConnectWorker:
         return dict(self._connectors)
 
     def get(self, name: str) -> WorkerConnector:
-        """Raises UnknownConnector."""
-        found = self._connectors.get(name)
-        if found is None:
+        """Return the named connector, or raise UnknownConnector."""
+        running = self._connectors.get(name)
+        if running is None:
             raise UnknownConnector(f"Connector {name} not found")
-        return found
+        return running
 
     def views(self) -> dict[str, ConnectorView]:
-        invalid = {name: _shown_invalid(each) for name, each in dict(self._invalid).items()}
+        invalid = {name: _shown_invalid(view) for name, view in dict(self._invalid).items()}
         return {name: running.view() for name, running in self.connectors.items()} | invalid
 
     def view(self, name: str) -> ConnectorView | None:
@@ -123,7 +113,7 @@ class ConnectWorker:
         return running.view() if running is not None else None if invalid is None else _shown_invalid(invalid)
 
     def storage_warning(self, name: str) -> str:
-        """Why a restart would undo the last change of a connector from the REST API; empty if it would not."""
+        """Return why a restart would undo a connector's last change, or "" if the change is saved."""
         return "" if self._file is None else self._file.warning(name)
 
     def local_tasks(self) -> list[tuple[str, WorkerTask]]:
@@ -132,7 +122,10 @@ class ConnectWorker:
     def create(
         self, given: Mapping[str, str], state: TaskState = TaskState.RUNNING, *, keep: bool = False
     ) -> WorkerConnector:
-        """A new connector; with `keep`, also in the file. Raises BadSettings, ConnectorExists, StorageUnavailable."""
+        """Create and start a connector. With `keep`, also store it in the connector file.
+
+        Raise BadSettings, ConnectorExists or StorageUnavailable on failure.
+        """
         config = validate_config(given, self.settings)
         with self._changing:
             if config.name in self._connectors or config.name in self._invalid:
@@ -145,7 +138,7 @@ class ConnectWorker:
         self.create(given, state, keep=True)
 
     def restore(self) -> None:
-        """Start the connectors of the file. One that was already created under the same name takes precedence."""
+        """Start the connectors that are stored in the connector file, skipping names that are already in use."""
         with self._changing:
             for name, kept in self._file.connectors.items() if self._file else ():
                 if name in self._connectors:
@@ -154,6 +147,7 @@ class ConnectWorker:
                     self._restore(name, {**kept.config, "name": name}, TaskState(kept.state), kept.passwords)
 
     def _restore(self, name: str, given: Mapping[str, str], state: TaskState, passwords: Collection[str]) -> None:
+        """Start a stored connector, or list it as invalid if its settings no longer validate."""
         try:
             config = validate_config(given, self.settings)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
@@ -168,6 +162,7 @@ class ConnectWorker:
             self._run(WorkerConnector(config, state, is_kept=True))
 
     def _run(self, running: WorkerConnector) -> WorkerConnector:
+        """Register a connector with this worker, and start its tasks."""
         if self._topics_file is not None:
             running.former_topics |= self._topics_file.of(running.config.name)
         self._connectors[running.config.name] = running
@@ -181,7 +176,7 @@ class ConnectWorker:
             self._file.set(name, KeptConnector(dict(given), state.value, names))
 
     def change(self, given: Mapping[str, str]) -> bool:
-        """Update or create a connector. Returns whether it is new. Raises BadSettings, StorageUnavailable."""
+        """Update or create a connector, and return whether it is new. May raise BadSettings or StorageUnavailable."""
         config = validate_config(given, self.settings)
         with self._changing:
             if (invalid := self._invalid.get(config.name)) is not None:
@@ -200,7 +195,7 @@ class ConnectWorker:
         return False
 
     def delete(self, name: str) -> None:
-        """Raises UnknownConnector, StorageUnavailable."""
+        """Stop and remove a connector. May raise UnknownConnector or StorageUnavailable."""
         with self._changing:
             running = None if name in self._invalid else self.get(name)
             if self._file is not None and (name in self._file.connectors or self._file.warning(name)):
@@ -211,7 +206,7 @@ class ConnectWorker:
             self._invalid.pop(name, None)
 
     def set_state(self, name: str, state: TaskState) -> None:
-        """Set the target state. A paused connector keeps its tasks. Raises UnknownConnector, StorageUnavailable."""
+        """Pause, resume or stop a connector. May raise UnknownConnector or StorageUnavailable."""
         with self._changing:
             if (invalid := self._invalid.get(name)) is not None:
                 self._keep(name, invalid.given, state, invalid.stored_passwords)
@@ -242,27 +237,27 @@ class ConnectWorker:
                 self._topics_file.update(topics if deleted is None else {**topics, deleted: ()})
 
     def stop_sources(self) -> None:
-        """Stop all source connectors at the same time. Sinks write what they buffer. The file is not changed."""
+        """Stop all sources without storing that state, and tell the sinks to write what they have buffered."""
         with self._changing:
-            sources = [each for each in self._connectors.values() if each.config.is_source]
-            for each in sources:
-                each.state = TaskState.STOPPED
+            sources = [running for running in self._connectors.values() if running.config.is_source]
+            for source in sources:
+                source.state = TaskState.STOPPED
             self._stop(sources)
             for connector in self._connectors.values():
                 for task in connector.tasks:
                     task.is_draining = True
 
     def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None:
-        """Alter a stopped connector's offsets; None resets them. Raises UnknownConnector, ConfigError."""
+        """Alter a stopped connector's offsets; None resets them. May raise UnknownConnector or ConfigError."""
         with self._changing:
-            found = self._invalid.get(name) or self.get(name).view()
-            if found.state is not TaskState.STOPPED or found.tasks:
+            view = self._invalid.get(name) or self.get(name).view()
+            if view.state is not TaskState.STOPPED or view.tasks:
                 raise not_stopped(name)
-            config = validate_config(found.given, self.settings)
+            config = validate_config(view.given, self.settings)
             offset_admin.alter_offsets(config, self.settings, self.connection, changes)
 
     def restart(self, name: str, *, tasks: bool, only_failed: bool) -> None:
-        """As in Kafka Connect, tasks restart only if `tasks` is set. Raises UnknownConnector."""
+        """Restart a connector, or raise UnknownConnector. As in Kafka Connect, tasks restart only with `tasks`."""
         with self._changing:
             if (invalid := self._invalid.get(name)) is not None:
                 self._restore(name, invalid.given, invalid.state, invalid.stored_passwords)
@@ -273,7 +268,7 @@ class ConnectWorker:
                     self.restart_task(name, index)
 
     def restart_task(self, name: str, index: int) -> None:
-        """Raises UnknownConnector, IndexError."""
+        """Stop a task and start a new one in its place. Raise UnknownConnector or IndexError if it does not exist."""
         with self._changing:
             running = self.get(name)
             with self._growing:
@@ -291,7 +286,7 @@ class ConnectWorker:
                 return
 
     def close(self) -> list[str]:
-        """Stop all tasks. Returns the names of those that did not stop in time."""
+        """Stop all tasks, and return the names of the tasks that did not stop in time."""
         with self._changing:
             self._closed = True
             late = self._stop(self._connectors.values())
@@ -302,14 +297,15 @@ class ConnectWorker:
         return late
 
     def failures(self) -> list[tuple[str, BaseException]]:
-        """The failed tasks and their errors."""
+        """Return the name and the error of each failed task."""
         failed = (task for _, task in self.local_tasks() if task.state is TaskState.FAILED)
         return [(task.name, task.failure) for task in failed if task.failure is not None]
 
     def _start(self, running: WorkerConnector, division: Division | None = None) -> None:
-        """A source that divides its work starts with task 0, which starts the others.
+        """Start a connector's tasks, unless the connector is stopped or the worker is closed.
 
-        So a source that cannot be queried is a failed task that restarts, and blocks no request.
+        A source that divides its work starts only task 0, which then starts the other tasks. If the source cannot be
+        queried, that task fails and restarts, and no REST request is blocked.
         """
         if self._closed or running.state is TaskState.STOPPED:
             return
@@ -320,13 +316,15 @@ class ConnectWorker:
             task.start()
 
     def _task(self, running: WorkerConnector, index: int, division: Division | None = None) -> WorkerTask:
+        """Create a task without starting it. If the work is not divided yet, the task divides it when it runs."""
+
         def prepare(task: WorkerTask, config: ConnectorConfig) -> None:
             if running.division is None and divides(config):
-                found = division or divide(config, self.settings, self.connection)
+                new_division = division or divide(config, self.settings, self.connection)
                 if not task.stopping.is_requested:
                     as_producer = self.connection.with_settings(config.client)
                     fence_tasks(config.name, self.settings, as_producer, config.common.tasks_max)
-                    self._start_others(running, task, found)
+                    self._start_others(running, task, new_division)
 
         task = self._control.create(running.config.name, running.config.given, index, prepare)
         task.is_paused = running.state is TaskState.PAUSED
@@ -335,6 +333,7 @@ class ConnectWorker:
         return task
 
     def _start_others(self, running: WorkerConnector, first: WorkerTask, division: Division) -> None:
+        """Give the first task its share of the work, and start a task for each other share."""
         with self._growing:
             if first.stopping.is_requested:
                 return
@@ -348,7 +347,10 @@ class ConnectWorker:
                 threading.Thread(target=self._keep_divided, args=(running, division), name=name, daemon=True).start()
 
     def _keep_divided(self, running: WorkerConnector, division: Division) -> None:
-        """Restart all tasks when the source divides its work differently. Ends with this division."""
+        """Divide a source's work again at intervals, and restart its tasks if the shares change.
+
+        Return as soon as `division` is no longer the connector's current division.
+        """
         assert division.interval_s is not None
         due_s = time.monotonic() + division.interval_s
         while running.division is division:
@@ -357,19 +359,20 @@ class ConnectWorker:
                 continue
             given = running.config.given
             try:
-                found = divide(validate_config(given, self.settings), self.settings, self.connection)
+                new_division = divide(validate_config(given, self.settings), self.settings, self.connection)
             except Exception as error:  # noqa: BLE001 - a connector may raise anything
                 why = self.settings.redactor(given, self.connection.settings)(summary(error))
                 logger.warning("%s keeps its tasks, because it cannot divide its work: %s", running.config.name, why)
-                found = division
+                new_division = division
             due_s = time.monotonic() + division.interval_s
-            if found.shares != division.shares:
+            if new_division.shares != division.shares:
                 with self._changing:
                     if running.division is division:
                         self._stop([running])
-                        self._start(running, found)
+                        self._start(running, new_division)
 
     def _stop(self, connectors: Iterable[WorkerConnector]) -> list[str]:
+        """Stop the tasks of these connectors, and return the names of the tasks that did not stop in time."""
         connectors = list(connectors)
         with self._growing:
             tasks = [task for running in connectors for task in running.tasks]

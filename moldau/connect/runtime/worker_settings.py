@@ -1,12 +1,7 @@
-"""The settings of a worker have Kafka Connect's names and meanings.
+"""Defines and parses the settings of a worker, which have Kafka Connect's names and meanings.
 
-Put them into the section `[connect]` of a platform file, or into a file without `connector.class` for
-`moldau connect run`. That file may also have `bootstrap.servers` and other client settings. Settings that do not apply,
-such as `plugin.path`, only cause a warning, so that a file written for Kafka Connect can be used.
-
-Placeholders such as `${env:NAME}` are resolved whenever a task starts. To replace the default providers `file`, `env`
-and `directory`, set `config.providers` with Kafka's `FileConfigProvider`, `EnvVarConfigProvider` or
-`DirectoryConfigProvider`.
+Settings that do not apply, such as `plugin.path`, only cause a warning, so that a file written for Kafka Connect can be
+used. This module also resolves placeholders such as `${env:NAME}` with the worker's config providers.
 """
 
 from __future__ import annotations
@@ -197,7 +192,7 @@ class WorkerSettings:
     )
 
     def __init__(self, given: Mapping[str, str]) -> None:
-        """Raises BadSettings."""
+        """Parse and validate a worker's settings. Raise BadSettings if any is invalid."""
         self._providers = _providers(
             {name: text for name, text in given.items() if name.startswith("config.providers")}
         )
@@ -207,7 +202,7 @@ class WorkerSettings:
         ignored = _IGNORED | (_ONLY_ALONE if given.get("config.storage.topic") else _ONLY_IN_A_CLUSTER)
         self.ignored = sorted(ignored & given.keys())
         self.client = {name: value for name, value in given.items() if name.startswith(_CLIENT)}
-        self.converters = {each: under(given, f"{each}.converter.") for each in ("key", "value")}
+        self.converters = {side: under(given, f"{side}.converter.") for side in ("key", "value")}
         self.producer = under(given, "producer.")
         self.consumer = under(given, "consumer.")
         parts = ("config.providers", "key.converter.", "value.converter.", "producer.", "consumer.")
@@ -246,36 +241,36 @@ class WorkerSettings:
         return ListenerSecurity(self.certificate, self.login, self.names, password)
 
     def resolve(self, settings: Mapping[str, str]) -> dict[str, str]:
-        """The settings with their config provider references replaced. Raises BadSettings."""
+        """Return the settings with config provider references resolved. Raise BadSettings if that fails."""
         resolved, problems = {}, {}
         for name, text in settings.items():
             try:
                 resolved[name] = self._providers.expanded(text)
-            except (ConfigError, ValueError) as error:  # the second: a path with a NUL
+            except (ConfigError, ValueError) as error:  # ValueError comes from a path with a NUL
                 problems[name] = str(error)
         if problems:
             raise BadSettings(problems)
         return resolved
 
     def redactor(self, given: Mapping[str, str], client: Mapping[str, str]) -> Redactor:
-        """Removes the secrets of a connector, of this worker and of its `client` settings from a message."""
+        """Return a redactor for the secrets of a connector, of this worker and of the `client` settings."""
         passwords = chain_passwords(given)
         with suppress(MoldauError):
             passwords += password_names(find(self._providers.expanded(given.get("connector.class", ""))))
         return Redactor(self._secrets | self._secrets_of(given, passwords) | secret_values(client))
 
     def _secrets_of(self, settings: Mapping[str, str], passwords: Collection[str]) -> set[str]:
-        """Whatever comes from a config provider counts as a secret."""
-        found = secret_values(settings, passwords)
+        """Return the secret values in the settings. Every value from a config provider counts as a secret."""
+        secrets = secret_values(settings, passwords)
         for name, text in settings.items():
             with suppress(ConfigError, ValueError):  # `resolve` reports it
                 for value in self._providers.values(text):
-                    found |= secret_values({name: value}, [name])
-                found |= secret_values({name: self._providers.expanded(text)}, passwords)
-        return found
+                    secrets |= secret_values({name: value}, [name])
+                secrets |= secret_values({name: self._providers.expanded(text)}, passwords)
+        return secrets
 
     def converter(self, side: str, name: str | None, settings: Mapping[str, str]) -> Converter:
-        """A connector's converter: its own, or the worker's. Raises BadSettings."""
+        """Create the key or value converter `name`, by default the worker's. Raise BadSettings if it is invalid."""
         if name is None:
             name, settings = self.settings[f"{side}.converter"], {**self.converters[side], **settings}
         if name is None and side == "key":
@@ -290,7 +285,7 @@ class WorkerSettings:
 
 
 def _providers(given: Mapping[str, str]) -> config_providers.ConfigProviders:
-    """The providers in `config.providers`, by default file, directory and env. Raises BadSettings."""
+    """Create the providers in `config.providers`, by default file, directory and env. May raise BadSettings."""
     names = [name.strip() for name in given.get("config.providers", "").split(",") if name.strip()]
     texts = {**given, "config.providers": ",".join(names or _PROVIDERS)}
     known = {"config.providers"}

@@ -60,7 +60,7 @@ class Record(msgspec.Struct, gc=False):
         Args:
             name: The name of the header.
         """
-        return next((value for each, value in reversed(self.headers) if each == name), None)
+        return next((value for key, value in reversed(self.headers) if key == name), None)
 
 
 Outcome = Record | list[Record] | None
@@ -76,10 +76,12 @@ class NamedField(NamedTuple):
 
 
 class _Configured:
-    named_fields: Sequence[NamedField] = ()  # the chain warns of those that no record has
+    """The base of transforms and predicates, which parses their declared settings."""
+
+    named_fields: Sequence[NamedField] = ()  # the chain warns about fields that occur in no record
 
     def __init__(self, settings: Mapping[str, str]) -> None:
-        """Raises BadSettings."""
+        """Parse the declared settings, and raise BadSettings if any is invalid."""
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), settings, type(self).__name__)
 
     def prepare(self) -> None:
@@ -119,32 +121,32 @@ class Transform(_Configured, ABC):
     """
 
     takes_json = False  # whether `apply_same_key` is faster for `JsonValues` than for dicts, with the same result
-    # What it does to the fields of all values alike, if that is all it does. See `json_columns`.
+    # Set if the transform only changes the fields of all values in the same way. See `json_columns`.
     reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
     removes_data = False  # whether it drops, masks or redacts
-    filters = False  # whether it drops or routes records, so that it must not decide for each piece of a value
+    filters = False  # whether it drops or routes records; it then decides once for all pieces of a value
     takes_repeated_rows = True  # False if each row that a capture sends again would become a new event
     named_columns: Sequence[str] = ()  # the fields in the rows of a change event that a setting names
     keeps_values = False  # whether each column of a captured row keeps its name and value
     parses = False  # whether its results are log records, whose fields must not stop a sink
-    masks_copies = False  # whether it treats log records differently from others
+    masks_copies = False  # whether it masks copies of removed values in log records
     removed_by_name: Collection[str] = ()  # the fields that it drops or masks
     old_and_new_names: Sequence[tuple[str, str]] = ()  # of the fields that it renames
-    added_fields: Collection[str] = ()  # those that it sets by name
-    constant_fields: Collection[str] = ()  # those that it sets to something that is not from the value
-    event_fields: Collection[str] = ()  # those that differ if a row is captured twice
-    changed_fields: Collection[str] = ()  # those that it may give another value
-    parsed_fields: Collection[str] = ()  # those whose text it makes other fields of
+    added_fields: Collection[str] = ()  # the fields that it sets by name
+    constant_fields: Collection[str] = ()  # fields that it sets to something that is not from the value
+    event_fields: Collection[str] = ()  # the fields that differ if a row is captured twice
+    changed_fields: Collection[str] = ()  # the fields that it may give another value
+    parsed_fields: Collection[str] = ()  # the fields whose text it parses into other fields
     inputs: Mapping[str, Collection[str]] = {}  # the fields that each added field is computed from
 
     # Set by the chain, after `prepare`.
     later_fields: Collection[str] = ()  # the names that the steps after it use
-    later_removed: Collection[str] = ()  # those of them that they drop or mask
+    later_removed: Collection[str] = ()  # the fields that later steps drop or mask
     earlier_added: Collection[str] = ()  # the fields that the steps before it set by name
-    earlier_parsed: Collection[str] = ()  # and those that they parse
-    earlier_inputs: Mapping[str, Collection[str]] = {}  # their `inputs`
-    changes_removed: Collection[str] = ()  # those of `changed_fields` that a later step removes
-    earlier_values: Mapping[int, Sequence[tuple[str, Any]]] = {}  # what such fields were, by a current record's id()
+    earlier_parsed: Collection[str] = ()  # the fields that earlier steps parse
+    earlier_inputs: Mapping[str, Collection[str]] = {}  # the `inputs` of earlier steps
+    changes_removed: Collection[str] = ()  # the `changed_fields` that a later step removes
+    earlier_values: Mapping[int, Sequence[tuple[str, Any]]] = {}  # fields' values before they changed, by record id()
     former_names: Mapping[str, str] = {}  # the parser's name of each field that an earlier step renames
     gets_log_records = False  # whether the current records were log records before the earlier steps changed them
 
@@ -152,13 +154,13 @@ class Transform(_Configured, ABC):
         super().__init__(settings)
         self.on_key = on_key  # whether its type ends with $Key
         self.counts: Counter[str] = Counter()  # exported as the task's counters `transforms.NAME.COUNTER`
-        self.masked_keys: set[str] = set()  # what it has made of the keys of a log source in this batch
-        self.redacted_keys: dict[str, str] = {}  # and of other keys, which may also be a log source's
+        self.masked_keys: set[str] = set()  # the masked forms of a log source's keys in this batch
+        self.redacted_keys: dict[str, str] = {}  # the redacted form of each other key in this batch
         self._reported_losses: set[str] = set()
         self.prepare()
 
     def _report_loss(self, what: str) -> None:
-        """For a result that is the same as in Java, but loses data. `what` must not quote a record."""
+        """Count and log a result that loses data in the same way as in Java. `what` must not quote a record."""
         self.counts["lossy_results"] += 1
         self._warn_of_loss(what)
 

@@ -1,15 +1,11 @@
-"""Missing rows are deleted only if ordinary deletes pass the transforms of both connectors.
+"""Keeps the `moldau.` headers of captured records correct as the records pass through transforms.
 
-The rows stay, with a warning, if a transform drops or rewrites deletes, or is Python code. They also stay if a filter
-or router looks at more than the topic and whether a record is a tombstone. If such a step passes all deletes on, set
-`transforms.NAME.passes.deletes=true`.
+A sink may delete the rows that a snapshot did not find, but only if ordinary deletes reach that sink. A record's
+snapshot header (its mark) lists the forms in which deletes arrive: as events, as tombstones, or both. Each step updates
+this list. When no form is certain to pass, the mark becomes `kept`, and the sink keeps the rows.
 
-Implementation:
-Keeps the `moldau.` headers of captured records true as they pass a connector's transforms.
-
-A sink may delete the rows that a snapshot did not find only if ordinary deletes reach it. So each step updates the
-forms of deletes in a record's mark, and the mark becomes `kept` once no form is certain to pass. Steps are asked, and
-not tried with a made-up delete: user code may have side effects, and a filter may pass one delete and drop the next.
+Each step declares what it does to deletes. It is not tested with an artificial delete, because user code may have side
+effects, and a filter may pass one delete and drop the next.
 """
 
 from __future__ import annotations
@@ -48,13 +44,16 @@ _NAMES = (SNAPSHOT_HEADER, REPEATED_HEADER, READS_CASCADES[0], TEXTS_HEADER, REN
 
 
 def has_marks(records: Iterable[Record]) -> bool:
-    """Return whether some record needs `MarkedStep`."""
+    """Return whether any record has a change data capture header that the transforms must keep correct."""
     lists = (headers for headers in filter(None, map(_HEADERS, records)) if not isinstance(headers, dict))
     return any(name in _NAMES for headers in lists for name, _ in headers)
 
 
 def deletes_after(step: Step, topic: str, forms: Deletes) -> Deletes | None:
-    """Return the forms in which a topic's deletes leave a step, or None if that may differ from delete to delete."""
+    """Return whether a topic's deletes leave a step as events or tombstones, given the `forms` that enter it.
+
+    Return None if the result may differ from one delete to the next.
+    """
     transform, predicate = step.transform, step.predicate
     is_by_topic = isinstance(predicate, TopicNameMatches)
     if step.passes_deletes or (is_by_topic and not step.applies_to(Record(topic, None))):
@@ -72,7 +71,7 @@ def deletes_after(step: Step, topic: str, forms: Deletes) -> Deletes | None:
 
 
 class MarkedStep:
-    """Applies one step to records of which some have a mark, or were sent again."""
+    """Applies one step to captured records, and keeps their snapshot and other capture headers correct."""
 
     def __init__(self, step: Step) -> None:
         self._step = step
@@ -84,7 +83,11 @@ class MarkedStep:
         self._warned: dict[str, int] = {}  # the last snapshot of each topic
 
     def apply(self, apply: Apply, record: Record) -> Outcome:
-        """Return what `apply`, which includes the step's predicate, makes of a record."""
+        """Transform a captured record with `apply`, and update its capture headers for what the step may change.
+
+        `apply` includes the step's predicate. A row that was captured again is dropped if the step would turn it into a
+        new event.
+        """
         step, mark = self._step, find_mark(record.headers)
         repeated = next((header for header in record.headers if header[0] == REPEATED_HEADER), None)
         if repeated is not None and not step.transform.takes_repeated_rows and step.applies_to(record):
@@ -100,7 +103,7 @@ class MarkedStep:
         if not self._keeps_values and (texts := find_texts(record.headers)) and step.applies_to(record):
             self._filter_texts(record, texts)
         if READS_CASCADES in record.headers and not self._deletes_after(record.topic, Deletes.BOTH):
-            # The children will keep their rows after a snapshot, so the target's cascade is still needed.
+            # Child tables will keep their rows after a snapshot, so the target's cascade is still needed.
             record.headers = [header for header in record.headers if header != READS_CASCADES]
         if mark is not None and mark.state is not SnapshotState.KEPT:
             forms = self._deletes_after(record.topic, mark.deletes)
@@ -119,7 +122,10 @@ class MarkedStep:
         return outcome
 
     def _filter_texts(self, record: Record, texts: Texts) -> None:
-        """Leave only the texts of the fields that the step keeps, or the header would have what it removes."""
+        """Remove from the header of original database texts every field that the step may change.
+
+        Otherwise the header would still carry data that the step removes.
+        """
         step = self._step
         kept = {
             name: text
@@ -138,13 +144,16 @@ class MarkedStep:
                 )
 
     def _carried(self, apply: Apply, carrier: Record) -> Outcome:
-        """A tombstone also stands for the delete events, so it passes a step that drops only tombstones."""
+        """Transform the artificial delete that reports an empty table, and warn if the step drops it.
+
+        If it is a tombstone, it also stands for delete events. It therefore bypasses a step that drops only tombstones.
+        """
         if carrier.value is None and self._deletes_after(carrier.topic, Deletes.TOMBSTONE) == Deletes.NONE:
             return carrier
         topic, has_key = carrier.topic, carrier.key is not None
         try:
             outcome = apply(carrier)
-        except Exception:  # noqa: BLE001 - a job that never had a delete must not fail for this one
+        except Exception:  # noqa: BLE001 - an artificial delete must not fail the task
             outcome = None
         if not outcome and has_key:
             logger.warning(
@@ -155,6 +164,7 @@ class MarkedStep:
         return outcome
 
     def _warn(self, mark: SnapshotMark, *, is_certain: bool) -> None:
+        """Warn once per snapshot that the step may drop deletes, so that copies keep deleted rows."""
         if not (mark.is_counted or mark.carrier) or self._warned.get(mark.topic) == mark.id:
             return
         self._warned[mark.topic] = mark.id

@@ -1,17 +1,7 @@
-"""A connector's transforms run over each batch, one step after the other.
+"""Runs a connector's transforms over each batch, one step after the other.
 
-- Offsets belong to where a record was read, wherever it is routed. A dropped record advances them too.
-- A record that a step rejects stops the task, or is skipped with `errors.tolerance=all`. In a sink, the dead letter is
-  the original message, with the stage `TRANSFORMATION`.
-- If one input became several records, and a later step, a converter or the sink rejects one of them, none is written.
-  Only the one record is skipped if it is too large for a source's topic, or if a target rejects it after the sink has
-  sent it, as in the HTTP and Elasticsearch sinks.
-- A source's record is also rejected if it is routed to an invalid topic name, or to the worker's offsets, config or
-  status topic.
-- A task's counters satisfy `transform_records_in` = `transform_records_out` + `transform_records_dropped` +
-  `transform_records_rejected`. An input that became several records is out once; the others are
-  `transform_records_added`. Records that are read again after a restart count again. A step's own counters are
-  `transforms.NAME.COUNTER`.
+Each result remembers the index of its input. If one input became several records and a later step rejects one of them,
+the whole input is rejected.
 """
 
 from __future__ import annotations
@@ -58,7 +48,10 @@ class Rejection(NamedTuple):
 
 
 class Transformed(NamedTuple):
-    """`origins` has the index of each record's input, in ascending order. `rejected` is by that index too."""
+    """The results of transforming a batch.
+
+    `origins` holds the index of each record's input, in ascending order. `rejected` is keyed by the input's index.
+    """
 
     records: list[Record]
     origins: Sequence[int]
@@ -66,17 +59,17 @@ class Transformed(NamedTuple):
 
 
 class Chain:
-    """The transforms of one run of a task.
+    """Applies a sequence of transforms to batches of records, during one run of a task.
 
     In `counts`, transform_records_in = transform_records_out + transform_records_dropped + transform_records_rejected.
-    An input that became several records is out once, and the others are transform_records_added.
+    An input that became several records counts once as out, and the extra records count as transform_records_added.
     """
 
     def __init__(self, steps: Sequence[Step], counts: Counter[str] | None = None) -> None:
         self.steps = steps
         self.counts: Counter[str] = Counter() if counts is None else counts
-        self.masked_keys: set[str] = set()  # what the last batch's steps made of the keys of a log source
-        self.redacted_keys: dict[str, str] = {}  # and of other keys, in the order of the steps
+        self.masked_keys: set[str] = set()  # the masked forms of a log source's keys in the last batch
+        self.redacted_keys: dict[str, str] = {}  # the redacted form of each other key, in step order
         self.call_user_code: Callable[[Apply, Record], Outcome] | None = None  # set while a batch has long values
         self._first_batch_s: float | None = None
         self._stepwise = EarlierValues()  # of the record that `apply_step` follows
@@ -90,7 +83,7 @@ class Chain:
 
     @property
     def takes_json(self) -> bool:
-        """Whether a source should pass its values as JSON, if that is how they are written."""
+        """Whether every step can work directly on encoded JSON values."""
         return all((step.transform.takes_json or step.transform.reshape) and not step.predicate for step in self.steps)
 
     @property
@@ -124,7 +117,10 @@ class Chain:
         return any(field in step.transform.constant_fields for step in self.steps)
 
     def warn_of_missing_fields(self, *, is_last_call: bool, now_s: Callable[[], float] = time.monotonic) -> None:
-        """Warn of the named fields that have not occurred. A task calls it regularly, for input with few records."""
+        """Warn about fields that the transforms name but that have occurred in no record.
+
+        A task calls this regularly, so that the warning also appears when there are few records.
+        """
         watches = [step.missing_fields for step in self.steps if step.missing_fields and step.missing_fields.unseen]
         if self._first_batch_s is None and any(watch.records for watch in watches):
             self._first_batch_s = now_s()
@@ -133,7 +129,10 @@ class Chain:
                 watch.warn()
 
     def apply(self, records: list[Record], long_lines: Mapping[int, Hashable] | None = None) -> Transformed:
-        """Transform records, which it may change. `long_lines` names the line of each index that is only a piece."""
+        """Apply all steps to the records, which may be changed in place.
+
+        `long_lines` maps the index of each record that is a piece of a long line to an id of that line.
+        """
         self.masked_keys.clear()
         self.redacted_keys.clear()
         if not (self._masks_copies or long_lines):
@@ -156,20 +155,23 @@ class Chain:
         return Transformed(results, origins, rejected)
 
     def apply_step(self, step: Step, given: Record, records: list[Record]) -> Transformed:
-        """Run one step on `records`, which the steps before it have made of `given`."""
+        """Apply a single step for a preview. `records` are the results of the earlier steps for the input `given`."""
         self._announce(_enters_as_log(given))
         if step is self.steps[0]:
             self._stepwise = EarlierValues()
         return self._apply([step], records, self._stepwise)
 
     def _announce(self, are_logs: bool) -> None:
-        """A step cannot tell a log record by its fields once earlier steps have renamed or dropped them."""
+        """Tell each step whether it gets log records, because earlier steps may remove the fields that show this."""
         for step in self.steps:
             step.transform.gets_log_records = are_logs
             are_logs = are_logs or (step.transform.parses and step.predicate is None)
 
     def apply_same_key(self, records: SameKeyRecords) -> tuple[SameKeyRecords, Transformed | None]:
-        """The records after the leading steps that take them as a whole, and what the other steps made of those."""
+        """Transform a batch with one key, processing it as a whole for as many steps as possible.
+
+        Return the batch after these steps, and the result of the remaining steps, which is None if no steps remain.
+        """
         given, done = len(records), 0
         self.masked_keys.clear()
         self.redacted_keys.clear()
@@ -207,6 +209,7 @@ class Chain:
         earlier: EarlierValues | None = None,
         long_line: Hashable = None,
     ) -> Transformed:
+        """Apply `steps` record by record and update the counters. `long_line` identifies the line of split records."""
         given, earlier = len(records), earlier or EarlierValues()
         result = Transformed(records, range(given), {})
         is_marked = has_marks(records)
@@ -224,7 +227,10 @@ class Chain:
         return result
 
     def _for_piece(self, step: Step, apply: Apply, line: Hashable) -> Apply:
-        """Only the first piece of a line has the fields by which steps decide."""
+        """Wrap a step so that it treats all pieces of a long line consistently.
+
+        This is needed because only the first piece has the fields by which steps decide.
+        """
         decisions, transform = self._line_decisions, step.transform
         if transform.filters and not step.is_user_code:
             return decisions.once(line, step.name, step.with_predicate(apply))
@@ -235,6 +241,7 @@ class Chain:
         return decisions.following_first(line, step.name, apply, transform.counts) if step.is_user_code else apply
 
     def _count(self, given: int, out: int, rejected: int, added: int) -> None:
+        """Add a batch's totals to the task's counters, and collect each step's counters and masked keys."""
         self.counts["transform_records_in"] += given
         self.counts["transform_records_out"] += out
         self.counts["transform_records_dropped"] += given - out - rejected
@@ -252,7 +259,7 @@ class Chain:
             self._warn_of_unparsed_lines()
 
     def _warn_of_unparsed_lines(self) -> None:
-        """The source's parser and Parse count them. Such a line still has what was meant to be removed."""
+        """Warn once if a line could not be parsed, because it still contains the data that transforms should remove."""
         counters = ["unparsed_lines", *(f"transforms.{step.name}.unparsed_lines" for step in self.steps)]
         if any(map(self.counts.get, counters)):
             self._warns_of_unparsed = False
@@ -264,6 +271,7 @@ class Chain:
 
 
 def _enters_as_log(record: Record) -> bool:
+    """Return whether a record is a log record, judging by its fields or its header."""
     try:
         fields = parsed(record.value)
     except (ValueError, RecursionError, msgspec.DecodeError):  # the steps report it
@@ -272,7 +280,7 @@ def _enters_as_log(record: Record) -> bool:
 
 
 def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRecords, int]:
-    """The records after the leading steps that can work on the columns of JSON together, and their number."""
+    """Apply the leading steps that can work on JSON without decoding it. Return the result and their count."""
     reshapes = []
     for step in steps:
         if step.transform.reshape is None or step.predicate is not None or step.transform.changes_removed:
@@ -297,6 +305,7 @@ def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRe
 
 
 def _look_at_columns(records: SameKeyRecords, steps: Sequence[Step]) -> None:
+    """Show each step the field names that it would see, so that it does not warn of missing fields."""
     if any(step.missing_fields is not None and step.missing_fields.unseen for step in steps):
         fields = {name: Column(0) for name in msgspec.json.decode(records.values[0])}
         for step in steps:
@@ -306,6 +315,7 @@ def _look_at_columns(records: SameKeyRecords, steps: Sequence[Step]) -> None:
 
 
 def _run(step: Step, apply: Apply, before: Transformed) -> Transformed:
+    """Apply one step to each record. If it fails on a record, reject all records from the same input."""
     step.look_at((record.key for record in before.records), (record.value for record in before.records))
     outcomes = _outcomes(apply, before.records)
     if set(map(type, outcomes)) == {Record}:
@@ -319,8 +329,8 @@ def _run(step: Step, apply: Apply, before: Transformed) -> Transformed:
         if isinstance(outcome, Record):
             records.append(outcome)
             origins.append(origin)
-        elif isinstance(outcome, list) and all(isinstance(each, Record) for each in outcome):
-            records += [each.replace() for each in outcome]  # the list may have one object twice
+        elif isinstance(outcome, list) and all(isinstance(item, Record) for item in outcome):
+            records += [item.replace() for item in outcome]  # the list may have one object twice
             origins += repeat(origin, len(outcome))
         else:
             if not isinstance(outcome, Exception):

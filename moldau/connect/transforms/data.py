@@ -1,4 +1,4 @@
-"""What transforms of a record's key or value share."""
+"""Holds helpers and base classes for transforms that work on a record's key or value."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ _DECODER = msgspec.json.Decoder(float_hook=number_as_written)
 
 
 def parsed(data: Any) -> Any:
-    """A key or value, decoded if its source passed it as JSON."""
+    """Return a key or value, decoding it first if it is raw JSON."""
     return _DECODER.decode(data) if type(data) is msgspec.Raw else data
 
 
 def fields_of(data: Any, schema: Schema | None = None) -> dict[str, Any]:
-    """A key or value that must have fields. Do not change the result. Raises TransformFailed."""
+    """Return a key or value as a dict, which the caller must not change. Raise TransformFailed if it is no struct."""
     if schema is not None and schema.type != "struct":
         raise TransformFailed(f"it needs a struct, but the schema has the type {schema.type}")
     if type(data) is dict or isinstance(data := parsed(data), dict):
@@ -35,39 +35,39 @@ def fields_of(data: Any, schema: Schema | None = None) -> dict[str, Any]:
 
 
 def field_schema(schema: Schema, name: str) -> Schema:
-    """Raises TransformFailed."""
+    """Return the schema of a struct's field. Raise TransformFailed if there is no such field."""
     if name not in schema.fields:
         raise TransformFailed(f"there is no field {name}; the schema has {', '.join(schema.fields) or 'none'}")
     return schema.fields[name]
 
 
 def struct_like(schema: Schema, fields: Iterable[tuple[str, Schema]], *, optional: bool = False) -> Schema:
-    """A struct with the name, version, doc and parameters of `schema`. Raises TransformFailed."""
+    """Return a struct schema with these fields and the metadata of `schema`. Duplicates raise TransformFailed."""
     by_name: dict[str, Schema] = {}
-    for name, each in fields:
+    for name, field in fields:
         if name in by_name:
             raise TransformFailed(f"the result would have the field {name} twice")
-        by_name[name] = each
+        by_name[name] = field
     return Schema(
         "struct", optional, schema.name, by_name, parameters=schema.parameters, doc=schema.doc, version=schema.version
     )
 
 
 def require_items(settings: Mapping[str, Any], *names: str) -> None:
-    """Raises BadSettings if one of these settings is empty."""
+    """Raise BadSettings if any of the named settings is empty."""
     if empty := [name for name in names if not settings[name]]:
         raise BadSettings(dict.fromkeys(empty, "must not be empty"))
 
 
 def is_captured(schema: Schema) -> bool:
-    """Whether a struct is a change event or its row. There a null is the table's NULL, and no missing value."""
+    """Return whether a struct is a change event or its row, in which a null means SQL's NULL."""
     return (schema.name or "").endswith((".Value", ".Envelope"))
 
 
 def _defaults(of_captured: bool, schema: Schema) -> list[tuple[str, Any]]:
     if is_captured(schema) and not of_captured:
         return []
-    return [(name, each.default) for name, each in schema.fields.items() if each.default is not None]
+    return [(name, field.default) for name, field in schema.fields.items() if field.default is not None]
 
 
 class StructReader:
@@ -80,7 +80,7 @@ class StructReader:
         self._defaults = SchemaCache(partial(_defaults, in_captured_rows)) if replaces_nulls else None
 
     def read(self, data: Any, schema: Schema | None) -> dict[str, Any]:
-        """Raises TransformFailed."""
+        """Return a copy of a struct's fields, with defaults if enabled. Raise TransformFailed if it is no struct."""
         fields = fields_of(data, schema).copy()
         if self._defaults is not None and schema is not None:
             for name, default in self._defaults.get(schema):
@@ -105,7 +105,7 @@ class ReadsStructs(Transform):
         self.read_struct = StructReader(self.replaces_nulls, in_captured_rows=self._replaces_captured_nulls).read
 
     def replaces_nulls_in(self, struct: Schema) -> bool:
-        """Whether a null field of this struct becomes its default. In a captured row, the setting must be given."""
+        """Return whether nulls in this struct become defaults. For captured rows, this must be set explicitly."""
         return self._replaces_captured_nulls if is_captured(struct) else self.replaces_nulls
 
 
@@ -136,5 +136,5 @@ class DataTransform(Transform):
         if self.on_key:
             key = None if records.key is None and skips else function(records.key)
             return SameKeyRecords(records.topic, key, records.values)
-        values = [None if each is None and skips else function(each) for each in records.values]
+        values = [None if value is None and skips else function(value) for value in records.values]
         return SameKeyRecords(records.topic, records.key, values)

@@ -1,4 +1,4 @@
-"""These transforms of `io.confluent.connect.transforms` drop or route records.
+"""Implements the transforms of `io.confluent.connect.transforms` that drop or route records.
 
 They follow Confluent's documentation, and have not been compared with its classes.
 """
@@ -69,7 +69,7 @@ class ExtractTopic(Transform):
 
 
 class ExtractTopicFromHeader(ExtractTopic):
-    """ExtractTopic$Header: `field` names a header."""
+    """Takes the topic's name from the header that `field` names. Its configured type is `ExtractTopic$Header`."""
 
     def prepare(self) -> None:
         if not self.field:

@@ -1,4 +1,4 @@
-"""Debezium's ExtractChangedRecordState."""
+"""Implements Debezium's ExtractChangedRecordState, which lists the columns that an update has changed."""
 
 from __future__ import annotations
 
@@ -37,5 +37,5 @@ class ExtractChangedRecordState(Transform):
 
 
 def _is_same(before: Any, after: Any) -> bool:
-    """As in Java, NaN equals itself, and 1.0 differs from 1.00."""
+    """Return whether two values are equal as in Java, where NaN equals itself and 1.0 differs from 1.00."""
     return before == after if isinstance(after, dict) else repr(before) == repr(after)

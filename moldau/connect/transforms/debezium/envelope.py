@@ -17,9 +17,9 @@ UNITS_PER_SECOND: dict[str | None, int] = {
 
 
 def envelope_of(record: Record) -> dict[str, Any] | None:
-    """The value if it is a change event; None for a tombstone, a heartbeat and the like.
+    """Return the record's value if it is a change event, or None for a tombstone, a heartbeat and the like.
 
-    Debezium goes by the schema's name alone. Moldau's default converter has no schemas, so then the fields decide.
+    Debezium checks only the schema's name. Moldau's default converter has no schemas, so without one the fields decide.
     """
     schema = record.value_schema
     if schema is not None:

@@ -17,13 +17,19 @@ _EMPTY_ARRAY = Schema("array", optional=True, items=Schema("string", optional=Tr
 
 
 class PayloadExpander(NamedTuple):
-    """Nulls and empty arrays have no type. A field with one is left out unless it is to be kept."""
+    """Parses a JSON payload and infers its schema.
+
+    Nulls and empty arrays have no type, so such fields are left out unless the matching option keeps them.
+    """
 
     keeps_nulls: bool
     keeps_empty_arrays: bool
 
     def expand(self, text: str, name: str) -> tuple[Any, Schema]:
-        """Raises ValueError, whose message does not quote the text, and RecursionError."""
+        """Parse a JSON object, and return it with an inferred schema called `name`.
+
+        Raise ValueError or RecursionError on failure. The message does not quote the text.
+        """
         if not text.startswith("{"):
             raise ValueError("it is not a JSON object")
         document = msgspec.json.decode(text)
@@ -32,15 +38,16 @@ class PayloadExpander(NamedTuple):
         return _shaped(document, schema), schema
 
     def _schema(self, value: Any, name: str | None) -> Schema | None:
+        """Infer the schema of a JSON value. Return None for a null or an empty array that is to be left out."""
         if value is None:
             return _NULL if self.keeps_nulls else None
         if isinstance(value, dict):
-            fields = {key: self._schema(each, f"{name}.{key}" if name else key) for key, each in value.items()}
-            return Schema("struct", True, name, {key: each for key, each in fields.items() if each is not None})
+            fields = {key: self._schema(item, f"{name}.{key}" if name else key) for key, item in value.items()}
+            return Schema("struct", True, name, {key: field for key, field in fields.items() if field is not None})
         if isinstance(value, list):
             if not value:
                 return _EMPTY_ARRAY if self.keeps_empty_arrays else None
-            items = reduce(_merged, [self._schema(each, name if isinstance(each, dict) else None) for each in value])
+            items = reduce(_merged, [self._schema(item, name if isinstance(item, dict) else None) for item in value])
             if items is None:
                 raise ValueError("the elements of an array have no type")
             return Schema("array", optional=True, items=items)
@@ -52,6 +59,7 @@ class PayloadExpander(NamedTuple):
 
 
 def _merged(one: Schema | None, other: Schema | None) -> Schema | None:
+    """Return a schema that fits the array elements of both schemas. Raise ValueError if their types differ."""
     if one is None or other is None or one == other:
         return one or other
     if one is _NULL or other is _NULL:
@@ -67,10 +75,11 @@ def _merged(one: Schema | None, other: Schema | None) -> Schema | None:
 
 
 def _shaped(value: Any, schema: Schema) -> Any:
+    """Return the value with exactly the fields of its schema, using None for missing fields."""
     if isinstance(value, dict):
-        return {name: _shaped(value.get(name), each) for name, each in schema.fields.items()}
+        return {name: _shaped(value.get(name), field) for name, field in schema.fields.items()}
     if isinstance(value, list):
         if schema.items is None:
             raise ValueError(f"an array mixes the types array and {schema.type}")
-        return [_shaped(each, schema.items) for each in value]
+        return [_shaped(item, schema.items) for item in value]
     return value

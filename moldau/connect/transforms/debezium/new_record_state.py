@@ -94,17 +94,18 @@ class ExtractNewRecordState(ReadsStructs):
     )
 
     def prepare(self) -> None:
+        """Work out the handling of deletes from the current or former settings, and parse the metadata to add."""
         self._deletes, self._keeps_tombstones = _MODES[self.mode or "tombstone"]
         if self.mode is None and (self.old_mode, self.drops_tombstones) != (None, None):
             self._deletes, self._keeps_tombstones = self.old_mode or "drop", self.drops_tombstones is False
-        self._fields = [_metadata("add.fields", self.fields_prefix, each) for each in self.add_fields]
+        self._fields = [_metadata("add.fields", self.fields_prefix, entry) for entry in self.add_fields]
         self.event_fields = [added.name for added in self._fields if added.field not in _OF_TABLE]
-        self._headers = [_metadata("add.headers", self.headers_prefix, each) for each in self.add_headers]
+        self._headers = [_metadata("add.headers", self.headers_prefix, entry) for entry in self.add_headers]
         self._route_by, self._drop_header = self.route_by, self.drop_header
         self.keeps_values = not self.drop_header
         self._schemas = SchemaCache(self._derive)
         self._reduced = SchemaCache(
-            lambda schema, names: struct_like(schema, [each for each in schema.fields.items() if each[0] not in names])
+            lambda schema, names: struct_like(schema, [item for item in schema.fields.items() if item[0] not in names])
         )
 
     @cached_property
@@ -119,10 +120,11 @@ class ExtractNewRecordState(ReadsStructs):
         return Deletes.TOMBSTONE if of_events or of_tombstones else Deletes.NONE
 
     def apply(self, record: Record) -> Record | None:
+        """Replace a change event by its row, adding metadata and handling deletes as configured."""
         if record.value is None:
             if not self._keeps_tombstones:
                 return None
-            record.headers = [*record.headers, *((each.name, b"d") for each in self._headers if each.field == "op")]
+            record.headers = [*record.headers, *((added.name, b"d") for added in self._headers if added.field == "op")]
             return record
         envelope, schema = envelope_of(record), record.value_schema
         if envelope is None:
@@ -135,10 +137,10 @@ class ExtractNewRecordState(ReadsStructs):
             return None
         row_schema = schema and field_schema(schema, side)
         if self._headers:
-            present = [each for each in self._headers if each.is_in(envelope, schema)]
+            present = [added for added in self._headers if added.is_in(envelope, schema)]
             record.headers = [
                 *record.headers,
-                *((each.name, header_value(each.value_in(envelope))) for each in present),
+                *((added.name, header_value(added.value_in(envelope))) for added in present),
             ]
         if self._route_by:
             record.topic = self._topic(fields_of(row), row_schema) or record.topic
@@ -153,6 +155,7 @@ class ExtractNewRecordState(ReadsStructs):
         return record
 
     def _topic(self, row: dict[str, Any], schema: Schema | None) -> str | None:
+        """Return the topic that the row's routing column names, or None if the column is null or blank."""
         topic = row.get(self._route_by)
         if schema is not None:
             is_text = field_schema(schema, self._route_by).type == "string"
@@ -165,26 +168,29 @@ class ExtractNewRecordState(ReadsStructs):
     def _row(
         self, row: Any, row_schema: Schema | None, envelope: dict[str, Any], schema: Schema | None, *, is_deleted: bool
     ) -> dict[str, Any]:
+        """Return a copy of the row with the configured metadata fields, and with `__deleted` in rewrite mode."""
         if self._deletes == "rewrite":
             fields = self.read_struct(row, row_schema)
             fields[_DELETED] = "true" if is_deleted else "false"
         else:
             fields = fields_of(row).copy()
-        for each in self._fields:
-            if each.is_in(envelope, schema):
-                fields[each.name] = each.value_in(envelope)
+        for added in self._fields:
+            if added.is_in(envelope, schema):
+                fields[added.name] = added.value_in(envelope)
         return fields
 
     def _derive(self, envelope: Schema, side: str) -> Schema:
+        """Return the schema of the extracted row, including the added fields."""
         row = envelope.fields[side]
         fields = list(row.fields.items())
         if self._deletes == "rewrite":
             fields.append((_DELETED, Schema("string", optional=True)))
-        added = [(each.name, each.schema_in(envelope)) for each in self._fields]
-        fields += [(name, structs.replace(found, optional=True, default=None)) for name, found in added if found]
+        added = [(metadata.name, metadata.schema_in(envelope)) for metadata in self._fields]
+        fields += [(name, structs.replace(schema, optional=True, default=None)) for name, schema in added if schema]
         return struct_like(row, fields)
 
     def _drop_fields(self, record: Record) -> None:
+        """Remove the columns that the configured header lists from the value, and optionally from the key."""
         listed = next((value for name, value in record.headers if name == self._drop_header), None)
         if listed is None:
             return
@@ -201,7 +207,7 @@ class ExtractNewRecordState(ReadsStructs):
             names = frozenset(name for name in names & schema.fields.keys() if schema.fields[name].optional)
         if data is None or not names:
             return data, schema
-        kept = {name: each for name, each in self._with_defaults.read(data, schema).items() if name not in names}
+        kept = {name: value for name, value in self._with_defaults.read(data, schema).items() if name not in names}
         return kept, schema and self._reduced.get(schema, names)
 
 
@@ -223,6 +229,7 @@ class UnwrapFromEnvelope(ExtractNewRecordState):
 
 
 def _metadata(setting: str, prefix: str, entry: str) -> _Metadata:
+    """Parse an entry of `add.fields` or `add.headers`, such as `source.ts_ms:time`."""
     path, _, alias = entry.partition(":")
     parent, _, field = path.rpartition(".")
     if ":" in alias or "." in parent or not field:

@@ -22,7 +22,7 @@ from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, RENAMES
 logger = logging.getLogger("moldau.connect")
 
 _BEHAVIORS = ["warn", "error", "fatal"]
-_TABLE_HEADERS = (SNAPSHOT_HEADER, RENAMES_HEADER, AWAITS_SNAPSHOT[0])  # they are not true of the events
+_TABLE_HEADERS = (SNAPSHOT_HEADER, RENAMES_HEADER, AWAITS_SNAPSHOT[0])  # these describe the table, not the events
 
 
 class _Placement(NamedTuple):
@@ -134,7 +134,7 @@ class EventRouter(Transform):
             ("route.topic.regex", self.regex), ("route.topic.replacement", self.replacement), self.timeout_ms
         )
         self._placements = list(map(_placement, self.placements))
-        self._has_envelope = any(each.place == "envelope" for each in self._placements)
+        self._has_envelope = any(placement.place == "envelope" for placement in self._placements)
         self._ignores_missing = self.missing == "ignore" or (self.missing is None and not self.old_missing)
         self._expander = PayloadExpander(self.nulls != "ignore", self.empty_arrays != "ignore")
         self._read = StructReader(replaces_nulls=True).read
@@ -146,6 +146,7 @@ class EventRouter(Transform):
         return Deletes.NONE
 
     def apply(self, record: Record) -> Record | None:
+        """Turn an inserted outbox row into an event with its own topic, key, value and headers."""
         envelope = envelope_of(record)
         if envelope is None:
             return None if record.value is None else record
@@ -162,11 +163,14 @@ class EventRouter(Transform):
         route = row.typed(self.route_by, str)
         if route is None:
             raise TransformFailed(f"the column {self.route_by} is null")
-        placements = [each for each in self._placements if not self._ignores_missing or row.has(each.column)]
-        headers = [("id", self.id_column), *((each.name, each.column) for each in placements if each.place == "header")]
-        own = [header for header in record.headers if header[0] not in _TABLE_HEADERS]
-        record.headers = [*own, *((name, header_value(*row.get(column))) for name, column in headers)]
-        partitions = [row.typed(each.column, int) for each in placements if each.place == "partition"]
+        placements = [entry for entry in self._placements if not self._ignores_missing or row.has(entry.column)]
+        headers = [
+            ("id", self.id_column),
+            *((entry.name, entry.column) for entry in placements if entry.place == "header"),
+        ]
+        kept = [header for header in record.headers if header[0] not in _TABLE_HEADERS]
+        record.headers = [*kept, *((name, header_value(*row.get(column))) for name, column in headers)]
+        partitions = [row.typed(entry.column, int) for entry in placements if entry.place == "partition"]
         if record.offset is None:
             record.partition = partitions[-1] if partitions else None
         record.key, record.key_schema = row.get(self.key_column or self.old_key_column)
@@ -177,8 +181,9 @@ class EventRouter(Transform):
         return record
 
     def _value(self, row: _Row, route: str, placements: list[_Placement]) -> tuple[Any, Schema | None]:
+        """Return an event's value and schema: the payload, optionally expanded and wrapped with more columns."""
         payload, schema = row.get(self.payload_column)
-        more = {each.name: row.get(each.column) for each in placements if each.place == "envelope"}
+        more = {entry.name: row.get(entry.column) for entry in placements if entry.place == "envelope"}
         if self.tombstones and (payload is None or (isinstance(payload, str) and not payload.strip())):
             return None, None
         if self.expands and isinstance(payload, str):
@@ -189,16 +194,17 @@ class EventRouter(Transform):
                 self._note("unexpanded_payloads", logging.WARNING, f"an outbox payload stays text: {error}")
         if not self._has_envelope:
             return payload, schema
-        value = {"payload": payload, **{name: each for name, (each, _) in more.items()}}
+        value = {"payload": payload, **{name: content for name, (content, _) in more.items()}}
         if schema is None or row.schema is None:
             return value, None
         namespace, dot, last = (row.schema.name or "").rpartition(".")
         name = f"{namespace}{dot}{route}.{last}" if last else route
         version = None if self.version_column is None else row.typed(self.version_column, int)
-        fields = [("payload", schema), *((name, each) for name, (_, each) in more.items() if each is not None)]
+        fields = [("payload", schema), *((name, field) for name, (_, field) in more.items() if field is not None)]
         return value, self._schemas.shared(struct_like(Schema("struct", name=name, version=version), fields))
 
     def _timestamp(self, row: _Row, processed_ms: int | None) -> int | None:
+        """Return the event's time in milliseconds from the configured column, or else `processed_ms`."""
         value, schema = (None, None) if self.time_column is None else row.get(self.time_column)
         if value is None:
             return processed_ms

@@ -84,16 +84,17 @@ class ByLogicalTableRouter(Transform):
 
     def _envelope_schema(self, schema: Schema, topic: str) -> Schema:
         fields = {
-            name: self._named(each, f"{topic}.Value") if name in ("before", "after") else each
-            for name, each in schema.fields.items()
+            name: self._named(field, f"{topic}.Value") if name in ("before", "after") else field
+            for name, field in schema.fields.items()
         }
         return self._named(structs.replace(schema, fields=fields), f"{topic}.Envelope")
 
     def _named(self, schema: Schema, name: str) -> Schema:
+        """Return the schema with a new name, adjusted for Avro if that is configured."""
         if self.adjustment == "avro":
-            name = _NOT_AVRO.sub(lambda found: f"_{found[0]}" if found[0] in "0123456789" else "_", name)
+            name = _NOT_AVRO.sub(lambda match: f"_{match[0]}" if match[0] in "0123456789" else "_", name)
         elif self.adjustment == "avro_unicode":
-            name = _NOT_AVRO_UNICODE.sub(lambda found: f"_u{ord(found[0]):04x}", name)
+            name = _NOT_AVRO_UNICODE.sub(lambda match: f"_u{ord(match[0]):04x}", name)
         return structs.replace(schema, name=name)
 
 

@@ -18,7 +18,7 @@ from moldau.connect.transforms.schemas import SchemaCache
 _RULES = "source:TABLE, topic:TOPIC or just the name, each optionally followed by :FIELD"
 _EPOCH = datetime(1970, 1, 1)
 _PER_SECOND = {"Timestamp": 10**3, "MicroTimestamp": 10**6, "NanoTimestamp": 10**9}
-# PostgreSQL's, as capture writes them: text, and the numbers of its JDBC driver.
+# PostgreSQL's infinite timestamps as capture writes them: as text, or as the numbers that its JDBC driver uses.
 _INFINITIES = ("infinity", "-infinity", 9223372036825200000, -9223372036832400000)
 _ZONED = re.compile(r"(.*\d\d:\d\d:\d\d)(\.\d+)?(Z|[-+][\d:]+)")
 
@@ -70,6 +70,7 @@ class TimezoneConverter(Transform):
         return record
 
     def _derive(self, envelope: Schema, topic: str, table: str | None) -> _Conversions:
+        """Return the conversion of each selected time column, for the rows `before` and `after`."""
         matches = (("topic", topic), ("source", table), ("", topic), ("", table))
         listed = next((self._rules[match] for match in matches if match in self._rules), None)
 
@@ -88,6 +89,7 @@ class TimezoneConverter(Transform):
         }
 
     def _conversion(self, schema: Schema) -> Callable[[Any], Any] | None:
+        """Return the function that converts a time of this schema, or None if the schema is not such a time."""
         kind = (schema.name or "").removeprefix("io.debezium.time.")
         if schema.type == "timestamp":
             return self._timestamp
@@ -104,6 +106,7 @@ class TimezoneConverter(Transform):
         return moment - self._offset(moment.astimezone(UTC).replace(tzinfo=None))
 
     def _number(self, number: int, per_second: int) -> int:
+        """Convert a numeric timestamp from local time in the configured zone to UTC."""
         offset = self._offset(_EPOCH + timedelta(seconds=number // per_second))
         return number - int(offset.total_seconds()) * per_second
 
@@ -112,7 +115,7 @@ class TimezoneConverter(Transform):
         return _format_zoned(moment.astimezone(self._zone), fraction)
 
     def _zoned_time(self, text: str) -> str:
-        """A time of day has no date, so it gets the zone's offset of now."""
+        """Convert a time of day to the configured zone. It has no date, so the zone's current offset is used."""
         moment, fraction = _parse_zoned(f"2000-01-02T{text}")
         offset = datetime.now(self._zone).utcoffset() or timedelta()
         return _format_zoned(moment.astimezone(timezone(offset)), fraction).partition("T")[2]
@@ -128,7 +131,10 @@ def _converted(name: str, convert: Callable[[Any], Any], value: Any) -> Any:
 
 
 def _parse_rules(rules: list[str]) -> dict[tuple[str, str | None], set[str]]:
-    """The listed fields by kind and name; none means all. A rule without a kind has that of the rule before it."""
+    """Parse include or exclude rules into sets of fields, keyed by kind ("source" or "topic") and name.
+
+    An empty set means all fields. A rule without a kind inherits the kind of the previous rule.
+    """
     fields: dict[tuple[str, str | None], set[str]] = {}
     kind = ""
     for rule in rules:
@@ -142,7 +148,7 @@ def _parse_rules(rules: list[str]) -> dict[tuple[str, str | None], set[str]]:
 
 
 def _parse_zoned(text: str) -> tuple[datetime, str]:
-    """The whole seconds, and the fraction as text, because it may be finer than Python's."""
+    """Parse a zoned timestamp into whole seconds and a fraction. The fraction stays text, to keep nanoseconds."""
     parts = _ZONED.fullmatch(text)
     if parts is None:
         raise ValueError(text)

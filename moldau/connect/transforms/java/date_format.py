@@ -1,14 +1,13 @@
-"""Date patterns are those of Java's SimpleDateFormat, in UTC and with English names.
+"""Formats and parses dates with the patterns of Java's SimpleDateFormat, in UTC and with English names.
 
-As in Java, dates before 15 October 1582 are Julian, and parsing is lenient. 30 February is in March, and text after the
+As in Java, dates before 15 October 1582 are Julian, and parsing is lenient: 30 February is in March, and text after the
 pattern is ignored. `S` always counts milliseconds, so `SSSSSS` reads `123456` as 123 seconds and 456 ms. These rules
 differ from Java's:
 
 - `W` and `F` cannot be parsed, and `z` reads offsets and common abbreviations such as `CET` and `PST`.
 - Text is always written in UTC. Java switches to the last zone name that it parsed.
-- Dates and timestamps must be in the years 1 to 9999.
-- `YYYY` and `yyyy` both mean the week year in a pattern with `w`, and the calendar year in one without. Java writes
-  2025-12-30 as `2026-12-30` with `YYYY-MM-dd`. Only beside both a week and a month or day do the letters differ.
+- `YYYY` and `yyyy` both mean the week year in a pattern with `w`, and otherwise the calendar year. They keep Java's
+  meanings only if the pattern has both a week and a month or day.
 """
 
 from __future__ import annotations
@@ -71,19 +70,19 @@ class _Field(NamedTuple):
 
 
 def means_week_year(letters: Collection[str]) -> bool | None:
-    """Return which year fits the other fields of a pattern; None if they allow both.
+    """Return whether a date pattern with these letters needs the week year, or None if either year could fit.
 
-    Around New Year, a week year with a month, or a calendar year with a week, names a date that is a year away.
+    Around New Year, combining the week year with a month, or the calendar year with a week, is off by a year.
     """
     has_week, has_date = "w" in letters, any(letter in letters for letter in "MLdD")
     return None if has_week and has_date else has_week
 
 
 class DateFormat:
-    """A compiled pattern."""
+    """A compiled SimpleDateFormat pattern, which formats and parses epoch milliseconds."""
 
     def __init__(self, pattern: str) -> None:
-        """Raises ValueError."""
+        """Compile a pattern, or raise ValueError if it is invalid."""
         self.pattern = pattern
         self._parts = [_part(token) for token in _TOKEN.finditer(pattern)]
         is_week_year = means_week_year({part.letter for part in self._parts if isinstance(part, _Field)})
@@ -105,6 +104,7 @@ class DateFormat:
         return self._template_of(day).format(hour, hour or 24, hour % 12, hour % 12 or 12, minute, second, millis, half)
 
     def _template(self, day: int) -> str:
+        """Return a format string for one day, with its date filled in and placeholders for the time."""
         texts = []
         for part in self._parts:
             if isinstance(part, str):
@@ -116,8 +116,11 @@ class DateFormat:
         return "".join(texts)
 
     def parse(self, text: str, report: Callable[[str], None] = lambda _: None) -> int:
-        """The milliseconds since 1970. `report` is told what was read leniently. Raises ValueError."""
-        found: dict[str, int] = {}
+        """Parse text into milliseconds since 1970, or raise ValueError.
+
+        `report` is called with a description whenever questionable input is accepted.
+        """
+        fields: dict[str, int] = {}
         at = 0
         for part, following in zip(self._parts, [*self._parts[1:], ""], strict=True):
             if isinstance(part, str):
@@ -130,20 +133,21 @@ class DateFormat:
             if part.letter == "S" and value and at - start != 3:
                 report("reads a fraction that does not have three digits as a number of milliseconds")
             letter = {"L": "M", "Z": "z", "X": "z", "k": "H", "h": "K", "u": "E"}.get(part.letter, part.letter)
-            found.pop(letter, None)  # the order decides between fields that contradict each other
-            found[letter] = value
-        hour = found["H"] if "H" in found else found.get("K", 0) + 12 * found.get("a", 0)
-        minutes = hour * 60 + found.get("m", 0) - found.get("z", 0)
-        day = _day_of_fields(found)
-        overflows = max(hour - 23, found.get("m", 0) - 59, found.get("s", 0) - 59, found.get("M", 1) - 12) > 0
-        if overflows or (not 0 < found.get("d", 1) <= 28 and _date_of(day)[2] != found["d"]):
+            fields.pop(letter, None)  # the order decides between fields that contradict each other
+            fields[letter] = value
+        hour = fields["H"] if "H" in fields else fields.get("K", 0) + 12 * fields.get("a", 0)
+        minutes = hour * 60 + fields.get("m", 0) - fields.get("z", 0)
+        day = _day_of_fields(fields)
+        overflows = max(hour - 23, fields.get("m", 0) - 59, fields.get("s", 0) - 59, fields.get("M", 1) - 12) > 0
+        if overflows or (not 0 < fields.get("d", 1) <= 28 and _date_of(day)[2] != fields["d"]):
             report("moves a date or time that does not exist")
         if text[at:].strip():
             report("ignores the text after its format")
-        return day * DAY_MS + (minutes * 60 + found.get("s", 0)) * 1000 + found.get("S", 0)
+        return day * DAY_MS + (minutes * 60 + fields.get("s", 0)) * 1000 + fields.get("S", 0)
 
 
 def _part(token: re.Match[str]) -> _Field | str:
+    """Convert a token of a date pattern to a field or to literal text."""
     if field := token["field"]:
         if field[0] not in _LETTERS or (field[0] == "X" and len(field) > 3):
             raise ValueError(f"{field} is not a field of SimpleDateFormat; put literal text in single quotes")
@@ -156,7 +160,7 @@ def _part(token: re.Match[str]) -> _Field | str:
 
 
 def _day_number(year: int, month: int, day: int) -> int:
-    """The days since 1970. The month and the day may overflow."""
+    """Return a date as days since 1970. A month or day that is too large carries over."""
     year, month = divmod(year * 12 + month - 3, 12)  # a year that begins in March has its leap day last
     year += 4800
     common = day + (153 * month + 2) // 5 + 365 * year + year // 4 - _JULIAN_DAY_1970
@@ -165,6 +169,7 @@ def _day_number(year: int, month: int, day: int) -> int:
 
 
 def _date_of(day: int) -> tuple[int, int, int]:
+    """Return the year, month and day for a number of days since 1970, using the Julian calendar before 1582."""
     centuries, days = 0, day + _JULIAN_DAY_1970 + 32_082
     if day >= _GREGORIAN_FROM:
         days -= 38
@@ -177,16 +182,18 @@ def _date_of(day: int) -> tuple[int, int, int]:
 
 
 def _weekday(day: int) -> int:
-    """0 for Sunday, with which a week begins."""
+    """Return the weekday of a day since 1970, with 0 for Sunday."""
     return (day + 4) % 7
 
 
 def _first_week(year: int, month: int = 1) -> int:
+    """Return the Sunday on or before the first of a month, in days since 1970."""
     first = _day_number(year, month, 1)
     return first - _weekday(first)
 
 
 def _day_text(field: _Field, day: int) -> str:
+    """Format one date field of a pattern, for a day since 1970."""
     letter, width = field
     year, month, of_month = _date_of(day)
     if not field.is_numeric:
@@ -211,7 +218,10 @@ def _day_text(field: _Field, day: int) -> str:
 
 
 def _read(field: _Field, text: str, start: int, is_fixed: bool) -> tuple[int, int]:
-    """A field's value and its end. `is_fixed`: a number follows without a separator, so the width counts."""
+    """Parse one field of a date pattern at `start`, and return its value and end position.
+
+    `is_fixed` limits a number to the field's width, because another number follows without a separator.
+    """
     letter, width = field
     at = _BLANKS.match(text, start).end()  # type: ignore[union-attr]
     if letter in "WF":
@@ -222,32 +232,33 @@ def _read(field: _Field, text: str, start: int, is_fixed: bool) -> tuple[int, in
         names = {"G": ("BC", "AD"), "a": ("AM", "PM"), "E": WEEKDAYS}.get(letter, MONTHS)
         index, end = _read_name(names, text, at)
         return index + (names is MONTHS), end
-    found = _NUMBER.match(text, at, start + width if is_fixed else len(text))
-    if found is None or (is_fixed and start + width > len(text)):
+    match = _NUMBER.match(text, at, start + width if is_fixed else len(text))
+    if match is None or (is_fixed and start + width > len(text)):
         raise ValueError(f"expected a number at position {at}")
-    number = (int(found[0]) + (1 << 31)) % (1 << 32) - (1 << 31)
-    if letter in "yY" and width <= 2 and len(found[0]) == 2 and found[0].isdigit():
+    number = (int(match[0]) + (1 << 31)) % (1 << 32) - (1 << 31)
+    if letter in "yY" and width <= 2 and len(match[0]) == 2 and match[0].isdigit():
         earliest = time.gmtime().tm_year - 79
         number = earliest + (number - earliest) % 100
     if (letter, number) in (("k", 24), ("h", 12), ("u", 7)):
         number = 0
-    return number, found.end()
+    return number, match.end()
 
 
 def _read_name(names: Sequence[str], text: str, at: int) -> tuple[int, int]:
+    """Match one of `names`, in full or by its first three letters. Return its index and the end position."""
     for length in (None, 3):
-        for index, name in enumerate(each[:length].lower() for each in names):
+        for index, name in enumerate(full[:length].lower() for full in names):
             if text[at : at + len(name)].lower() == name:
                 return index, at + len(name)
     raise ValueError(f"expected a name such as {names[0]} at position {at}")
 
 
 def _read_zone(field: _Field, text: str, at: int) -> tuple[int, int]:
-    """The minutes east of UTC."""
+    """Parse a time zone, and return its offset in minutes east of UTC and its end position."""
     for pattern in [_ISO_ZONES[field.width - 1]] if field.letter == "X" else _GENERAL_ZONES:
-        if found := pattern.match(text, at):
-            minutes = int(found[2] or 0) * 60 + int(found[3] or 0)
-            return -minutes if found[1] == "-" else minutes, found.end()
+        if match := pattern.match(text, at):
+            minutes = int(match[2] or 0) * 60 + int(match[3] or 0)
+            return -minutes if match[1] == "-" else minutes, match.end()
     for name, minutes in _ZONE_MINUTES.items() if field.letter != "X" else ():
         end = at + len(name)
         if text[at:end].lower() == name.lower() and not (name == "GMT" and text[end : end + 1] in ("+", "-")):
@@ -255,14 +266,15 @@ def _read_zone(field: _Field, text: str, at: int) -> tuple[int, int]:
     raise ValueError(f"expected a time zone at position {at}")
 
 
-def _day_of_fields(found: dict[str, int]) -> int:
-    year_field = next((letter for letter in reversed(found) if letter in "yY"), "y")
-    day_field = next((letter for letter in reversed(found) if letter in "dDw"), "d")
-    year = found.get(year_field, 1970)
-    if found.get("G") == 0:
+def _day_of_fields(fields: dict[str, int]) -> int:
+    """Return the days since 1970 for parsed date fields. If fields conflict, the last one wins."""
+    year_field = next((letter for letter in reversed(fields) if letter in "yY"), "y")
+    day_field = next((letter for letter in reversed(fields) if letter in "dDw"), "d")
+    year = fields.get(year_field, 1970)
+    if fields.get("G") == 0:
         year = 1 - year
     if year_field == "Y" or day_field == "w":  # with a week year, Java ignores the month and the day
-        return _first_week(year) + 7 * (found.get("w", 1) - 1) + found.get("E", 0)
+        return _first_week(year) + 7 * (fields.get("w", 1) - 1) + fields.get("E", 0)
     if day_field == "D":
-        return _day_number(year, 1, found["D"])
-    return _day_number(year, found.get("M", 1), found.get("d", 1))
+        return _day_number(year, 1, fields["D"])
+    return _day_number(year, fields.get("M", 1), fields.get("d", 1))

@@ -1,11 +1,6 @@
-r"""Regular expressions in the settings of Kafka Connect and Debezium match as in Java.
+r"""Compiles regular expressions and replacements that are written in Java's syntax.
 
-- Validation rejects `\G`, `\X`, scripts and blocks such as `\p{IsGreek}`, a reference to a later group, and a
-  lookbehind of varying length. Alternatives such as `(?<!-dlq|-retry)` may differ in length.
-- Python's syntax, such as `(?P<name>...)`, and POSIX classes such as `[[:digit:]]` work too.
-- In lists of tables and columns, `\w` and ignoring case cover all of Unicode, so that a mask for `\w+` does not miss
-  `straße`. Begin with `(?-U)` for Java's default, which is ASCII.
-- A replacement has Java's syntax: `$1` and `${name}` are groups, and a backslash escapes the next character.
+In a replacement, `$1` and `${name}` are groups, and a backslash escapes the next character.
 """
 
 from __future__ import annotations
@@ -32,18 +27,19 @@ class Rewriter:
     """Rewrites the names that a pattern matches completely. The replacement refers to groups as `$1` and `${name}`."""
 
     def __init__(self, pattern: tuple[str, str], replacement: tuple[str, str], timeout_ms: int) -> None:
-        """The pairs are a setting's name and its value. Raises BadSettings."""
+        """Compile the pattern and replacement, each given as (setting name, value). May raise BadSettings."""
         self._pattern = compile_pattern(*pattern, timeout_ms)
         with checking(replacement[0]):
             self._template = "".join(map(self._translated, _REFERENCE.finditer(replacement[1])))
         self.rewrite = lru_cache(_CACHE_SIZE)(self._rewritten)
 
     def _rewritten(self, name: str) -> str | None:
-        """None if the pattern does not match. Raises PatternTimeout."""
+        """Return the rewritten name, or None if the pattern does not match all of it. May raise PatternTimeout."""
         # Java replaces the first match, which may be shorter than the complete one.
         return self._pattern.sub(self._template, name, count=1) if self._pattern.fullmatch(name) else None
 
     def _translated(self, token: re.Match[str]) -> str:
+        """Translate one token of a Java replacement string to Python's syntax."""
         if text := token["escaped"] or token["text"]:
             return text.replace("\\", r"\\")
         if token["name"] in self._pattern.groupindex:

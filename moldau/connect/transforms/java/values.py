@@ -31,13 +31,13 @@ _FLOAT32 = struct.Struct("f")
 
 
 def wrapped(number: int, bits: int) -> int:
-    """The low bits of a number, as a signed integer."""
+    """Return the low bits of a number as a signed integer, as a narrowing cast does in Java."""
     half = 1 << bits - 1
     return (number + half) % (2 * half) - half
 
 
 def clamped(number: float, bits: int) -> int:
-    """The nearest signed integer of that size toward zero; 0 for NaN."""
+    """Truncate a float to an integer, clamped to the signed range of `bits` bits. NaN becomes 0."""
     half = 1 << bits - 1
     return 0 if number != number else int(max(-half, min(half - 1, number)))
 
@@ -47,7 +47,7 @@ def truncated_division(number: int, divisor: int) -> int:
 
 
 def exact_float32(number: float) -> float:
-    """The nearest 32-bit float, with all its digits."""
+    """Round a number to the nearest 32-bit float, keeping all digits of that float."""
     try:
         rounded: float = _FLOAT32.unpack(_FLOAT32.pack(number))[0]
     except OverflowError:
@@ -56,12 +56,12 @@ def exact_float32(number: float) -> float:
 
 
 def float32(number: float) -> float:
-    """The nearest 32-bit float in its shortest digits, which is how records hold one."""
+    """Round a number to the nearest 32-bit float, in the shortest decimal form that identifies it."""
     return shortest_float(exact_float32(number))
 
 
 def millis_of(value: date | time) -> int:
-    """The milliseconds since 1970 of a timestamp, a date, or a time on the first day."""
+    """Return the milliseconds since 1970 of a timestamp or date, or since midnight of a time."""
     if isinstance(value, time):
         value = datetime.combine(EPOCH, value, UTC)
     elif not isinstance(value, datetime):
@@ -79,11 +79,15 @@ def datetime_of(millis: int) -> datetime:
 
 
 def time_text(millis: int) -> str:
-    """Kafka Connect picks the form by the value, so it writes only the time of day for anything before 1970-01-02."""
+    """Format milliseconds as an ISO time, date or timestamp, choosing by the value as Kafka Connect does.
+
+    Anything before 1970-01-02 is written as just a time of day.
+    """
     return (ISO_TIME if millis < DAY_MS else ISO_TIMESTAMP if millis % DAY_MS else ISO_DATE).format(millis)
 
 
 def scalar_text(value: Any) -> str:
+    """Return a scalar as the text that Kafka Connect writes for it."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, str | int | Decimal):
@@ -100,22 +104,23 @@ def scalar_text(value: Any) -> str:
 
 
 def header_value(value: Any, schema: Schema | None = None) -> bytes | None:
-    """What SimpleHeaderConverter writes."""
+    """Encode a header value as Kafka Connect's SimpleHeaderConverter does."""
     if value is None:
         return None
     return (_nested_text(value, schema) if isinstance(value, dict | list | tuple) else scalar_text(value)).encode()
 
 
 def _nested_text(value: Any, schema: Schema | None) -> str:
+    """Return the JSON-like text that SimpleHeaderConverter writes for a container or one of its items."""
     items = None if schema is None else schema.items
     if isinstance(value, list | tuple):
-        return f"[{','.join(_nested_text(each, items) for each in value)}]"
+        return f"[{','.join(_nested_text(item, items) for item in value)}]"
     if isinstance(value, dict):
         if schema is not None and schema.type == "struct":
-            entries = [(name, or_default(value.get(name), each), each) for name, each in schema.fields.items()]
-            texts = [f"{_nested_text(name, None)}:{_nested_text(each, of)}" for name, each, of in entries]
+            entries = [(name, or_default(value.get(name), field), field) for name, field in schema.fields.items()]
+            texts = [f"{_nested_text(name, None)}:{_nested_text(item, field)}" for name, item, field in entries]
         else:
-            texts = [f"{_nested_text(key, None)}:{_nested_text(each, items)}" for key, each in value.items()]
+            texts = [f"{_nested_text(key, None)}:{_nested_text(item, items)}" for key, item in value.items()]
         return f"{{{','.join(texts)}}}"
     if isinstance(value, str | bytes):
         return '"' + scalar_text(value).replace("\\", "\\\\").replace('"', '\\"') + '"'

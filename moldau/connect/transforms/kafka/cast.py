@@ -1,4 +1,4 @@
-"""Cast. As in Java, a number that does not fit its new type wraps around or is clamped, with a warning."""
+"""Implements Cast, which changes types. As in Java, a number that does not fit wraps around or is clamped."""
 
 from __future__ import annotations
 
@@ -88,17 +88,21 @@ class Cast(ReadsStructs, DataTransform):
         return fields
 
     def _casts_for(self, fields: Mapping[str, Any]) -> dict[str, SchemaType]:
-        """Return the type for each field. Sorting lets `user.id` take precedence over `user`."""
+        """Return the target type of each field. In a log record, `user` also covers `user.id` unless that is listed."""
         if fields.keys() >= self._casts.keys() or not is_log_value(self, fields):
             return self._casts
         return {part: self._casts[name] for name in sorted(self._casts) for part in fields_named(self, fields, name)}
 
     def _cast_field(self, fields: dict[str, Any], name: str, target: SchemaType) -> Any:
-        """A parser may keep a level or time that earlier releases removed, which must not stop the task."""
+        """Cast one field of a schemaless value.
+
+        In a log record, a level or time that cannot be cast becomes null. Parsers of earlier releases removed these
+        fields, so they must not stop the task now.
+        """
         try:
             return self._cast(fields.get(name), None, target, name)
         except TransformFailed:
-            if name not in self._casts:  # a part of an object, in a log whose other lines have a plain value there
+            if name not in self._casts:  # a flattened subfield, which the user did not name
                 return fields[name]
             if name not in REPEATED_FIELDS or not may_hold_line(fields):
                 raise
@@ -117,6 +121,7 @@ class Cast(ReadsStructs, DataTransform):
         return fields, self._schemas.get(schema, *casts.items())
 
     def _derive(self, schema: Schema, *casts: tuple[str, SchemaType]) -> Schema:
+        """Return the schema that results from the casts."""
         if self._whole is not None:
             default = self._cast(schema.default, schema, self._whole, "its default")
             return structs.replace(schema, type=self._whole, default=default, scale=0, micros=False)
@@ -129,6 +134,7 @@ class Cast(ReadsStructs, DataTransform):
         return struct_like(schema, fields.items(), optional=schema.optional)
 
     def _cast(self, value: Any, schema: Schema | None, target: SchemaType, what: str) -> Any:
+        """Cast a value to `target` as Java does, or raise TransformFailed. `what` names the value in messages."""
         if value is None:
             return None
         if type(value) is msgspec.Raw:
@@ -151,6 +157,7 @@ class Cast(ReadsStructs, DataTransform):
         raise TransformFailed(f"{what} is a {type(value).__name__}, which cannot be cast to {target}")
 
     def _converted(self, number: float | Decimal, target: SchemaType, what: str) -> float:
+        """Cast a number to a numeric or boolean type as Java does, and report if it does not fit."""
         if isinstance(number, Decimal) and not number.is_finite():
             number = float(number)
         if target in ("float", "double"):
@@ -167,6 +174,7 @@ class Cast(ReadsStructs, DataTransform):
         return result
 
     def _parsed(self, text: str, target: SchemaType, what: str) -> float:
+        """Parse text as a number or boolean as Java does, or raise TransformFailed."""
         if target == "boolean":
             if (word := text.lower()) not in ("true", "false"):
                 self._report_loss(f"reads a text that is neither true nor false as false ({what})")
@@ -174,6 +182,6 @@ class Cast(ReadsStructs, DataTransform):
         if bits := INTEGER_BITS.get(target):
             if _INTEGER.fullmatch(text) and wrapped(number := int(text), bits) == number:
                 return number
-        elif found := _FLOAT.fullmatch(text.strip(_CONTROLS)):
-            return self._converted(float(found[1] or found[2]), target, what)
+        elif match := _FLOAT.fullmatch(text.strip(_CONTROLS)):
+            return self._converted(float(match[1] or match[2]), target, what)
         raise TransformFailed(f"{what} is text that is not a number of type {target}")

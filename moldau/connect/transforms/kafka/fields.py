@@ -39,7 +39,7 @@ _INSERTED: dict[str, SchemaType] = {
     "timestamp": "timestamp",
     "static": "string",
 }
-_PLAIN_TEXT = re.compile(r"[\w .,/\[\]*#@-]*")  # it has neither a pair nor an escape
+_PLAIN_TEXT = re.compile(r"[\w .,/\[\]*#@-]*")  # text without key-value pairs or escapes
 _EMPTY: dict[type, Any] = {
     bool: False,
     int: 0,
@@ -110,13 +110,14 @@ class InsertField(ReadsStructs):
         added: dict[str, Any] = {}
         self._insert(added, Record(records.topic, None), False)
         values = records.values if _are_dicts(records.values) else map(fields_of, records.values)
-        return SameKeyRecords(records.topic, records.key, [each | added for each in values])
+        return SameKeyRecords(records.topic, records.key, [value | added for value in values])
 
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
         self._insert(fields, Record(topic, None), False)
         return fields
 
     def _insert(self, fields: dict[str, Any], record: Record, has_schema: bool) -> None:
+        """Add the configured metadata and static fields to `fields`, in place."""
         for source, name, schema in self._inserted:
             value: Any = self._static if source == "static" else getattr(record, source)
             if value is not None:
@@ -129,11 +130,15 @@ class InsertField(ReadsStructs):
                 fields[name] = None
 
     def _derive(self, schema: Schema) -> Schema:
-        return struct_like(schema, [*schema.fields.items(), *((name, each) for _, name, each in self._inserted)])
+        return struct_like(schema, [*schema.fields.items(), *((name, field) for _, name, field in self._inserted)])
 
 
 class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
-    """Does what Java's class does. In a log record, it first removes the fields' parts and masks their copies."""
+    """The base of MaskField and ReplaceField.
+
+    In a log record, it first removes the flattened subfields of a removed field, and masks copies of its value. It then
+    does what Java's class does.
+    """
 
     def _prepare_removal(self, names: Collection[str], mask: str | None = None) -> None:
         self._named = frozenset(names)
@@ -151,15 +156,15 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
 
     @abstractmethod
     def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
-        """The fields that Java's part gets."""
+        """Return a log record's fields with the named fields, their subfields and their copies removed or masked."""
 
     @abstractmethod
     def _of_dicts(self, values: Sequence[dict[str, Any]]) -> list[Any]:
-        """`without_schema` for a batch."""
+        """Apply `without_schema` to a whole batch of dicts."""
 
     @abstractmethod
     def _simply_removed(self, names: Collection[str]) -> Collection[str] | None:
-        """Those of a log record's fields that it removes. None if it does more to them than Java's part."""
+        """Return the log fields that the transform removes, or None if each record needs separate handling."""
 
     def apply(self, record: Record) -> Record:
         if self._removal.is_on and type(fields := parsed(record.value)) is dict and self._removal.applies_to(fields):
@@ -169,6 +174,7 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         return super().apply(record)
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        """Transform a whole batch, handling separately the log records that may hold copies of removed values."""
         values = records.values
         if self.on_key or not _are_dicts(values):
             return self._removal.apply_to_each(records) if self._removal.is_on else super().apply_same_key(records)
@@ -180,10 +186,14 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         return self._removal.apply_to_suspects(records, self._of_dicts(values), removed)
 
     def _parts(self, fields: Collection[str]) -> list[str]:
+        """Return the flattened subfields of the named fields, such as `user.id` for `user`."""
         return list(self._removal.parts_of(fields, self._named.__contains__))
 
     def _note_columns(self, fields: dict[str, Any], names: Collection[str]) -> None:
-        """Have the rows with a copy of these columns take the way of `apply`. Raises ValueError if all must."""
+        """Mark the named columns as removed, so that rows with a copy of their values are transformed separately.
+
+        Raise ValueError if all rows must be transformed separately.
+        """
         columns = [value for value in map(fields.get, names) if isinstance(value, Column)]
         if any(not isinstance(fields[name], Column) and fields[name] for name in names if name in fields):
             raise ValueError("a constant is removed")
@@ -246,12 +256,13 @@ class MaskField(_RemovesFields):
         return self._removal.without_copies(record, fields, masked, [(name, fields[name]) for name in names])
 
     def _masked_part(self, name: str, value: Any) -> Any:
-        """The replacement was chosen for the named field, so it may not fit the type of a part."""
+        """Mask a field or subfield, using the empty value of its type if the replacement does not fit that type."""
         with suppress(TransformFailed):
             return self._masked(name, value, "")
         return _EMPTY.get(type(parsed(value)))
 
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
+        """Mask the placeholder columns of a JSON batch. Raise ValueError if each record needs separate handling."""
         del topic
         if self._removal.applies_to(fields):
             if self._simply_removed(fields) is None:
@@ -264,6 +275,7 @@ class MaskField(_RemovesFields):
         return fields
 
     def _masked(self, name: str, value: Any, schema_type: str) -> Any:
+        """Return the mask for a value: the replacement in the value's type, or else that type's empty value."""
         kind = type(value)
         if kind is str:
             return self._text or ""
@@ -329,7 +341,7 @@ class ReplaceField(_RemovesFields):
     def without_schema(self, data: Any) -> Any:
         fields = fields_of(data)
         included, renames = self._with_parts(fields)
-        fields = {name: each for name, each in fields.items() if name in included} if included else fields.copy()
+        fields = {name: value for name, value in fields.items() if name in included} if included else fields.copy()
         for name in self._excluded:
             fields.pop(name, None)
         return self._renamed(fields, renames) if renames else fields
@@ -354,6 +366,7 @@ class ReplaceField(_RemovesFields):
         return result
 
     def _of_dicts(self, values: Sequence[dict[str, Any]]) -> list[Any]:
+        """Remove and rename fields in a batch, computing the mapping once for each run of dicts with equal keys."""
         results: list[dict[str, Any]] = []
         for names, alike in groupby(values, tuple):
             sources = self.without_schema(dict(zip(names, names, strict=True)))  # the old name of each new one
@@ -384,6 +397,7 @@ class ReplaceField(_RemovesFields):
         return [name for name in fields if name not in included or name in excluded]
 
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
+        """Remove and rename the placeholder columns of a JSON batch."""
         del topic
         if self._removal.applies_to(fields):
             names = self._removed_names(fields)
@@ -393,6 +407,7 @@ class ReplaceField(_RemovesFields):
         return reshaped
 
     def _derive(self, schema: Schema) -> Schema:
+        """Return the schema with fields removed and renamed."""
         included, renames = self._with_parts(schema.fields)
         kept = (included or schema.fields.keys()) - self._excluded
         fields = {name: field for name, field in schema.fields.items() if name in kept}
