@@ -1,6 +1,6 @@
-"""Warns a program that has no address of its own, if its environment names another cluster than the default.
+"""Warns when a program connects to localhost by default although MOLDAU_BOOTSTRAP names another cluster.
 
-The program keeps the default, because its data may be there.
+The program still uses localhost, because its data may be there.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ logger = logging.getLogger("moldau.client")
 
 
 def warn_of_default_address(subject: str) -> None:
-    """Call before connecting to the default address. `subject` starts the sentence, as in "The store bank"."""
+    """Log a warning if MOLDAU_BOOTSTRAP names a cluster other than the default address.
+
+    Call this before connecting to the default address. `subject` starts the message, as in "The store bank".
+    """
     servers = os.environ.get("MOLDAU_BOOTSTRAP")
     if servers and not any(map(_is_default, servers.split(","))):
         logger.warning(

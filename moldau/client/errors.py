@@ -101,7 +101,7 @@ class LoginFailed(MoldauError):
 
 
 class TlsFailed(LoginFailed):
-    """The TLS handshake failed. `certain`: librdkafka, with its own TLS library and CAs, would fail too."""
+    """The TLS handshake failed. `certain` means that librdkafka, with its own TLS library and CAs, would fail too."""
 
     def __init__(self, message: str, *, certain: bool = False) -> None:
         super().__init__(message)
@@ -124,7 +124,10 @@ class UnsupportedApi(MoldauError):
 
 
 def kafka_error(error: BaseException) -> tuple[int, str] | None:
-    """(code, text) of a confluent-kafka exception, otherwise None. One that has only a text gets the code 1."""
+    """Return (code, text) for a confluent-kafka exception, or None for any other exception.
+
+    The code is 1 if the exception has only a text.
+    """
     library = sys.modules.get("confluent_kafka")
     if library is None or not isinstance(error, library.KafkaException) or not error.args:
         return None
@@ -138,31 +141,31 @@ def kafka_error(error: BaseException) -> tuple[int, str] | None:
 
 
 def error_text(error: BaseException) -> str:
-    """The message of an exception, for one of confluent-kafka without its code."""
+    """Return an exception's message. For a confluent-kafka exception, leave out the error code."""
     known = kafka_error(error)
     return str(error) if known is None else known[1]
 
 
 def raise_for_error(code: int, message: str | None = None, *, resource: str = "") -> None:
-    """Raise KafkaError for a response's error code. Its text is `message` or the code's name, after `resource`."""
+    """Raise KafkaError if a response's error code is not zero. `resource` is put in front of the message."""
     if code:
         error = ErrorCode(code)
         raise KafkaError(error, f"{resource}: {message or error.name}" if resource else message)
 
 
 def read_failure(code: int) -> str:
-    """The cause of an error in a Fetch or ListOffsets response; empty if its code is not about storage."""
+    """Return an explanation of a storage error in Fetch or ListOffsets, or an empty string for other codes."""
     return _READ_FAILURES.get(code, "")
 
 
 def require_time_offsets(partitions: Iterable[tuple[str, int]], known: Container[tuple[str, int]]) -> None:
-    """As `require_offsets`, for the result of a search by timestamp. Raises TimeSearchFailed."""
+    """Raise TimeSearchFailed if a partition is missing from `known`, the result of a search by timestamp."""
     if unknown := [key for key in partitions if key not in known]:
         raise TimeSearchFailed(unknown)
 
 
 def require_offsets(partitions: Iterable[tuple[str, int]], *known: Container[tuple[str, int]]) -> None:
-    """Raise OffsetsUnknown, which names the partitions that are missing from any of the `known` offsets."""
+    """Raise OffsetsUnknown if a partition is missing from any of the `known` offset mappings."""
     unknown = [f"{key[0]}-{key[1]}" for key in partitions if any(key not in offsets for offsets in known)]
     if unknown:
         raise OffsetsUnknown(f"no leader, or it does not respond: {some_of(unknown)}")

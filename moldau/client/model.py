@@ -1,4 +1,4 @@
-"""The values that describe a cluster, whether librdkafka or our codec fetched them. Pure."""
+"""Plain values that describe brokers, topics, configs and groups. Both librdkafka's and our own clients return them."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from moldau.security.acl import AclOperation
 PartitionKey = tuple[str, int]  # topic, partition
 Address = tuple[str, int]
 
-ANCHOR_MARK = "+anchor="  # in the client id of our stream programs, before the topic and "@"
+ANCHOR_MARK = "+anchor="  # our stream programs put "+anchor=TOPIC@" into their client id
 _ANCHOR = re.compile(rf"{re.escape(ANCHOR_MARK)}([^@+]+)@[^@]*$")
-# How the client ids of a Connect cluster's workers begin. They never read their assignment, so they have no lag.
+# The client id prefix of Connect workers. They never read their assigned partitions, so they have no lag.
 CONNECT_WORKER = "moldau-connect-worker-"
 
 # The special timestamps of ListOffsets.
@@ -25,14 +25,18 @@ OPERATIONS_OMITTED = -0x80000000
 
 
 def is_authorized(operations: int, operation: AclOperation) -> bool:
-    """Whether a response's `authorized_operations` include an operation. True if the broker omitted them."""
+    """Return whether an `authorized_operations` bit field allows an operation. An omitted field allows all."""
     return operations == OPERATIONS_OMITTED or bool(operations >> operation & 1)
 
 
 @lru_cache
 def operation_names(operations: int) -> frozenset[str]:
-    """The names in a response's `authorized_operations`: READ, WRITE, DELETE, ALTER, ..."""
-    return frozenset(each.name for each in AclOperation if each > AclOperation.ALL and is_authorized(operations, each))
+    """Return the names of the operations in an `authorized_operations` bit field, such as READ and WRITE."""
+    return frozenset(
+        operation.name
+        for operation in AclOperation
+        if operation > AclOperation.ALL and is_authorized(operations, operation)
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +49,7 @@ class BrokerNode:
 
 @dataclass(frozen=True, slots=True)
 class PartitionInfo:
-    """`leader` is -1 if there is none."""
+    """A partition's leader, replicas and in-sync replicas. `leader` is -1 if there is none."""
 
     id: int
     leader: int
@@ -55,7 +59,7 @@ class PartitionInfo:
 
 @dataclass(frozen=True, slots=True)
 class TopicDescription:
-    """`operations`: the user's authorized operations, as a bit field."""
+    """A topic and its partitions. `operations` is the bit field of the user's authorized operations."""
 
     name: str
     id: str
@@ -73,6 +77,7 @@ class TopicDescription:
 
     @property
     def may(self) -> frozenset[str]:
+        """The names of the operations that the user may perform on the topic."""
         return operation_names(self.operations)
 
 
@@ -93,7 +98,7 @@ class ConfigDescription:
 
     @property
     def own(self) -> bool:
-        """Whether it is set on the topic or group itself."""
+        """Whether the config is set on the topic or group itself."""
         return self.source in ("DYNAMIC_TOPIC_CONFIG", "DYNAMIC_GROUP_CONFIG")
 
     @property
@@ -102,13 +107,13 @@ class ConfigDescription:
 
     @property
     def is_dynamic(self) -> bool:
-        """Whether it is a dynamic broker config, which can be deleted at run time."""
+        """Whether this is a dynamic broker config, which can be deleted at run time."""
         return self.source in ("DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG")
 
 
 @dataclass(frozen=True, slots=True)
 class MemberDescription:
-    """A group member. Those of classic groups have no `epoch`. Only KIP-848 has a `target` and a `pattern`."""
+    """A member of a group. `epoch` is None in classic groups, and only KIP-848 groups set `target` and `pattern`."""
 
     id: str
     client_id: str
@@ -122,25 +127,32 @@ class MemberDescription:
 
     @property
     def anchor(self) -> str:
-        """Of a stream program with several inputs: the one topic that its group assigns. Else empty."""
-        found = _ANCHOR.search(self.client_id) if ANCHOR_MARK in self.client_id else None
-        return found[1] if found else ""
+        """The anchor topic that the member's client id names, or an empty string.
+
+        The group of a stream program with several inputs assigns only one topic, the anchor. A member reads the same
+        partition numbers of the other inputs.
+        """
+        match = _ANCHOR.search(self.client_id) if ANCHOR_MARK in self.client_id else None
+        return match[1] if match else ""
 
     @property
     def label(self) -> str:
-        """The client id, without the marks of a stream program."""
+        """The client id for display, without the anchor topic that a stream program adds to it."""
         return self.client_id.replace(f"{ANCHOR_MARK}{self.anchor}@", "@").removesuffix("@")
 
     def reads(self, topic: str, partition: int) -> bool:
-        """Whether it owns a partition of one of its group's topics. With an anchor's, it owns that of each topic."""
+        """Return whether the member reads a partition of one of its group's topics.
+
+        A stream program is assigned only its anchor topic, and reads the same partition numbers of all its inputs.
+        """
         return (self.anchor or topic, partition) in self.assignment
 
 
 class ShareCounts(NamedTuple):
     """Running counts of a share group's records. They restart at 0 with a new leader, or after a reset of the group.
 
-    `redelivered`: deliveries after a record's first. `expired`: locks that ended without an acknowledgement.
-    `rejected`: records that a member rejected, or that reached the delivery limit.
+    `redelivered` counts the deliveries after a record's first. `expired` counts the locks that ended without an
+    acknowledgement. `rejected` counts the records that a member rejected or that reached the delivery limit.
     """
 
     accepted: int = 0
@@ -151,15 +163,20 @@ class ShareCounts(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class GroupDescription:
-    """A group. `state` is Kafka's, in lower case. `kind`: classic, consumer (KIP-848), share or streams.
+    """A group with its members and offsets.
 
-    `operations`: the user's authorized operations. While the two epochs differ, members wait for a new assignment.
+    `state` is Kafka's state in lower case. `kind` is classic, consumer (KIP-848), share or streams. `operations` has
+    the user's authorized operations. While the two epochs differ, members wait for a new assignment.
 
-    Of a share group, `committed` has the start offsets: all records before them are finished. `share_lag` has every
-    partition that the group has state for, with its unfinished offsets, or None if the broker does not know them.
-    `offsets_problem` says why some or all of its offsets could not be read. `share_configs` has its own configs, or is
-    None if they could not be read. Only `all_groups` fills `share_counts`. It omits partitions whose leader does not
-    respond or runs Apache Kafka.
+    For a share group:
+
+    - `committed` has the start offsets. All records before them are finished.
+    - `share_lag` has the number of unfinished offsets in every partition that the group has state for, or None if the
+      broker does not know it.
+    - `offsets_problem` says why some or all offsets could not be read.
+    - `share_configs` has the configs that are set for the group, or is None if they could not be read.
+    - `share_counts` is filled only by `all_groups`. It omits partitions whose leader does not respond or runs Apache
+      Kafka.
     """
 
     name: str
@@ -179,16 +196,20 @@ class GroupDescription:
 
     @property
     def partitions(self) -> list[PartitionKey]:
-        """The partitions that it is assigned or has offsets or state for, sorted."""
+        """The sorted partitions for which the group has an assignment, an offset or share state."""
         return sorted({*self.committed, *self.owners, *self.share_lag})
 
     @property
     def owners(self) -> dict[PartitionKey, MemberDescription]:
-        """The member that each partition is assigned to, itself or through an anchor. In a share group: one of them."""
+        """The member that reads each partition. If several members share a partition, one of them is returned."""
         return self.owners_of(self.committed)
 
     def owners_of(self, known: Iterable[PartitionKey]) -> dict[PartitionKey, MemberDescription]:
-        """`owners`, for a caller that also knows the inputs that have no offsets yet."""
+        """Return the member that reads each partition.
+
+        A stream program is assigned only one of its input topics. The `known` partitions of its other inputs are
+        attributed to the member that has the same partition number.
+        """
         readers = [member for member in self.members if not member.client_id.startswith(CONNECT_WORKER)]
         assigned = {key: member for member in readers for key in member.assignment}
         anchored = {partition: member for member in self.members if member.anchor for _, partition in member.assignment}

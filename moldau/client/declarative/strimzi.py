@@ -1,12 +1,7 @@
-"""Strimzi's KafkaTopic, KafkaUser and KafkaConnector resources work in all versions of `kafka.strimzi.io`.
+"""Converts Strimzi's KafkaTopic, KafkaUser and KafkaConnector resources to declared items.
 
-- A file may have several documents, or a list such as the output of `kubectl get kafkatopics -o yaml`.
-  `--strimzi-cluster NAME` selects resources by their label `strimzi.io/cluster`.
-- The password of a `scram-sha-512` user comes from a Secret in the same files: the one that `password` refers to, or
-  the one with the user's name. Otherwise it is generated once, into `NAME.password` beside the file.
-- The ACLs and quotas of a `tls` user are for `CN=NAME`.
-- A KafkaConnector's `class`, `tasksMax` and `config` are used.
-- Other kinds, and resources that Strimzi's operators would not manage, are skipped with a note.
+All versions of `kafka.strimzi.io` are accepted. Secrets in the same files supply passwords. Other kinds, and resources
+that Strimzi's operators would not manage, are skipped with a note.
 """
 
 from __future__ import annotations
@@ -46,12 +41,16 @@ Document = tuple[str, dict[str, Any]]  # its file, its content
 
 
 def is_resource(document: Mapping[str, Any]) -> bool:
+    """Return whether a document is a Kubernetes resource."""
     return "apiVersion" in document and "kind" in document
 
 
 def declare(documents: Iterable[Document], wanted: DeclaredState, cluster: str = "") -> None:
-    """Add the items of all resources, or of those of `cluster`. Raises InvalidDeclaration."""
-    resources = _of_one_cluster([each for document in documents for each in _unpacked(*document)], cluster)
+    """Add the items of Strimzi resources to `wanted`, or raise InvalidDeclaration.
+
+    A non-empty `cluster` selects the resources by their cluster label.
+    """
+    resources = _of_one_cluster([resource for document in documents for resource in _unpacked(*document)], cluster)
     secrets = {_name(content): content for _, content in resources if content["kind"] == "Secret"}
     for source, content in resources:
         kind, version = str(content["kind"]), str(content["apiVersion"])
@@ -69,40 +68,45 @@ def declare(documents: Iterable[Document], wanted: DeclaredState, cluster: str =
 
 
 def _unpacked(source: str, content: dict[str, Any]) -> list[Document]:
+    """Return the resources in a Kubernetes list, or the resource itself if it is not a list."""
     if not str(content["kind"]).endswith("List") or not isinstance(content.get("items"), list):
         return [(source, content)]
-    return [(source, each) for each in content["items"] if isinstance(each, dict) and is_resource(each)]
+    return [(source, item) for item in content["items"] if isinstance(item, dict) and is_resource(item)]
 
 
 def _of_one_cluster(resources: list[Document], cluster: str) -> list[Document]:
-    """Drop the topics and users of other clusters. Raises InvalidDeclaration if the cluster is ambiguous."""
+    """Drop the topics and users of clusters other than `cluster`.
+
+    Raise InvalidDeclaration if no resource has that cluster, or if `cluster` is empty and there are several.
+    """
     labels = [
         str(_metadata(content, "labels").get(CLUSTER_LABEL, ""))
         if content["kind"] in ("KafkaTopic", "KafkaUser")
         else ""
         for _, content in resources
     ]
-    found = sorted(set(labels) - {""})
-    if not cluster and len(found) > 1:
+    names = sorted(set(labels) - {""})
+    if not cluster and len(names) > 1:
         raise InvalidDeclaration(
-            f"the files are for the clusters {', '.join(found)}, as the labels {CLUSTER_LABEL} say: --strimzi-cluster "
+            f"the files are for the clusters {', '.join(names)}, as the labels {CLUSTER_LABEL} say: --strimzi-cluster "
             "NAME selects one"
         )
-    if cluster and cluster not in found:
+    if cluster and cluster not in names:
         raise InvalidDeclaration(f"no KafkaTopic or KafkaUser has the label {CLUSTER_LABEL}: {cluster}")
-    return [each for each, label in zip(resources, labels, strict=True) if not cluster or label in ("", cluster)]
+    return [item for item, label in zip(resources, labels, strict=True) if not cluster or label in ("", cluster)]
 
 
 def _is_left_alone(content: Mapping[str, Any]) -> bool:
-    said = {name: str(text).lower() for name, text in _metadata(content, "annotations").items()}
-    return said.get("strimzi.io/managed") == "false" or said.get("strimzi.io/pause-reconciliation") == "true"
+    """Return whether a resource's annotations tell Strimzi's operators not to manage it."""
+    flags = {name: str(text).lower() for name, text in _metadata(content, "annotations").items()}
+    return flags.get("strimzi.io/managed") == "false" or flags.get("strimzi.io/pause-reconciliation") == "true"
 
 
 def _metadata(content: Mapping[str, Any], part: str) -> Mapping[str, Any]:
-    """Labels or annotations."""
+    """Return a resource's `labels` or `annotations`, as `part` selects, or an empty mapping."""
     metadata = content.get("metadata")
-    found = metadata.get(part) if isinstance(metadata, dict) else None
-    return found if isinstance(found, dict) else {}
+    section = metadata.get(part) if isinstance(metadata, dict) else None
+    return section if isinstance(section, dict) else {}
 
 
 def _name(content: Mapping[str, Any]) -> str:
@@ -111,11 +115,13 @@ def _name(content: Mapping[str, Any]) -> str:
 
 
 def _topic(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, _secrets: Mapping[str, Any]) -> None:
+    """Add the topic and configs of a KafkaTopic resource to `wanted`."""
     declare_topic(spec.text("topicName") or name, spec, source, wanted)
     spec.end("partitions, replicas, config, topicName")
 
 
 def _user(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, secrets: Mapping[str, Any]) -> None:
+    """Add the credentials, ACLs and quotas of a KafkaUser resource to `wanted`."""
     login = spec.table("authentication")
     kind = login.text("type")
     if kind == SCRAM:
@@ -133,10 +139,10 @@ def _user(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, se
         for entry in _entries(DocumentTable(row, f"{rights.where}: acls"), f"User:{known_as}"):
             wanted.add(ItemKey(ACL, acl_text.format_acl(entry)), None, source)
     quotas = spec.table("quotas")
-    for theirs, key in _QUOTAS.items():
-        text = quotas.text(theirs)
+    for strimzi_key, key in _QUOTAS.items():
+        text = quotas.text(strimzi_key)
         if text:
-            value = number(text, f"{quotas.where}: {theirs}")
+            value = number(text, f"{quotas.where}: {strimzi_key}")
             wanted.add(ItemKey(QUOTA, entity_text({"user": known_as}), key), value, source)
     quotas.end(", ".join(_QUOTAS))
     spec.take("template")
@@ -144,6 +150,11 @@ def _user(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, se
 
 
 def _password(name: str, login: DocumentTable, source: str, secrets: Mapping[str, Any]) -> PasswordSource:
+    """Return the password source of a KafkaUser with SCRAM.
+
+    The password comes from the Secret that the user refers to, or from the Secret with the user's name. Without either,
+    it is generated into `NAME.password` beside the declaring file.
+    """
     reference = login.table("password").table("valueFrom").table("secretKeyRef")
     secret, key = reference.text("name"), reference.text("key")
     if not secret and name in secrets:  # the Secret that Strimzi generates
@@ -172,10 +183,11 @@ def _password(name: str, login: DocumentTable, source: str, secrets: Mapping[str
 
 
 def _entries(row: DocumentTable, principal: str) -> list[AclBinding]:
+    """Convert one ACL rule of a KafkaUser to an ACL binding for each of its operations."""
     resource = row.table("resource")
     try:
         kind = acl_text.value_of(_dashed(resource.text("type")), RESOURCE_TYPES, "resource type")
-        operations = [acl_text.value_of(_dashed(str(each)), OPERATIONS, "operation") for each in row.rows("operations")]
+        operations = [acl_text.value_of(_dashed(str(word)), OPERATIONS, "operation") for word in row.rows("operations")]
         if "operation" in row.left:  # before v1
             operations.append(acl_text.value_of(_dashed(row.text("operation")), OPERATIONS, "operation"))
     except AclSyntaxError as error:
@@ -187,15 +199,16 @@ def _entries(row: DocumentTable, principal: str) -> list[AclBinding]:
     permission = AclPermissionType.DENY if row.text("type", "allow").lower() == "deny" else AclPermissionType.ALLOW
     name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else name
     host = row.text("host", ANY_HOST)
-    return [AclBinding(kind, name, pattern, principal, host, each, permission) for each in operations]
+    return [AclBinding(kind, name, pattern, principal, host, operation, permission) for operation in operations]
 
 
 def _dashed(text: str) -> str:
-    """transactionalId, AlterConfigs -> transactional-id, alter-configs"""
+    """Convert camel case to lower case with hyphens, such as `AlterConfigs` to `alter-configs`."""
     return "".join(f"-{letter.lower()}" if letter.isupper() else letter for letter in text).lstrip("-")
 
 
 def _connector(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, _secrets: Mapping[str, Any]) -> None:
+    """Add the connector of a KafkaConnector resource to `wanted`."""
     config = spec.table("config")
     settings = {"name": name, "connector.class": spec.text("class"), **texts(config.left, config.where)}
     tasks = spec.positive_int("tasksMax")

@@ -1,4 +1,4 @@
-"""Checks and makes a plan's changes to tenants and shares."""
+"""Validates and applies a plan's changes to tenants and to the topics that they share."""
 
 from __future__ import annotations
 
@@ -24,23 +24,24 @@ def is_tenant_deletion(change: PlannedChange) -> bool:
 
 
 def is_tenant_change(change: PlannedChange) -> bool:
-    """Whether it creates a tenant or changes its settings."""
+    """Return whether a change creates a tenant or alters a tenant's settings."""
     return change.key.kind in (TENANT, TENANT_SETTING) and not is_tenant_deletion(change)
 
 
 def change_tenant(connection: Connection, changes: Sequence[PlannedChange], *, validate_only: bool = False) -> None:
-    """The changes of one tenant, atomically."""
+    """Create one tenant or alter its settings. All `changes` are applied atomically."""
     name = changes[0].key.name
-    of_settings = [each for each in changes if each.key.kind == TENANT_SETTING]
-    setting = {each.key.part: str(each.value) for each in of_settings if each.sign != DELETE}
-    if any(each.key.kind == TENANT for each in changes):
+    of_settings = [item for item in changes if item.key.kind == TENANT_SETTING]
+    setting = {item.key.part: str(item.value) for item in of_settings if item.sign != DELETE}
+    if any(item.key.kind == TENANT for item in changes):
         tenants.create_tenant(connection, name, setting, validate_only=validate_only)
     else:
-        removing = [each.key.part for each in of_settings if each.sign == DELETE]
+        removing = [item.key.part for item in of_settings if item.sign == DELETE]
         tenants.alter_tenant(connection, name, setting, removing, validate_only=validate_only)
 
 
 def change_shares(connection: Connection, changes: Sequence[PlannedChange], *, validate_only: bool = False) -> None:
+    """Start or end the sharing of topics, by altering the settings of each reading tenant."""
     for sign, (_, reader, alias), topic, _ in changes:
         key = settings.SHARE + alias
         setting, removing = ({}, [key]) if sign == DELETE else ({key: str(topic)}, [])
@@ -53,12 +54,15 @@ def delete_tenants(connection: Connection, changes: Sequence[PlannedChange]) -> 
 
 
 def tenant_problems(connection: Connection, changes: Sequence[PlannedChange]) -> list[str]:
-    """What the cluster rejects. Shares that depend on another change of the plan cannot be validated yet."""
+    """Have the cluster validate the planned changes to tenants and shares, and return its error messages.
+
+    A share that depends on another change in the plan cannot be validated yet, and is skipped.
+    """
     by_tenant: dict[str, list[PlannedChange]] = {}
     for change in filter(is_tenant_change, changes):
         by_tenant.setdefault(change.key.name, []).append(change)
-    new = {each.key[:2] for each in changes if each.sign == CREATE}
-    unsettled = {each.key.name for each in changes if each.key.kind == SHARE and each.sign == DELETE}
+    new = {change.key[:2] for change in changes if change.sign == CREATE}
+    unsettled = {change.key.name for change in changes if change.key.kind == SHARE and change.sign == DELETE}
     checks = [(change_tenant, part) for part in by_tenant.values()]
     for change in changes:
         reader, topic = change.key.name, str(change.value)

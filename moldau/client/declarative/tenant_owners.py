@@ -1,4 +1,7 @@
-"""Ties users, ACLs, quotas and group configs, which have no ids, to the tenants that they name and are deleted with."""
+"""Finds the tenants that a user, ACL, quota or group config belongs to.
+
+These items have no ids of their own, and are deleted with their tenant. The ledger therefore stores the tenants' ids.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
 
 
 class TenantOwners:
-    """Lists the tenants once, when an item first needs it."""
+    """Looks up the ids of the tenants that an item belongs to. The tenants are listed once, on first use."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -23,15 +26,16 @@ class TenantOwners:
         return {tenant.name: tenant.id for tenant in visible_tenants(self._connection, required=False)}
 
     def ids_of(self, key: ItemKey) -> str:
-        """What the ledger stores for the item: the ids of its tenants, separated by commas. Empty if it has none."""
+        """Return the comma-separated ids of the tenants that an item belongs to, as the ledger stores them."""
         return ",".join(sorted({self._ids[name] for name in _tenant_names(key) if name in self._ids}))
 
     def still_exist(self, ids: str) -> bool:
-        """Whether all tenants in a result of `ids_of` exist."""
+        """Return whether all tenants in a comma-separated list of ids still exist."""
         return not ids or set(ids.split(",")) <= set(self._ids.values())
 
 
 def _tenant_names(key: ItemKey) -> list[str]:
+    """Return the prefixes in an item's user and resource names that could be tenant names."""
     users, resources = [], []
     if key.kind == USER:
         users = [key.name]

@@ -1,7 +1,7 @@
-"""Checks a plan's topics against the limits that their tenants will have once the plan is applied. Pure.
+"""Checks a plan's topics against the limits that their tenants will have after the plan is applied.
 
-The controller validates one topic at a time and against today's limits. It cannot see that a plan's topics exceed a
-limit together, or that the plan creates the tenant or changes its limits first.
+The controller validates one topic at a time, against the current limits. It cannot see that several topics exceed a
+limit together, or that the plan first creates the tenant or changes its limits.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Items = Mapping[ItemKey, ItemValue]
 
 
 def limit_problems(changed: Items, current: Items, pruned: Collection[ItemKey]) -> list[str]:
-    """`changed`: the items that the plan creates or changes."""
+    """Return an error for each tenant limit that a plan violates. `changed` has its new and changed items."""
     limits = {
         key: int(str(value))
         for key, value in {**current, **changed}.items()
@@ -35,26 +35,28 @@ def limit_problems(changed: Items, current: Items, pruned: Collection[ItemKey]) 
 
 
 def reached_limit(rejection: str) -> ItemKey | None:
-    """The tenant's setting that a broker's error text names."""
+    """Return the key of the tenant limit that a broker's error message names, or None."""
     limit = limit_in(rejection)
     return None if limit is None else ItemKey(TENANT_SETTING, limit.tenant, limit.setting)
 
 
 def _owner(topic: str) -> str:
+    """Return the tenant prefix of a topic name, or an empty string."""
     owner, separator, _ = topic.partition(NAME_SEPARATOR)
     return owner if separator else ""
 
 
 def _partitions(items: Items) -> Counter[str]:
-    """By tenant. A topic with the broker's default has at least one."""
-    found: Counter[str] = Counter()
+    """Count the topics' partitions by tenant. A topic without a declared count is counted as one partition."""
+    counts: Counter[str] = Counter()
     for key, size in items.items():
         if key.kind == TOPIC and isinstance(size, TopicSize):
-            found[_owner(key.name)] += size.partitions or 1
-    return found
+            counts[_owner(key.name)] += size.partitions or 1
+    return counts
 
 
 def _partition_problems(changed: Items, current: Items, limits: Mapping[ItemKey, int]) -> Iterator[str]:
+    """Yield an error for each tenant whose new partitions would exceed its limit."""
     # Pruned topics count, because topics are deleted last.
     before = _partitions(current)
     for tenant, needed in _partitions({**current, **changed}).items():
@@ -67,6 +69,7 @@ def _partition_problems(changed: Items, current: Items, limits: Mapping[ItemKey,
 
 
 def _bound_problems(changed: Items, current: Items, limits: Mapping[ItemKey, int]) -> Iterator[str]:
+    """Yield an error for each planned topic config or replication factor outside its tenant's bounds."""
     for key, value in changed.items():
         if key.kind == TOPIC and key not in current and isinstance(value, TopicSize) and value.replicas:
             setting, number = "replication.factor", value.replicas
@@ -74,11 +77,11 @@ def _bound_problems(changed: Items, current: Items, limits: Mapping[ItemKey, int
             setting, number = key.part, int(str(value))
         else:
             continue
-        if number == -2 and setting.startswith("local.retention."):  # defers to retention.*
+        if number == -2 and setting.startswith("local.retention."):  # -2 means "the same as retention.*"
             continue
         size = math.inf if number < 0 and "retention." in setting else number
         tenant = _owner(key.name)
-        low, high = (limits.get(ItemKey(TENANT_SETTING, tenant, each + setting)) for each in (TOPIC_MIN, TOPIC_MAX))
+        low, high = (limits.get(ItemKey(TENANT_SETTING, tenant, bound + setting)) for bound in (TOPIC_MIN, TOPIC_MAX))
         if low is not None and size < low:
             yield f"topic {key.name}: {setting}={number} is below the `topic-min` of tenant {tenant}: use {low} or more"
         elif high is not None and size > high:

@@ -1,4 +1,4 @@
-"""The section `tenants` declares each tenant's administrators, limits and shared topics.
+"""Converts between declared items and the `tenants` section of the files for `moldau apply`.
 
     [tenants.red]
     admins = ["admin", "Group:red-ops"]
@@ -7,14 +7,7 @@
     topic-max = {"retention.ms" = 604800000}
     shares = [{topic = "orders", with = "blue", as = "red-orders"}]
 
-- The limits, `topic-min` and `topic-max` are named like the flags of `moldau tenant`. `"unlimited"` removes a limit.
-- Limits change before topics do, so one file can raise a limit and use it. If the topics exceed the limits, nothing is
-  applied. In this check, a topic without `partitions` counts as one partition.
-- `suspended = true` suspends the tenant. `external-logins = true` accepts credentials that an earlier tenant of the
-  same name may have left.
-- A shared topic must exist or be declared. With `--prune`, a share's name can move to another topic.
-- The cluster's operator uses full names, as in `[topics."red.orders"]` and `[users."red/admin"]`. A tenant's
-  administrator uses the tenant's own names, and can apply, prune and export only inside the tenant.
+A file declares a share under the tenant that owns the topic, but the share's item is keyed by the reading tenant.
 """
 
 from __future__ import annotations
@@ -41,12 +34,12 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant, tenant_name_p
 
 _BOUNDS = {"topic-min": TOPIC_MIN, "topic-max": TOPIC_MAX}
 _NAMES = {limit.setting: limit.name for limit in LIMITS}
-_SWITCHES = {SUSPENDED: "suspended", EXTERNAL_LOGINS: "external-logins"}  # their names, by setting
+_SWITCHES = {SUSPENDED: "suspended", EXTERNAL_LOGINS: "external-logins"}  # setting -> key in files
 _KEYS = ", ".join([ADMINS, *_NAMES.values(), *_BOUNDS, *_SWITCHES.values(), "shares"])
 
 
 def declare_tenant(name: str, table: DocumentTable, source: str, wanted: DeclaredState) -> None:
-    """Raises InvalidDeclaration."""
+    """Add a tenant with its settings and shares to `wanted`. Raise InvalidDeclaration if the table is invalid."""
     if (problem := tenant_name_problem(name)) is not None:
         raise InvalidDeclaration(f"{source}: tenants: {problem}")
     wanted.add(ItemKey(TENANT, name), TenantState(), source)
@@ -64,30 +57,32 @@ def declare_tenant(name: str, table: DocumentTable, source: str, wanted: Declare
 
 
 def _settings(tenant: str, table: DocumentTable) -> dict[str, str]:
-    found: dict[str, str] = {}
+    """Convert the administrators, limits and switches in a tenant's table to the tenant's settings."""
+    settings: dict[str, str] = {}
     if table.left.get(ADMINS) is not None:
-        admins = [text_of(each, f"{table.where}: {ADMINS}") for each in table.rows(ADMINS)]
-        for each in admins:
-            if (problem := full_name_problem(tenant, each)) is not None:
+        admins = [text_of(row, f"{table.where}: {ADMINS}") for row in table.rows(ADMINS)]
+        for admin in admins:
+            if (problem := full_name_problem(tenant, admin)) is not None:
                 raise InvalidDeclaration(f"{table.where}: {ADMINS}: {problem}")
-        found[ADMINS] = admins_text(admins)
+        settings[ADMINS] = admins_text(admins)
     for limit in LIMITS:
         if text := table.text(limit.name):
-            found[limit.setting] = _number(text, limit.parse, f"{table.where}: {limit.name}")
+            settings[limit.setting] = _number(text, limit.parse, f"{table.where}: {limit.name}")
     for name, prefix in _BOUNDS.items():
         bounds = table.table(name)
         for key, text in texts(bounds.left, bounds.where).items():
-            found[prefix + key] = _number(text, partial(parse_bound, key), f"{bounds.where}: {key}")
+            settings[prefix + key] = _number(text, partial(parse_bound, key), f"{bounds.where}: {key}")
     for setting, name in _SWITCHES.items():
         if text := table.text(name):
             if text not in ("true", "false"):
                 raise InvalidDeclaration(f"{table.where}: {name}: {text} is neither true nor false")
-            found[setting] = text
+            settings[setting] = text
     table.take(ADMINS)
-    return found
+    return settings
 
 
 def _number(text: str, parse: Callable[[str], int], where: str) -> str:
+    """Convert a limit such as `50GiB` to the text of a plain number. `unlimited` stays as it is."""
     try:
         return text if text == UNLIMITED else str(parse(text))
     except ValueError as error:
@@ -95,24 +90,25 @@ def _number(text: str, parse: Callable[[str], int], where: str) -> str:
 
 
 def tenant_items(tenants: Iterable[TenantDescription]) -> dict[ItemKey, ItemValue]:
-    found: dict[ItemKey, ItemValue] = {}
-    for each in tenants:
-        tenant = each.tenant
-        found[ItemKey(TENANT, each.name)] = TenantState(tenant.id, tenant.deleting)
-        for key, value in each.settings.items():
+    """Convert existing tenants to items: the tenants, their declarable settings, and their shares."""
+    items: dict[ItemKey, ItemValue] = {}
+    for described in tenants:
+        tenant = described.tenant
+        items[ItemKey(TENANT, described.name)] = TenantState(tenant.id, tenant.deleting)
+        for key, value in described.settings.items():
             if key in _NAMES or key in _SWITCHES or key.startswith((TOPIC_MIN, TOPIC_MAX)):
-                found[ItemKey(TENANT_SETTING, each.name, key)] = value
-        if ADMINS in each.settings:
-            found[ItemKey(TENANT_SETTING, each.name, ADMINS)] = admins_text(list(tenant.admins))
+                items[ItemKey(TENANT_SETTING, described.name, key)] = value
+        if ADMINS in described.settings:
+            items[ItemKey(TENANT_SETTING, described.name, ADMINS)] = admins_text(list(tenant.admins))
         for alias, topic in tenant.shares.items():
-            found[ItemKey(SHARE, each.name, alias)] = topic
-    return found
+            items[ItemKey(SHARE, described.name, alias)] = topic
+    return items
 
 
 def tenant_tables(items: Mapping[ItemKey, ItemValue]) -> dict[str, dict[str, Any]]:
-    """The section for these items."""
+    """Build the `tenants` section of an export file from the items."""
     tables: dict[str, dict[str, Any]] = {key.name: {} for key in sorted(items) if key.kind == TENANT}
-    for key in sorted(each for each in items if each.kind == TENANT_SETTING):
+    for key in sorted(item for item in items if item.kind == TENANT_SETTING):
         table, value = tables.setdefault(key.name, {}), str(items[key])
         if key.part == ADMINS:
             table[ADMINS] = value.splitlines()
@@ -121,9 +117,9 @@ def tenant_tables(items: Mapping[ItemKey, ItemValue]) -> dict[str, dict[str, Any
         elif key.part in _NAMES:
             table[_NAMES[key.part]] = int(value)
         else:
-            name, prefix = next(each for each in _BOUNDS.items() if key.part.startswith(each[1]))
+            name, prefix = next(bound for bound in _BOUNDS.items() if key.part.startswith(bound[1]))
             table.setdefault(name, {})[key.part.removeprefix(prefix)] = int(value)
-    for key in sorted(each for each in items if each.kind == SHARE):
+    for key in sorted(item for item in items if item.kind == SHARE):
         owner, _, topic = str(items[key]).partition(NAME_SEPARATOR)
         tables.setdefault(owner, {}).setdefault("shares", []).append({"topic": topic, "with": key.name, "as": key.part})
     return tables

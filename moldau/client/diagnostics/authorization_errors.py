@@ -1,6 +1,6 @@
 """Adds the missing permission to librdkafka's authorization errors, in the syntax of `moldau acl create`.
 
-Broker: Topic authorization failed: requires describe on topic orders
+For example: "Broker: Topic authorization failed: requires describe on topic orders".
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ _CODES = {
 
 
 def authorization_error(error: KafkaError | None, operation: str, kind: str, name: str = "") -> KafkaException | None:
-    """The exception to raise if `error` is an authorization failure for this resource type, else None."""
+    """Return an exception that names the missing permission.
+
+    Return None if `error` is not an authorization failure for the resource type `kind`.
+    """
     if error is None:
         return None
     text = error.str() or error.name()
@@ -36,7 +39,7 @@ def authorization_error(error: KafkaError | None, operation: str, kind: str, nam
 
 @contextmanager
 def explain_authorization(operation: str, kind: str, name: str = "") -> Iterator[None]:
-    """Authorization failures for this resource type that are raised inside name the missing permission."""
+    """Add the missing permission to any authorization error for the resource type `kind` that the block raises."""
     try:
         yield
     except KafkaException as error:

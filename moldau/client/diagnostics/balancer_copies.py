@@ -1,4 +1,4 @@
-"""Tells the replicas that the balancer is still copying from those that have fallen out of sync."""
+"""Distinguishes replicas that the balancer is still copying from replicas that have fallen out of sync."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ NO_COPIES: Copies = MappingProxyType({})
 
 
 def copies_of(status: BalancerStatus | None) -> Copies:
-    """Only to running brokers: a move to a broker that is down is a fault."""
+    """Return the brokers that the balancer is copying each partition to.
+
+    Brokers that are down are left out, so that a move to such a broker is still reported as a fault.
+    """
     if status is None:
         return NO_COPIES
     running = {broker.id for broker in status.brokers if broker.state in ("active", "cordoned")}
@@ -32,10 +35,10 @@ def copies_of(status: BalancerStatus | None) -> Copies:
 
 
 def read_copies(connection: Connection) -> Copies:
-    """Empty if the cluster does not report them."""
+    """Ask the cluster which replicas the balancer is copying. Return an empty mapping if that fails."""
     quick = connection.with_timeout_at_most(STATUS_TIMEOUT_S)
     try:
-        if not list_reassignments(quick):  # this is cheaper for the controller than the status
+        if not list_reassignments(quick):  # cheaper for the controller than the balancer's status
             return NO_COPIES
         with BrokerPool(quick) as brokers:
             return copies_of(balancer_status(brokers))
@@ -44,5 +47,5 @@ def read_copies(connection: Connection) -> Copies:
 
 
 def lagging_replicas(key: PartitionKey, replicas: Iterable[int], isr: Iterable[int], copies: Copies) -> set[int]:
-    """The replicas of a partition that are out of sync, other than the balancer's new ones."""
+    """Return a partition's out-of-sync replicas, except new replicas that the balancer is still copying."""
     return set(replicas).difference(isr, copies.get(key, ()))

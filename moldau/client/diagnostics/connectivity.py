@@ -48,7 +48,7 @@ Dial = Callable[[str, int, float], str]
 
 
 def find_cause(connection: Connection) -> Exception | None:
-    """The cause as an exception to raise, or None if nothing is found."""
+    """Probe the cluster to find out why it is unusable. Return the cause as an exception, or None."""
     quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:
         quick.check()
@@ -58,7 +58,7 @@ def find_cause(connection: Connection) -> Exception | None:
         with BrokerPool(quick) as brokers:
             nodes = brokers.nodes()
     except (MoldauError, OSError) as error:
-        # librdkafka supports more logins and often knows the reason, but not why a server is silent.
+        # librdkafka supports more login mechanisms and often knows the reason. It cannot explain a timeout.
         refusal = None if isinstance(error, ResponseTimeout) else quick.first_connection_error()
         return refusal or ServerUnresponsive(
             f"{connection.bootstrap} accepts connections but does not respond to requests: {error}"
@@ -68,7 +68,11 @@ def find_cause(connection: Connection) -> Exception | None:
 
 
 def _check_quorum(connection: Connection) -> NoQuorum | None:
-    """For a cluster whose broker has just responded. It forwards DescribeQuorum to the active controller."""
+    """Return a NoQuorum error if the cluster has no active controller, or else None.
+
+    Call this only after a broker has responded. The broker forwards DescribeQuorum, so a timeout then means that the
+    controller is missing.
+    """
     try:
         quorum(connection)
     except ResponseTimeout:
@@ -81,10 +85,10 @@ def _check_quorum(connection: Connection) -> NoQuorum | None:
 
 
 def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | LogDirUnwritable | None:
-    """Like `find_cause`, but only for causes that waiting does not fix.
+    """Probe the cluster for a failure that waiting does not fix. Return it as an exception, or None.
 
-    These are a full disk, and a cluster that responds while none of its brokers is reachable at its advertised address.
-    A broker that is restarting is not such a cause.
+    There are two such failures: a disk is full or has failed, or no broker is reachable at its advertised address. A
+    restarting broker does not count.
     """
     quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:
@@ -103,7 +107,7 @@ def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | LogDir
 def check_advertised_addresses(
     connection: Connection, nodes: Mapping[int, Address], dial: Dial | None = None
 ) -> AdvertisedUnreachable | None:
-    """The first broker that cannot be reached at its advertised address."""
+    """Return an error for the first broker that is unreachable at its advertised address, or None."""
     for node_id, (host, port) in sorted(nodes.items()):
         where = (
             f"the cluster responds at {connection.bootstrap}, but broker {node_id} advertises "
@@ -119,7 +123,7 @@ def check_advertised_addresses(
 
 
 def connect(host: str, port: int, timeout_s: float) -> str:
-    """Why a TCP connection fails; empty if it succeeds."""
+    """Try a TCP connection. Return the reason why it fails, or an empty string if it succeeds."""
     if host in _WILDCARDS:
         return "clients cannot connect to a wildcard address"
     try:
@@ -132,11 +136,11 @@ def connect(host: str, port: int, timeout_s: float) -> str:
 
 
 def tls_problem(settings: Mapping[str, str], address: Address, timeout_s: float) -> str:
-    """Why the TLS handshake fails; empty if it succeeds or `settings` use no TLS."""
+    """Try a TLS handshake if `settings` use TLS. Return the reason why it fails, or an empty string."""
     if not settings.get("security.protocol", "").lower().endswith("ssl"):
         return ""
     try:
-        try_login(address, timeout_s, {**settings, "security.protocol": "ssl"})  # no SASL: one login was enough
+        try_login(address, timeout_s, {**settings, "security.protocol": "ssl"})  # SASL was already tested
     except TlsFailed as error:
         return str(error)
     except MoldauError:
@@ -145,7 +149,7 @@ def tls_problem(settings: Mapping[str, str], address: Address, timeout_s: float)
 
 
 def rejected_logins(connection: Connection) -> dict[int, str]:
-    """Try a login that the bootstrap broker accepts on every broker. Return the reason of each one that rejects it.
+    """Try the connection's login on every broker, and return the rejection messages by node id.
 
     Brokers do not reveal their JAAS settings, so comparing their configs would not show this.
     """
@@ -169,13 +173,13 @@ def _check_disks(connection: Connection) -> LogDirUnwritable | None:
 
 
 def check_log_dirs(directories: Sequence[LogDirDescription]) -> LogDirUnwritable | None:
-    """The first log directory that is full or has failed."""
-    for each in directories:
-        where = f"log directory {each.path} of broker {each.broker}"
-        if each.error:
-            return LogDirUnwritable(f"{where} has failed: {ErrorCode(each.error).name}")
-        if 0 <= each.usable_bytes < FULL_BYTES:
-            return LogDirUnwritable(f"the disk is full: {each.usable_bytes // 1024} KiB are left for {where}")
+    """Return an error for the first log directory that is full or has failed, or None."""
+    for log_dir in directories:
+        where = f"log directory {log_dir.path} of broker {log_dir.broker}"
+        if log_dir.error:
+            return LogDirUnwritable(f"{where} has failed: {ErrorCode(log_dir.error).name}")
+        if 0 <= log_dir.usable_bytes < FULL_BYTES:
+            return LogDirUnwritable(f"the disk is full: {log_dir.usable_bytes // 1024} KiB are left for {where}")
     return None
 
 
@@ -188,7 +192,7 @@ class FailureWatch:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._had_error = False  # an error since the last call of `check`
-        self._probed = False  # during this long wait
+        self._probed = False  # whether the cluster was probed during the current long wait
 
     def __call__(self, error: object) -> None:  # noqa: ARG002 - any error triggers a probe
         self._had_error = True
@@ -196,9 +200,9 @@ class FailureWatch:
     def check(self, waited_s: float = 0.0) -> None:
         """Probe the cluster if the client had an error since the last call, and once during a long wait."""
         long = waited_s > USUAL_WAIT_S
-        look = self._had_error or (long and not self._probed)
+        should_probe = self._had_error or (long and not self._probed)
         self._had_error, self._probed = False, long
-        if look:
+        if should_probe:
             self.check_now()
 
     def check_now(self) -> None:

@@ -10,7 +10,10 @@ from confluent_kafka import KafkaException
 
 @contextmanager
 def unwrap_fatal_errors() -> Iterator[None]:
-    """If confluent-kafka runs a callback while its fatal error is pending, Python wraps that in a SystemError."""
+    """Raise a producer's fatal KafkaException instead of the SystemError that wraps it.
+
+    Python adds the SystemError when confluent-kafka runs a callback while the fatal error is pending.
+    """
     try:
         yield
     except SystemError as error:

@@ -1,25 +1,7 @@
-"""The rights below are sufficient. Write each after `moldau acl create allow User:NAME`.
+"""Checks a program's permissions at startup, and lists all missing ones as `moldau acl create` commands.
 
-`create` is needed only if the topic does not exist yet.
-
-- **An event store** needs `read,write,create,describe-configs on topic TOPIC`. A program that only reads needs no
-  `write`. On Apache Kafka a writer needs more, which the role `event-store` includes.
-- **Snapshots, keys, subscriptions and process managers** need the same rights on those of `TOPIC-snapshots`,
-  `TOPIC-keys`, `TOPIC-parked` and `TOPIC-processes` that they use. Subscriptions and process managers also need
-  `read on group TOPIC.subscription.NAME`.
-- **An event store's transactions across partitions** need `write on transactional-id prefixed TOPIC`.
-- **`moldau apply --set SET`** needs `read,write,create on topic _moldau-applied-SET`, and rights for the resources in
-  its files.
-
-If the schema registry requires logins, a writer that reads its subject's schemas also needs `read` on its output topic.
-Without that right it waits, and logs why. This applies to stream programs with a schema format. It also applies to
-source connectors with Protobuf, JSON Schema, `auto.register.schemas=false`, or values without a schema.
-
-Implementation:
-Checks a program's permissions at startup, and lists all missing ones as `moldau acl create` commands.
-
-Without this check they show up one at a time, some only after a timeout. The check is advisory: whatever the cluster
-does not reveal counts as allowed, and a later request reports it.
+Without this check, missing permissions show up one at a time, and some only after a timeout. The check is advisory: an
+operation that cannot be checked counts as allowed, and a later request reports any denial.
 """
 
 from __future__ import annotations
@@ -51,11 +33,11 @@ _KEY_TYPES = {GROUP: GROUP_KEY, TRANSACTIONAL_ID: TRANSACTION_KEY}
 
 
 class RequiredAcl(NamedTuple):
-    """Operations on a resource, in the syntax of `moldau acl create`. `create` counts only while a topic is missing.
+    """Operations that a program needs on a resource, in the syntax of `moldau acl create`.
 
-    `prefix`: the ACL to recommend is for this prefix of the name. `optional`: operations that not every use needs; they
-    are recommended only along with others, to a user who has none of them. `is_vital`: False if a program can work
-    without this permission for a time, so that its absence is only a warning.
+    `create` is required only while the topic is missing. If `prefix` is set, a prefixed ACL is recommended. `optional`
+    lists operations that only some uses need. They are added to a recommendation if the user has none of them. If
+    `is_vital` is False, the program can start without the permission and only logs a warning.
     """
 
     operations: str
@@ -72,7 +54,10 @@ class RequiredAcl(NamedTuple):
 
 
 def require_permissions(connection: Connection, rights: Sequence[RequiredAcl]) -> None:
-    """Raises KafkaException that lists all missing rights if one of them is vital; otherwise logs them."""
+    """Raise KafkaException, listing all missing rights, if a vital right is missing.
+
+    If only other rights are missing, log a warning.
+    """
     from confluent_kafka import KafkaError, KafkaException
 
     missing = sorted(missing_permissions(connection, rights), key=lambda right: not right.is_vital)
@@ -85,7 +70,7 @@ def require_permissions(connection: Connection, rights: Sequence[RequiredAcl]) -
 
 
 def is_authorization_error(error: BaseException) -> bool:
-    """Whether this is an authorization error of librdkafka, which a retry does not fix."""
+    """Return whether `error` is an authorization error from librdkafka, which a retry does not fix."""
     from confluent_kafka import KafkaError, KafkaException
 
     cause = error.args[0] if isinstance(error, KafkaException) and error.args else None
@@ -93,11 +78,12 @@ def is_authorization_error(error: BaseException) -> bool:
 
 
 def explanation(connection: Connection, missing: Sequence[RequiredAcl]) -> str:
-    """The error message for rights that are missing."""
+    """Return the error message for missing rights, including the commands that grant them."""
     return f"Authorization failed: requires {missing[0]}. {_advice(connection, missing)}"
 
 
 def _advice(connection: Connection, missing: Sequence[RequiredAcl]) -> str:
+    """Return a sentence with the `moldau acl create` commands that grant the missing rights."""
     principal = shlex.quote(_principal(connection))
     commands = dict.fromkeys(f"`moldau acl create allow {principal} {right}`" for right in missing)
     warnings = dict.fromkeys(right.warning for right in missing if right.warning)
@@ -105,28 +91,29 @@ def _advice(connection: Connection, missing: Sequence[RequiredAcl]) -> str:
 
 
 def has_identity(connection: Connection) -> bool:
-    """Whether the connection uses SASL or TLS."""
+    """Return whether the connection uses SASL or TLS."""
     return connection.settings.get("security.protocol", "plaintext").lower() != "plaintext"
 
 
 def missing_permissions(connection: Connection, rights: Sequence[RequiredAcl]) -> list[RequiredAcl]:
-    """What the cluster denies of `rights`. Connections without an identity are not checked."""
+    """Return the rights that the cluster denies. A connection without SASL or TLS is not checked."""
     if not has_identity(connection):
         return []
     connection = connection.with_timeout_at_most(CHECK_TIMEOUT_S)
     try:
         with BrokerPool(connection) as brokers:
-            found = [
+            denied = [
                 _missing_on_topic(connection, brokers, right) if right.kind == TOPIC else _missing_on_id(brokers, right)
                 for right in rights
             ]
     except MoldauError as error:
         logger.debug("rights could not be checked: %s", error)
         return []
-    return [right for right in found if right is not None]
+    return [right for right in denied if right is not None]
 
 
 def _missing_on_topic(connection: Connection, brokers: BrokerPool, right: RequiredAcl) -> RequiredAcl | None:
+    """Return `right` reduced to the operations that the user lacks on its topic, or None if none are missing."""
     (topic,) = topic_metadata(brokers, [right.name]).topics
     if topic.error_code not in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, CODES[TOPIC]):
         return None
@@ -149,7 +136,10 @@ def _missing_on_topic(connection: Connection, brokers: BrokerPool, right: Requir
 
 
 def _may_create(connection: Connection, topic: str) -> bool:
-    """CREATE on the cluster is enough too, and only a dry run reveals it to a user who may not describe the cluster."""
+    """Return whether the user may create the topic, by trying a dry run.
+
+    CREATE on the cluster also allows it. A user who may not describe the cluster has no other way to see that right.
+    """
     from confluent_kafka import KafkaException
 
     from moldau.client.admin.admin_client import Admin
@@ -162,11 +152,14 @@ def _may_create(connection: Connection, topic: str) -> bool:
 
 
 def _missing_on_id(brokers: BrokerPool, right: RequiredAcl) -> RequiredAcl | None:
-    """FindCoordinator needs DESCRIBE, which READ and WRITE imply."""
-    found = find_coordinator(brokers, _KEY_TYPES[right.kind], right.name)
-    return right if found.error_code == CODES[right.kind] else None
+    """Return `right` if the user has no access to its group or transactional id, or else None.
+
+    The test is FindCoordinator. It needs DESCRIBE, which READ and WRITE imply.
+    """
+    result = find_coordinator(brokers, _KEY_TYPES[right.kind], right.name)
+    return right if result.error_code == CODES[right.kind] else None
 
 
 def _principal(connection: Connection) -> str:
-    """With a placeholder where a token or a certificate has the name."""
+    """Return the connection's principal, or the placeholder `User:NAME` if the settings have no user name."""
     return f"User:{connection.settings.get('sasl.username') or 'NAME'}"

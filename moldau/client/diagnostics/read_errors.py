@@ -8,13 +8,16 @@ from moldau.client.errors import read_failure
 
 
 def read_error(error: KafkaError, place: str) -> KafkaException:
-    """The exception to raise for an error of a Fetch or ListOffsets request. It keeps the code."""
+    """Return the exception for a failed Fetch or ListOffsets request.
+
+    A storage error keeps its code, and gets `place` and an explanation as its text.
+    """
     cause = read_failure(error.code())
     return KafkaException(KafkaError(error.code(), f"{place}: {cause}") if cause else error)
 
 
 def consumer_error(event: Message) -> KafkaException:
-    """The exception to raise for a polled message that has an error."""
+    """Return the exception to raise for a polled message that has an error."""
     error, offset = event.error(), event.offset()
     assert error is not None
     place = f"{event.topic()}-{event.partition()}"

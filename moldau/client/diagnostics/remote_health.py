@@ -32,7 +32,10 @@ _PLACE = re.compile(r"topics/[\w.-]+/[\w-]{22}/[\w./-]+|^offsets \d+ to \d+")
 
 @dataclass(frozen=True, slots=True)
 class RemoteProblem:
-    """Equal problems. `kind` is read, upload or purge. `reason` is the text for the first of the `partitions`."""
+    """One problem of tiered storage, with all brokers and partitions that report it.
+
+    `kind` is read, upload or purge. `reason` is the message for the first of the `partitions`.
+    """
 
     kind: str
     reason: str
@@ -47,7 +50,7 @@ class RemoteProblem:
 
 
 def remote_problems(connection: Connection) -> list[RemoteProblem]:
-    """Best effort: a broker that does not respond, or a user without permission, contributes nothing."""
+    """Ask every broker for its problems with tiered storage. Skip brokers that fail or deny the request."""
     responses = {}
     with suppress(MoldauError, OSError), BrokerPool(connection.with_timeout_at_most(PROBE_TIMEOUT_S)) as brokers:
         for node_id in sorted(brokers.nodes()):
@@ -57,7 +60,7 @@ def remote_problems(connection: Connection) -> list[RemoteProblem]:
 
 
 def grouped_problems(responses: Mapping[int, DescribeLogDirsResponse]) -> list[RemoteProblem]:
-    """The problems in the responses of brokers. Those of readers come first."""
+    """Group the remote storage errors in the brokers' responses by kind and message, with read errors first."""
     reports: list[tuple[str, int, int, RemoteStorageError]] = []
     for node_id, response in responses.items():
         reports += [("", -1, node_id, error) for error in response.remote_errors]
@@ -74,5 +77,5 @@ def grouped_problems(responses: Mapping[int, DescribeLogDirsResponse]) -> list[R
     return [
         RemoteProblem(_KINDS[kind], reason, sorted(brokers), list(partitions))
         for (kind, _), (reason, brokers, partitions) in groups.items()
-        if kind in _KINDS  # a later release may have more
+        if kind in _KINDS  # a later release may report more kinds
     ]

@@ -1,6 +1,6 @@
-"""What `cluster health` and `doctor` need besides Metadata: damaged replicas, and which topics are compacted.
+"""Finds damaged replicas and compacted topics for `moldau cluster health` and `moldau doctor`.
 
-Both are best effort. A broker that does not respond, or a user without permission, contributes nothing.
+The lookups are best effort. A broker that does not respond, or that denies the request, is skipped.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from moldau.core.protocol.messages.describe_configs import DAMAGED_REPLICAS
 
 @dataclass(frozen=True, slots=True)
 class DamagedReplica:
-    """A replica that is damaged, or is being copied again because it was."""
+    """A replica that is damaged, or that is being copied again after damage."""
 
     broker: int
     topic: str
@@ -32,27 +32,30 @@ class DamagedReplica:
 
 
 def damaged_replicas(connection: Connection) -> list[DamagedReplica]:
-    """The damaged replicas of all running brokers. Apache Kafka reports none."""
-    found: list[DamagedReplica] = []
+    """Return the damaged replicas of all running brokers. Apache Kafka reports none."""
+    damaged: list[DamagedReplica] = []
     with suppress(MoldauError, OSError), _brokers(connection) as brokers:
         for node_id in sorted(brokers.nodes()):
             with suppress(MoldauError, OSError):
                 for setting in describe_broker_configs(brokers, node_id, [DAMAGED_REPLICAS]):
-                    found += [DamagedReplica(node_id, **each) for each in json.loads(setting.value or "[]")]
-    return found
+                    damaged += [DamagedReplica(node_id, **entry) for entry in json.loads(setting.value or "[]")]
+    return damaged
 
 
 def compacted_topics(connection: Connection, names: Iterable[str]) -> set[str]:
-    """Those of `names` whose cleanup.policy includes compact."""
+    """Return the topics in `names` that are compacted, or an empty set if the lookup fails."""
     if topics := list(names):
         with suppress(MoldauError, OSError), _brokers(connection) as brokers:
             results = describe_configs(brokers.any, TOPIC_RESOURCE, topics, ["cleanup.policy"])
-            return {each.resource_name for each in results for row in each.configs if "compact" in (row.value or "")}
+            return {topic.resource_name for topic in results for row in topic.configs if "compact" in (row.value or "")}
     return set()
 
 
 def unclean_election_hint(topic: str | None = None, partition: int | None = None) -> str:
-    """What to do about a leaderless partition whose running replicas are not eligible. Without a topic: about all."""
+    """Return advice for a leaderless partition that has no eligible replica running.
+
+    Without `topic`, the suggested command covers all partitions.
+    """
     which = "" if topic is None else f" --topic {topic} --partition {partition}"
     return (
         "no running replica is known to have all records: start the other brokers, or accept a possible loss with "
@@ -61,5 +64,5 @@ def unclean_election_hint(topic: str | None = None, partition: int | None = None
 
 
 def _brokers(connection: Connection) -> BrokerPool:
-    """A frozen broker must not hold a health check up for the whole timeout."""
+    """Return a broker pool with a short timeout, so that a frozen broker does not hold up a health check."""
     return BrokerPool(connection.with_timeout_at_most(PROBE_TIMEOUT_S))

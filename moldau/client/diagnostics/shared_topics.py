@@ -18,7 +18,11 @@ _DENIED_CHANGE = re.compile(r"requires \S*(?:write|alter|delete)\S* on topic (?!
 
 
 def share_aware_advice(connection: Connection, error_text: str, advice: str) -> str:
-    """Return the `advice` to grant an ACL, or what applies instead if the error is about a shared topic."""
+    """Return the advice for an authorization error.
+
+    This is normally `advice`, which suggests an ACL. If the denied topic is shared by another tenant, no ACL helps, and
+    the result says that the topic is read-only.
+    """
     denied = _DENIED_CHANGE.search(error_text)
     if denied is None:
         return advice

@@ -1,8 +1,8 @@
-"""Moldau's programs name the limit in their log and status, even if the error has no text.
+"""Finds the tenant limit that may have caused an error, so that a program can name it in its log.
 
-librdkafka and aiokafka show only the code of a rejected Produce, and some responses have no field for a text. A
-tenant's users cannot read the broker's log, so the program looks up the tenant's usage. Without `describe-configs` on
-the virtual cluster, it names all limits that can cause the error.
+librdkafka and aiokafka show only the code of a rejected Produce, and some responses have no field for a message. A
+tenant's users cannot read the broker's log, so the tenant's usage is looked up. If the user may not read the usage, all
+limits that can cause the error are named.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from moldau.core.base.errors import MoldauError
 from moldau.security.tenants.limit_reached import LimitReached, limit_in
 from moldau.security.tenants.settings import TOPIC_MAX
 
-_LOOKUP_S = 5.0  # at most, per request: it delays the report of the error
+_LOOKUP_S = 5.0  # the timeout per request; short, because the lookup delays the error
 _NEXT_STEP = "Free some, or ask for a higher limit"
 _NEXT_STEP_FOR_IDS = "Ask for a higher limit: unused ids expire only after 30 minutes, transactional ones after days"
 _THROTTLED = "its producers were throttled. Send less at once, raise message.timeout.ms, or ask for a higher limit"
@@ -26,7 +26,7 @@ _STORAGE, _GROUPS, _PRODUCER_IDS, _PARTITIONS = "max.storage.bytes", "max.groups
 _REMOTE_STORAGE = "max.remote.storage.bytes"
 _MESSAGE_BYTES = TOPIC_MAX + "max.message.bytes"
 _PRODUCE_RATE = "max.produce.bytes.per.second"
-# By a part of librdkafka's text or of an error's name, which is all that is left of an error that a layer has wrapped.
+# The limits that can cause an error, by a fragment of its text or name. A wrapped error has no code to match.
 _SUSPECTS = {
     "policy violation": (_STORAGE, _REMOTE_STORAGE, _GROUPS, _PRODUCER_IDS),
     "group has reached maximum size": (_GROUPS,),
@@ -34,16 +34,18 @@ _SUSPECTS = {
     "group authorization failed": (_GROUPS,),
     "cluster authorization failed": (_PRODUCER_IDS,),
     "transactional id authorization failed": (_PRODUCER_IDS,),
-    "unknown topic": (_PARTITIONS,),  # one that cannot be created automatically
+    "unknown topic": (_PARTITIONS,),  # automatic creation may have hit the limit
     "does not auto-create": (_PARTITIONS,),
     "message timed out": (_PARTITIONS, _PRODUCE_RATE),
     "broker: message size too large": (_MESSAGE_BYTES,),
-    "an earlier write": (_STORAGE, _REMOTE_STORAGE),  # of a transaction without delivery reports
+    "an earlier write": (_STORAGE, _REMOTE_STORAGE),  # from a transaction without delivery reports
 }
 
 
 def limit_note(connection: Connection, error_text: str) -> str:
-    """A sentence about the limits that may have caused an error; empty if there are none, or if the text names one.
+    """Return a sentence about the tenant limits that may have caused an error.
+
+    The result is empty if no limit applies, or if `error_text` already names the limit.
 
     It asks the cluster only for the errors that limits cause, and never raises.
     """
@@ -67,13 +69,13 @@ def limit_note(connection: Connection, error_text: str) -> str:
 
 
 def with_limit_note(connection: Connection, error_text: str) -> str:
-    """The text of an error, followed by its `limit_note`. Like most such texts, it ends without a period."""
+    """Append a note about tenant limits to an error's text, if any limit may have caused the error."""
     note = limit_note(connection, error_text)
     return f"{error_text.rstrip('.')}. {note.removesuffix('.')}" if note else error_text
 
 
 def unapplied_limit(tenant: TenantDescription) -> str:
-    """A warning if the brokers cannot apply the tenant's limit on remote storage; otherwise empty."""
+    """Return a warning if the brokers cannot enforce the tenant's remote storage limit, or an empty string."""
     if _REMOTE_STORAGE not in tenant.settings or _REMOTE_STORAGE.removeprefix("max.") in tenant.usage:
         return ""
     return (
@@ -83,8 +85,10 @@ def unapplied_limit(tenant: TenantDescription) -> str:
 
 
 def _reached(tenant: TenantDescription, suspects: Sequence[str], *, by_rejections: bool) -> list[str]:
-    """`by_rejections`: if no limit is used up, name those that have rejected requests. The reported usage lags, and a
-    topic is rejected below the limit if not all its partitions fit.
+    """Return a message for each limit in `suspects` that the tenant has reached.
+
+    If none is reached and `by_rejections` is set, return the limits that have rejected requests instead. That can
+    happen because the reported usage lags, or because only some partitions of a new topic would fit.
     """
     full, rejecting = [], []
     for setting in suspects:

@@ -48,8 +48,9 @@ PARTITION_BYTES = 1 << 20
 LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
 NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is asked too
 METADATA_AGE_MAX_S = 1.0  # a stream read trusts a leader for this long after another broker has confirmed it
-DOWNLOAD_POLL_S = 0.02  # a long poll would wait behind that of another caller
-# Connections to one broker. A partition's long polls use its index, and the lanes of stream reads count downwards.
+DOWNLOAD_POLL_S = 0.02  # short polls, because a long poll would queue behind another caller's
+# The ids of the connections to one broker. A partition's long polls use the partition index as their id. Connections
+# for stream reads ("lanes") have ids from FIRST_LANE downwards.
 SHARED = -1
 FIRST_LANE = -2
 NO_OFFSET = -1  # a broker that ignores stream queries rejects it at once
@@ -71,7 +72,10 @@ class FetchedBatches(NamedTuple):
 
 
 class FetchedStreams(NamedTuple):
-    """The results of one or more of the first queries, and their batches in offset order."""
+    """The results of stream queries, with their batches in offset order.
+
+    The broker may answer only the first queries.
+    """
 
     results: list[StreamResult]
     batches: list[RecordBatch]
@@ -85,7 +89,7 @@ class LeaderAndEpoch(NamedTuple):
 
 
 class AsyncTopic:
-    """Call `open` first. Calls may then be concurrent."""
+    """An asyncio client that appends to and reads from one topic. After `open`, calls may be concurrent."""
 
     def __init__(self, connection: Connection, name: str) -> None:
         self.name = name
@@ -102,21 +106,26 @@ class AsyncTopic:
         self._confirmations = 0
         self._watcher: asyncio.Task[None] | None = None
         self._responsive: Address | None = None  # the broker that responded last
-        self._interruptions = 0  # without the closed connections in `_links`
+        self._interruptions = 0  # does not count the closed connections that are still in `_links`
 
     @property
     def interruptions(self) -> int:
-        """The number of closed connections and new leaders. While it stays the same, the log loses no record."""
+        """The number of closed connections and leader changes. While it is unchanged, the log has lost no record."""
         count = self._interruptions
         for link in self._links.values():
             count += link.closed
         return count
 
     async def open(self) -> None:
-        """Fetch the partitions' leaders. Raises NotFound, TopicIdChanged, Unreachable, LoginFailed, KafkaError."""
+        """Fetch the partitions' leaders.
+
+        Raise NotFound if the topic is missing, and TopicIdChanged if it was recreated. A failed request raises
+        Unreachable, LoginFailed or KafkaError.
+        """
         await self._refresh(self._responsive)
 
     async def _refresh(self, first: Address | None) -> None:
+        """Reload the topic's leaders, asking the broker `first` before the others. Ignore outdated leader epochs."""
         request = MetadataRequest([MetadataRequestTopic(name=self.name)], allow_auto_topic_creation=False)
         answer = await self._ask_first(first, request, MetadataResponse)
         nodes = {node.node_id: (node.host, node.port) for node in answer.brokers}
@@ -146,13 +155,16 @@ class AsyncTopic:
             self._responsive = self._other_broker(self._responsive)
 
     def _other_broker(self, than: Address | None) -> Address | None:
-        """The other brokers take turns, because an isolated one responds with stale metadata."""
+        """Return a broker other than `than`, if there is one.
+
+        The choice rotates, because an isolated broker has stale metadata.
+        """
         others = [address for address in self.brokers if address != than]
         self._confirmations += 1
         return others[self._confirmations % len(others)] if others else than
 
     async def ask_controller(self, request: Any, response: type[R]) -> R:
-        """Send a request to the controller that Metadata names. Raises Unreachable, LoginFailed, KafkaError."""
+        """Send a request to the controller that Metadata names. Raise KafkaError if there is no controller."""
         answer = await self.ask_any(MetadataRequest([]), MetadataResponse)
         nodes = {node.node_id: (node.host, node.port) for node in answer.brokers}
         if answer.controller_id not in nodes:
@@ -160,11 +172,14 @@ class AsyncTopic:
         return await (await self._link(nodes[answer.controller_id])).ask(request, response)
 
     async def ask_any(self, request: Any, response: type[R]) -> R:
-        """Send a request that changes nothing to any broker. Raises Unreachable, LoginFailed."""
+        """Send a read-only request to any broker. Raise Unreachable or LoginFailed on failure."""
         return await self._ask_first(self._responsive, request, response)
 
     async def _ask_first(self, first: Address | None, request: Any, response: type[R]) -> R:
-        """The first response of any broker. A frozen one accepts connections, so its time-out is not waited for."""
+        """Send a request to one broker after another, starting with `first`, and return the first response.
+
+        The next broker is asked after a short delay, because a frozen broker accepts connections but never responds.
+        """
         bootstrap = [split_address(server) for server in self._connection.bootstrap.split(",")]
         left = list(dict.fromkeys([*([first] if first else []), *bootstrap, *self.brokers]))
         asked: dict[asyncio.Task[R], Address] = {}
@@ -195,6 +210,7 @@ class AsyncTopic:
         return await (await self._link(address)).ask(request, response)
 
     async def _link(self, address: Address, waiting: int = SHARED) -> AsyncBrokerConnection:
+        """Return the connection with the id `waiting` to a broker. Open it if necessary, once for all callers."""
         key = address, waiting
         link = self._links.get(key)
         if link is not None and not link.closed:
@@ -203,7 +219,7 @@ class AsyncTopic:
         if task is None or task.done():
             task = self._connecting[key] = asyncio.create_task(self._connect(key))
             task.add_done_callback(_discard_outcome)
-        await asyncio.wait([task])  # shared: a caller that is cancelled must not cancel it
+        await asyncio.wait([task])  # unlike `await task`, a cancelled caller does not cancel the shared task
         if task.cancelled():
             raise Unreachable(f"the connection to {address[0]}:{address[1]} was closed")
         return task.result()
@@ -232,7 +248,10 @@ class AsyncTopic:
         wait_s: float = 0,
         lane: int | None = None,
     ) -> R:
-        """Raises Unreachable as soon as another broker leads the partition."""
+        """Send a request to a partition's leader. Raise Unreachable as soon as the leader changes.
+
+        A long poll (`wait_s`) and each `lane` use their own connection, so that they do not delay other requests.
+        """
         which = FIRST_LANE - lane if lane is not None else partition if wait_s else SHARED
         key = partition, leader.address, which
         in_flight = self._in_flight
@@ -253,7 +272,10 @@ class AsyncTopic:
                 in_flight[key] = left
 
     async def _watch_leaders(self) -> None:
-        """Fail the requests that wait for a former leader: if it is frozen or cut off, it will not say so itself."""
+        """Refresh the leaders while requests are in flight, and fail the requests that wait for a former leader.
+
+        A frozen or isolated broker does not report that it has lost the leadership.
+        """
         turn = 0
         while True:
             await asyncio.sleep(LEADER_CHECK_S)
@@ -277,7 +299,7 @@ class AsyncTopic:
     async def append(self, partition: int, batch: bytes) -> int:
         """Append one batch with acks=all and return its base offset.
 
-        Raises KafkaError if it was rejected. After Unreachable it may or may not be in the log.
+        Raise KafkaError if the batch was rejected. After Unreachable, the batch may or may not be in the log.
         """
         leader = self.leaders[partition] or await self._leader(partition)
         data = TopicProduceData(self.name, self.id, [PartitionProduceData(partition, batch)])
@@ -297,16 +319,17 @@ class AsyncTopic:
     async def fetch(
         self, partition: int, offset: int, max_wait_ms: int = 0, *, one_batch: bool = False
     ) -> FetchedBatches:
-        """Committed batches from `offset` on; waits for some up to `max_wait_ms`. Raises Unreachable, KafkaError.
+        """Fetch the committed batches from `offset` on, waiting up to `max_wait_ms` for new records.
 
-        One call at a time may wait for a partition. `one_batch` asks only for the batch at `offset`, committed or not.
-        Records in remote storage are waited for up to the connection's timeout, so an empty result is never a gap.
+        Only one call at a time may wait on a partition. `one_batch` fetches only the batch at `offset`, even if it is
+        uncommitted. The call waits for remote storage up to the connection's timeout, so an empty result is never a
+        gap. Raise Unreachable or KafkaError on failure.
         """
         now, deadline = asyncio.get_running_loop().time, None
         while True:
-            found, is_withheld = await self._fetch_once(partition, offset, max_wait_ms, one_batch=one_batch)
+            fetched, is_withheld = await self._fetch_once(partition, offset, max_wait_ms, one_batch=one_batch)
             if not is_withheld or (deadline is None and offset >= await self._offset(partition, EARLIEST_LOCAL)):
-                return found
+                return fetched
             deadline, max_wait_ms = deadline or now() + self._connection.timeout_s, 0
             if now() > deadline:
                 text = f"offset {offset} of {self.name}-{partition} is still not downloaded from remote storage"
@@ -316,7 +339,7 @@ class AsyncTopic:
     async def _fetch_once(
         self, partition: int, offset: int, max_wait_ms: int, *, one_batch: bool
     ) -> tuple[FetchedBatches, bool]:
-        """Also returns whether the response is empty although `offset` is readable."""
+        """Send one Fetch request. Return the batches, and whether none arrived although `offset` is readable."""
         leader = await self._leader(partition)
         asked = FetchPartition(partition, leader.epoch, offset, partition_max_bytes=1 if one_batch else PARTITION_BYTES)
         request = FetchRequest(
@@ -340,15 +363,15 @@ class AsyncTopic:
     async def fetch_streams(
         self, partition: int, queries: list[StreamQueryData], lane: int = 0, wait_s: float = 0
     ) -> FetchedStreams | None:
-        """Ask for single streams; None if the leader ignores such queries. Raises Unreachable, KafkaError.
+        """Fetch the batches of individual event streams. Return None if the leader does not support stream queries.
 
-        Each `lane` is a connection without appends. The broker waits up to `wait_s` for open transactions, which
-        delays the other responses of the lane.
+        `lane` selects one of several connections that carry no appends. The broker waits up to `wait_s` for open
+        transactions, which delays other responses on that connection. Raise Unreachable or KafkaError on failure.
         """
         leader = await self._leader(partition)
         now = asyncio.get_running_loop().time()
         if len(self.brokers) > 1 and now > self._confirmed_at + METADATA_AGE_MAX_S:
-            await self._refresh(self._other_broker(leader.address))  # a deposed leader may not know it
+            await self._refresh(self._other_broker(leader.address))  # a former leader may think that it still leads
             self._confirmed_at = now
             leader = await self._leader(partition)
         asked = FetchPartition(partition, leader.epoch, NO_OFFSET, partition_max_bytes=PARTITION_BYTES)
@@ -380,14 +403,15 @@ class AsyncTopic:
         return FetchedStreams(answer.stream_results, batches, data.high_watermark, data.log_start_offset)
 
     async def end(self, partition: int) -> int:
-        """The last stable offset. Raises Unreachable, KafkaError."""
+        """Return a partition's last stable offset. Raise Unreachable or KafkaError on failure."""
         return await self._offset(partition, LATEST)
 
     async def start(self, partition: int) -> int:
-        """The log start offset. Raises Unreachable, KafkaError."""
+        """Return a partition's log start offset. Raise Unreachable or KafkaError on failure."""
         return await self._offset(partition, EARLIEST)
 
     async def _offset(self, partition: int, when: int) -> int:
+        """Look up a partition's offset for the ListOffsets timestamp `when`, such as LATEST."""
         leader = await self._leader(partition)
         asked = ListOffsetsTopic(self.name, [ListOffsetsPartition(partition, -1, when)])
         request = ListOffsetsRequest(-1, READ_COMMITTED, [asked])
@@ -400,6 +424,7 @@ class AsyncTopic:
         return part.offset
 
     def _failed(self, partition: int, code: int) -> None:
+        """Forget a partition's cached leader if the error `code` suggests that it is outdated."""
         if ErrorCode(code).retriable:  # another broker may lead
             self.leaders[partition] = None
         if code == ErrorCode.UNKNOWN_LEADER_EPOCH:  # the cluster may have been restored from a backup

@@ -1,4 +1,4 @@
-"""The record batches that the event store appends and reads. Pure, and written for speed.
+"""Encodes and decodes the event store's record batches. The code does no I/O, and is written for speed.
 
 An event is a record with its stream as the key, its JSON as the value, and these headers:
 
@@ -43,12 +43,12 @@ TRACE_HEADER = b"traceparent"
 
 _RECORD_BYTES_MIN = 7
 _TIMESTAMP_BYTES = 10
-_SHARED_HEADERS_FROM = 3  # further records in a batch, from which comparing headers pays
+_SHARED_HEADERS_FROM = 3  # reusing parsed headers pays off if at least this many records follow
 _VERSION_DIGITS_MAX = 18
 
 
 class EventRecord(NamedTuple):
-    """An event in a batch. `version` is 0 where it has none."""
+    """An event as it is stored in a record. `version` is 0 if the record has no version."""
 
     offset: int
     time_ms: int
@@ -62,7 +62,7 @@ class EventRecord(NamedTuple):
 
 
 class DatedEvent:
-    """A base class for an event that brings its own id and time, which must not be later than its batch."""
+    """A base class for events that carry their own id and time. The time must not be after the batch's time."""
 
     time_ms: int
     id: str
@@ -72,6 +72,7 @@ _varint = lru_cache(maxsize=2048)(zigzag)
 
 
 def _octets(data: bytes) -> bytes:
+    """Return `data` prefixed with its length as a varint."""
     return _varint(len(data)) + data
 
 
@@ -82,6 +83,7 @@ _TYPE, _VERSION, _ID, _TRACE, _METADATA, _EXPECT = map(
 
 @lru_cache(maxsize=256)
 def _type_header(type: str) -> bytes:
+    """Return the encoded `moldau.type` header for an event type."""
     return _TYPE + _octets(type.encode())
 
 
@@ -93,10 +95,11 @@ def encode_events(
     checks: Mapping[str, int] | None = None,
     receipt_id: str = "",
 ) -> bytes:
-    """One batch from (stream, expected version, events), with events as (type, JSON, metadata).
+    """Encode the events of one or more streams as one record batch.
 
-    `checks`: the versions that other streams must have. They are stored with the last record. `receipt_id`
-    replaces `id` in receipts.
+    Each write is (stream, expected version, events), and each event is (type, JSON, metadata). `checks` has the
+    versions that other streams must have, and is stored in the last record. Events in receipt streams get `receipt_id`
+    instead of `id`.
     """
     shared = [_ID + _octets(id.encode())] if id else []
     if trace:
@@ -108,12 +111,12 @@ def encode_events(
     number = 0
     for stream, expected, events in writes:
         key = _octets(stream.encode())
-        own = [_ID + _octets(receipt_id.encode())] if receipt_id and stream.startswith(RECEIPT_PREFIX) else shared
+        extra = [_ID + _octets(receipt_id.encode())] if receipt_id and stream.startswith(RECEIPT_PREFIX) else shared
         for version, event in enumerate(events, expected + 1):
             type, data, metadata = event
             digits = b"%d" % (DELETED_VERSION if type == DELETED_TYPE else version)
-            headers = [_type_header(type), _VERSION + _octets(digits), *own]
-            start = b"\0\0"  # the attributes, and the time of the batch
+            headers = [_type_header(type), _VERSION + _octets(digits), *extra]
+            start = b"\0\0"  # the attributes, and a timestamp delta of 0
             if isinstance(event, DatedEvent):
                 start, headers[2:] = b"\0" + zigzag(event.time_ms - now_ms), [_ID + _octets(event.id.encode())]
             if metadata:
@@ -132,14 +135,14 @@ def encode_events(
 def encode_append(
     stream: str, expected: int, events: Sequence[tuple[str, bytes, bytes]], id: str, now_ms: int, trace: str = ""
 ) -> bytes:
-    """As `encode_events` for one stream, with a fast path for one event."""
+    """Encode the events of one stream as a record batch. A single plain event takes a fast path."""
     if len(events) != 1 or events[0][2] or trace or not id:
         return encode_events([(stream, expected, events)], id, now_ms, trace)
     ((type, data, _),) = events
-    key, version, own = stream.encode(), b"%d" % (expected + 1), id.encode()
+    key, version, append_id = stream.encode(), b"%d" % (expected + 1), id.encode()
     body = b"".join((
         b"\0\0\0", _varint(len(key)), key, _varint(len(data)), data, b"\x06", _type_header(type),
-        _VERSION, _varint(len(version)), version, _ID, _varint(len(own)), own,
+        _VERSION, _varint(len(version)), version, _ID, _varint(len(append_id)), append_id,
     ))  # fmt: skip
     records = _varint(len(body)) + body
     length = HEADER_SIZE - LENGTH_FROM + len(records)
@@ -147,7 +150,7 @@ def encode_append(
 
 
 def as_transactional(batch: bytes, producer_id: int, epoch: int, sequence: int) -> tuple[bytes, int]:
-    """The batch as a transactional producer sends it, and its number of records."""
+    """Mark a batch as transactional and set its producer fields. Return the batch and its record count."""
     *start, attributes, delta, first_ms, last_ms, _, _, _, count = HEADER.unpack_from(batch)
     sender = producer_id, epoch, sequence
     head = HEADER.pack(*start, attributes | TRANSACTIONAL, delta, first_ms, last_ms, *sender, count)
@@ -155,12 +158,13 @@ def as_transactional(batch: bytes, producer_id: int, epoch: int, sequence: int) 
 
 
 def _with_checksum(head: bytes, records: bytes) -> bytes:
+    """Join a batch header and its records, and fill in the CRC."""
     covered = head[CRC_FROM:] + records
     return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered
 
 
 def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Iterator[EventRecord]:
-    """The events of a batch, or those of the streams in `keys`. Raises CorruptData for a malformed record."""
+    """Yield the events of a batch, or only those of the streams in `keys`. Raise CorruptData for a malformed record."""
     data = bytes(batch.data()[HEADER_SIZE:])
     if batch.codec:
         data = decompress(batch.codec, data, MAX_DECOMPRESSED)
@@ -169,7 +173,8 @@ def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Ite
     base_offset, base_timestamp = batch.base_offset, batch.base_timestamp
     stamp = batch.max_timestamp if batch.is_append_time else None
     position, count = 0, batch.count
-    before = after = b""  # the last record's headers around its version: the events of one append share them
+    # The previous record's header bytes before and after its version. The events of one append often share them.
+    before = after = b""
     for number in range(count):
         try:
             length, position = read_zigzag(data, position)
@@ -201,7 +206,10 @@ def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Ite
 
 
 def _around_version(headers: bytes, type: str, version: int) -> tuple[bytes, bytes]:
-    """The bytes before and after the version's value. Empty unless the headers are in the order that we write."""
+    """Split encoded headers into the bytes before and after the version's value.
+
+    Both parts are empty if the headers are not in the order that `encode_events` writes.
+    """
     before = headers[:1] + _type_header(type) + _VERSION
     start = before + _octets(b"%d" % version)
     after = headers[len(start) :]
@@ -209,7 +217,7 @@ def _around_version(headers: bytes, type: str, version: int) -> tuple[bytes, byt
 
 
 def _version_between(data: bytes, position: int, stop: int, before: bytes, after: bytes) -> int:
-    """The version in headers that differ from known ones in nothing else; otherwise 0."""
+    """Return the version if the encoded headers consist of `before`, a version and `after`. Otherwise return 0."""
     if data.startswith(before, position) and data.endswith(after, position, stop):
         position += len(before)
         digits = data[position + 1 : stop - len(after)]
@@ -219,6 +227,7 @@ def _version_between(data: bytes, position: int, stop: int, before: bytes, after
 
 
 def _take(data: bytes, position: int) -> tuple[bytes, int]:
+    """Read a length-prefixed field, and return its bytes and the next position. Null is read as empty."""
     size = data[position]
     if size & 0x81:  # longer than 63 bytes, or null
         size, position = read_zigzag(data, position)
@@ -232,6 +241,7 @@ def _take(data: bytes, position: int) -> tuple[bytes, int]:
 
 
 def _read_headers(data: bytes, position: int) -> tuple[str, int, str, str, bytes]:
+    """Decode a record's headers into the event's (type, version, id, trace, metadata)."""
     count, position = read_zigzag(data, position)
     type, version, id, trace, metadata = "", 0, "", "", b""
     for _ in range(count):

@@ -1,7 +1,7 @@
 """The transactional producers of one process, for transactions that run at the same time.
 
-Their ids are drawn at random from `TOPIC-txn-0` to `TOPIC-txn-9999`, so the coordinators never hold more, however often
-processes start. Two processes that draw the same id fence each other once, and the loser draws again.
+Transactional ids are drawn at random from `TOPIC-txn-0` to `TOPIC-txn-9999`. This limits how many ids the coordinators
+store, no matter how often processes start. If two processes draw the same id, one is fenced and draws again.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ T = TypeVar("T")
 
 
 class ProducerPool:
-    """Belongs to one event loop. Raises ValueError for an invalid `transaction.timeout.ms`."""
+    """A pool of transactional producers for one event loop.
+
+    The constructor raises ValueError for an invalid `transaction.timeout.ms`.
+    """
 
     def __init__(
         self, connection: Connection, topic: AsyncTopic, *, admit: Admit | None = None, size: int = PRODUCERS_MAX
@@ -43,9 +46,10 @@ class ProducerPool:
         self._closed = False
 
     async def run(self, transaction: Callable[[TransactionalProducer], Awaitable[T]]) -> T:
-        """Call `transaction` with a producer of its own, and abort whatever it leaves open.
+        """Call `transaction` with a producer that nobody else is using, and abort the transaction if the call raises.
 
-        Once begun, it runs to its end even if the caller is cancelled: left open, it would block others.
+        A started transaction runs to its end even if the caller is cancelled, because an open transaction blocks
+        others.
         """
         await self._slots.acquire()
         task = asyncio.create_task(self._run(transaction))
@@ -57,6 +61,7 @@ class ProducerPool:
         return task.result()
 
     async def _run(self, transaction: Callable[[TransactionalProducer], Awaitable[T]]) -> T:
+        """Run `transaction` with an idle or new producer. Return the producer to the pool unless it was fenced."""
         if self._closed:
             raise Unreachable("the client is closed")
         producer = self._idle.pop() if self._idle else self._new_producer()
@@ -81,10 +86,10 @@ class ProducerPool:
         self._running.discard(task)
         self._slots.release()
         if not task.cancelled():
-            task.exception()  # its caller may be gone
+            task.exception()  # marks the exception as retrieved, in case the caller was cancelled
 
     async def close(self) -> None:
-        """Waits for running transactions, as long as they could still commit."""
+        """Wait for running transactions up to the transaction timeout, then close all producers."""
         self._closed = True
         try:
             if self._running:

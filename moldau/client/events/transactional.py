@@ -4,8 +4,8 @@
     await producer.commit()  # or abort()
 
 With transaction version 2 (KIP-890), Produce adds its partition to the transaction and each EndTxn bumps the epoch.
-Before that, a delayed request could reach the next transaction, so the producer takes a new epoch after any request
-whose response it did not see.
+With older versions, a delayed request could become part of the next transaction. The producer therefore takes a new
+epoch after any request that got no response.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 0.002, 0.2
 
 R = TypeVar("R")
 
-# Called with the connection before each Produce request. It raises to keep the request from that broker.
+# A check that gets the connection before each Produce request. It raises to stop the request from being sent.
 Admit = Callable[[AsyncBrokerConnection], Awaitable[None]]
 
 
@@ -46,11 +46,13 @@ class ProducerFenced(KafkaError):
 
 
 class TransactionalProducer:
-    """One transaction at a time. Appends to different partitions may be concurrent, once `init` has returned.
+    """An asyncio producer that runs one transaction at a time.
 
-    `topic` is open and supplies the leaders. The connections are the producer's own, so that its requests never queue
-    after a read that waits for its transaction. The coordinator aborts a transaction after `timeout_ms`, which also
-    limits each request. Every call retries, and raises Unreachable, LoginFailed, ProducerFenced or KafkaError.
+    After `init`, appends to different partitions may be concurrent. `topic` must be open, and supplies the leaders. The
+    producer has its own connections, so that its requests never queue behind a read that waits for its transaction.
+
+    The coordinator aborts a transaction after `timeout_ms`, which also limits each request. Calls retry transient
+    errors, and then raise Unreachable, LoginFailed, ProducerFenced or KafkaError.
     """
 
     def __init__(
@@ -71,13 +73,13 @@ class TransactionalProducer:
         self._steps = TransactionSteps(transactional_id, timeout_ms)
         self._links: dict[Address, AsyncBrokerConnection] = {}
         self._coordinator: Address | None = None
-        self._partitions: set[tuple[str, int]] = set()  # that the open transaction may include
+        self._partitions: set[tuple[str, int]] = set()  # the partitions that the open transaction may include
         self._added: set[tuple[str, int]] = set()
         self._unanswered = 0  # requests of this epoch whose effect is unknown
         self._must_abort = False
 
     async def init(self) -> None:
-        """Take a new epoch. When this returns, any earlier transaction of the id has ended, with all its markers."""
+        """Get a new producer epoch. On return, any earlier transaction with this id has ended completely."""
 
         async def attempt() -> None:
             versions = await self._ask_coordinator(ApiVersionsRequest("moldau", "1"), ApiVersionsResponse, None)
@@ -93,10 +95,10 @@ class TransactionalProducer:
         self.is_ready = True
 
     async def append(self, partition: int, batch: bytes, topic: AsyncTopic | None = None) -> int:
-        """Add a batch without a producer id to the transaction, with acks=all, and return its base offset.
+        """Write a batch in the current transaction with acks=all, and return its base offset.
 
-        `topic`: another open topic, to which `admit` does not apply. After an error, including a ProduceError for a
-        rejected batch, the transaction must be aborted.
+        The batch must not have a producer id yet. `topic` selects another open topic, for which the `admit` check is
+        skipped. After any error, the caller must abort the transaction.
         """
         if not self.is_ready and not self._partitions:
             await self.init()
@@ -117,12 +119,15 @@ class TransactionalProducer:
         return offset
 
     async def commit(self) -> None:
-        """Commit; the markers follow shortly after. After any error the outcome is unknown: a retry may be fenced."""
+        """Commit the transaction. Its markers are written shortly afterwards.
+
+        After any error the outcome is unknown, because a retry can be fenced although the first attempt succeeded.
+        """
         self._require_usable()
         await self._end(self._connection.timeout_s, commit=True)
 
     async def abort(self) -> None:
-        """Abort the open transaction, if any. Raises nothing: if this fails, `init` or the timeout aborts it."""
+        """Abort the open transaction, if any. Errors are ignored: the next `init` or the timeout also aborts it."""
         try:
             if self.is_ready:
                 await self._end(self._timeout_ms / 1000, commit=False)
@@ -132,7 +137,7 @@ class TransactionalProducer:
             self._forget_transaction()
 
     def close(self) -> None:
-        """An open transaction is left to its timeout."""
+        """Close the connections. An open transaction stays open until it times out."""
         self.is_ready = False
         self._forget_transaction()
         while self._links:
@@ -150,6 +155,7 @@ class TransactionalProducer:
         self._partitions, self._added, self._must_abort = set(), set(), False
 
     async def _produce(self, topic: AsyncTopic, partition: int, batch: bytes) -> int:
+        """Make one attempt to write a transactional batch to the partition's leader, and return its base offset."""
         if not self._steps.is_tv2 and (topic.name, partition) not in self._added:
             step = self._steps.add_partitions([(topic.name, partition)])
             self._check(add_partitions_error(await self._ask_coordinator(*step)))
@@ -177,6 +183,7 @@ class TransactionalProducer:
         return result.base_offset
 
     async def _end(self, timeout_s: float, *, commit: bool) -> None:
+        """Commit or abort the open transaction with EndTxn, retrying for up to `timeout_s`."""
         if not self._partitions:
             return
         step = self._steps.end(commit=commit)
@@ -196,6 +203,7 @@ class TransactionalProducer:
         self.is_ready = not self._unanswered
 
     def _check(self, error_code: int) -> None:
+        """Raise ProducerFenced or KafkaError for an error code. Forget the coordinator if it may have moved."""
         if not error_code:
             return
         code = ErrorCode(error_code)
@@ -211,9 +219,9 @@ class TransactionalProducer:
         address = self._coordinator
         if address is None:
             asked = FindCoordinatorRequest(key_type=TRANSACTION_KEY, coordinator_keys=[self.transactional_id])
-            (found,) = (await self._topic.ask_any(asked, FindCoordinatorResponse)).coordinators
-            self._check(found.error_code)
-            address = self._coordinator = found.host, found.port
+            (coordinator,) = (await self._topic.ask_any(asked, FindCoordinatorResponse)).coordinators
+            self._check(coordinator.error_code)
+            address = self._coordinator = coordinator.host, coordinator.port
         try:
             return await self._ask(await self._link(address), request, response, version)
         except Unreachable:
@@ -233,6 +241,7 @@ class TransactionalProducer:
         return link
 
     async def _ask(self, link: AsyncBrokerConnection, request: Any, response: type[R], version: int | None) -> R:
+        """Send a request, and count it as unanswered until its response arrives."""
         self._unanswered += 1
         result = await link.ask(request, response, version=version)
         self._unanswered = max(0, self._unanswered - 1)

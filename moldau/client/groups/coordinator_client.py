@@ -32,9 +32,10 @@ _STATES = {"preparingrebalance": "preparing-rebalancing", "completingrebalance":
 
 
 class CoordinatorClient:
-    """Retries until the connection's timeout. Raises LoginFailed, or KafkaException as the other calls of `Admin` do.
+    """Sends requests to a group's coordinator, and retries until the connection's timeout.
 
-    `check` is called with the seconds waited before each retry, and raises if waiting cannot help.
+    Failures are raised as LoginFailed or, like those of `Admin`, as KafkaException. Before each retry, `check` is
+    called with the seconds waited so far. It raises if waiting cannot help.
     """
 
     def __init__(self, connection: Connection, check: Callable[[float], None]) -> None:
@@ -47,7 +48,7 @@ class CoordinatorClient:
         return replace(description, state=_STATES.get(description.state, description.state))
 
     def committed(self, group: str, *, stable: bool) -> dict[PartitionKey, tuple[int, str]]:
-        """Return each offset with its metadata. `stable` waits for open transactions."""
+        """Return a group's committed offsets with their metadata. `stable` makes it wait for open transactions."""
 
         def fetch(link: BrokerConnection, _node_id: int) -> dict[PartitionKey, tuple[int, str]]:
             response = link.ask(OffsetFetchRequest(group, None, require_stable=stable), OffsetFetchResponse, _ONE_GROUP)
@@ -64,7 +65,7 @@ class CoordinatorClient:
         return self._ask(group, fetch)
 
     def commit(self, group: str, offsets: Mapping[PartitionKey, int], metadata: Mapping[PartitionKey, str]) -> None:
-        """Set committed offsets of a group without members. Raises the first error of a partition."""
+        """Set the committed offsets of a group that has no members. Raise if any partition is rejected."""
         # Without a terminating NUL, confluent-kafka's consumer reads past the end of the metadata.
         terminated = {key: f"{text}\0" for key, text in metadata.items()}
 
@@ -85,6 +86,7 @@ class CoordinatorClient:
         self._ask(group, send)
 
     def _ask(self, group: str, ask: Callable[[BrokerConnection, int], T]) -> T:
+        """Call `ask` with the connection and node id of a group's coordinator. Retry transient errors."""
         began_s = time.monotonic()
         while True:
             try:

@@ -1,7 +1,7 @@
-"""Queues the jobs of a share group's dead letters again.
+"""Writes the failed jobs in a share group's dead-letter topic back to their original partitions.
 
-The progress is the committed offset of a consumer group on the dead-letter topic. It never passes a job that is yet to
-be written, so a crash can queue a job twice, but cannot lose one.
+The progress is stored as the committed offsets of a consumer group on the dead-letter topic. An offset is committed
+only after its job is written, so a crash can queue a job twice but cannot lose one.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 PROGRESS_SUFFIX = "-moldau-retry"
 
 _HEADER_PREFIX = "__dlq.errors."
-_ORIGINAL_PREFIX = _HEADER_PREFIX + "original."  # in a copy, it replaces that prefix in the job's own headers
+_ORIGINAL_PREFIX = _HEADER_PREFIX + "original."  # replaces _HEADER_PREFIX in headers that the job itself had
 _COMMIT_EVERY = 100  # dead letters
 _POLL_S = 0.2
 _FETCH_BYTES = 16 << 10  # a broker returns a larger batch whole
@@ -43,7 +43,8 @@ _CONSUMER = {
     "fetch.wait.max.ms": "10",
 }
 _PRODUCER = {"acks": "all", "linger.ms": "0"}
-# A topic limits the compressed size, so a job that it has accepted may fit only compressed. Every client reads gzip.
+# Tried in order. A topic limits the compressed size, so a large job may fit only when compressed. gzip comes before
+# zstd because every client reads it.
 _COMPRESSIONS: tuple[dict[str, str], ...] = (
     {},
     {"compression.type": "gzip", "compression.level": "9"},
@@ -53,7 +54,11 @@ _TOO_LARGE = (KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.RECORD_LIST_TOO_LARGE)
 
 
 class RetryResult(NamedTuple):
-    """`letter` and `source` are TOPIC-PARTITION@OFFSET. `problem` says why the job cannot be recovered, or is empty."""
+    """The outcome of retrying one dead letter.
+
+    `letter` and `source` have the form TOPIC-PARTITION@OFFSET. `problem` says why the job cannot be recovered, and is
+    empty on success.
+    """
 
     letter: str
     source: str
@@ -61,8 +66,9 @@ class RetryResult(NamedTuple):
 
 
 class DeadLetterRetry(ExitStack):
-    """One run. `prefix` is that of the group's tenant, if an operator runs it: headers have the tenant's own names.
+    """Queues the jobs in a share group's dead letters again. Use it as a context manager, for one run.
 
+    When an operator retries a tenant's group, `prefix` is the tenant's prefix, which the names in the headers lack.
     `overwrite` allows jobs to be written to compacted topics.
     """
 
@@ -78,7 +84,7 @@ class DeadLetterRetry(ExitStack):
     ) -> None:
         super().__init__()
         self.skipped = 0  # records that are not dead letters of this group
-        self.missed = 0  # records that were deleted since the last run, which had not read them
+        self.missed = 0  # dead letters that were deleted before any run read them
         self._warn = warn
         self._connection = connection
         self._cluster = Admin(connection)
@@ -93,7 +99,11 @@ class DeadLetterRetry(ExitStack):
         self._producers: dict[int, Producer] = {}  # by index in _COMPRESSIONS
 
     def run(self, topic: str) -> Generator[RetryResult, None, None]:
-        """Retry the dead letters that the topic has now. Close the result. Stops at a job that cannot be written."""
+        """Retry the dead letters that are in `topic` now, and yield a result for each.
+
+        The caller must close the generator, which commits the progress. Raise MoldauError at a job that cannot be
+        written.
+        """
         (description,) = self._cluster.topics([topic])
         starts = self._cluster.required_offsets(description.keys, latest=False)
         ends = self._cluster.required_offsets(description.keys, latest=True)
@@ -102,10 +112,11 @@ class DeadLetterRetry(ExitStack):
         letters = self._consumer()
         for key, end in sorted(ends.items()):
             stored = RetryProgress.parse(*committed[key]) if key in committed else None
-            if stored is None and has_run:  # the partition was added since
+            if stored is None and has_run:  # the partition was added after the last run
                 stored = RetryProgress(0, description.id)
             start = self._start(key, description.id, stored, starts[key], end)
-            if start.epoch is None and start.offset > starts[key]:  # as after a reset: the next run needs an epoch
+            # After an offset reset there is no leader epoch. The next run needs one to detect a truncation.
+            if start.epoch is None and start.offset > starts[key]:
                 for previous in self._read(letters, key, start.offset - 1, start.offset):
                     start = start.after(start.offset - 1, previous.leader_epoch())
             self._commit(key, start)  # fails before any job is written if the user may not store the progress
@@ -127,7 +138,10 @@ class DeadLetterRetry(ExitStack):
     def _start(
         self, key: PartitionKey, topic_id: str, stored: RetryProgress | None, first: int, end: int
     ) -> RetryProgress:
-        """Where to continue. Warns if that is not where the last run ended."""
+        """Return where to continue in a dead-letter partition that holds the offsets from `first` to `end`.
+
+        Warn if the `stored` progress cannot be used because the log was recreated, truncated or partly deleted.
+        """
         name = f"{key[0]}-{key[1]}"
         if stored is not None and stored.topic_id not in ("", topic_id):
             self._warn(f"{name} was deleted and created again, so it is read from its start")
@@ -152,7 +166,10 @@ class DeadLetterRetry(ExitStack):
         return valid._replace(topic_id=topic_id)
 
     def _validated(self, key: PartitionKey, progress: RetryProgress) -> RetryProgress | None:
-        """The progress up to where the leader's log diverges from what was read, or None if that is unknown."""
+        """Check `progress` against the leader's log, and move it back if the log was truncated.
+
+        Return None if the point of divergence is unknown.
+        """
         if progress.epoch is None:
             return progress
         if not can_log_in(self._connection.settings):
@@ -165,7 +182,10 @@ class DeadLetterRetry(ExitStack):
             self._cluster.commit(self._progress_group, {key: progress.offset}, {key: progress.metadata})
 
     def _retry(self, letter: Message) -> RetryResult | None:
-        """Returns None for a record that is not a dead letter of this group."""
+        """Write the job of one dead letter back to its partition, and return the outcome.
+
+        Return None if the record is not a dead letter of this group.
+        """
         context = _context(letter)
         place, source = f"{letter.topic()}-{letter.partition()}@{letter.offset()}", ""
         try:
@@ -186,7 +206,10 @@ class DeadLetterRetry(ExitStack):
         return RetryResult(place, source)
 
     def _require_uncompacted(self, letter: Message, topic: str) -> None:
-        """A search for a newer record of the key would not be enough: one can arrive just before the job is written."""
+        """Raise MoldauError if the topic is or may be compacted, since a retried job could replace a newer value.
+
+        Searching for a newer record with the key is not enough, because one can arrive just before the job is written.
+        """
         if topic in self._uncompacted:
             return
         risk = "would replace any newer value or tombstone of its key"
@@ -200,6 +223,7 @@ class DeadLetterRetry(ExitStack):
         self._uncompacted.add(topic)
 
     def _stop(self, letter: Message, reason: str) -> MoldauError:
+        """Return the error that stops the run at a dead letter. It explains how to skip that letter."""
         topic, partition, offset = letter.topic(), letter.partition(), letter.offset() or 0
         return MoldauError(
             f"the job of {topic}-{partition}@{offset} {reason}. The next run continues with it; to skip it, run "
@@ -207,10 +231,10 @@ class DeadLetterRetry(ExitStack):
         )
 
     def _prefix_of(self, letter_topic: str, context: Mapping[str, str]) -> str | None:
-        """The prefix that the names in a dead letter's headers lack, or None if it is another group's.
+        """Return the tenant prefix to add to the names in a dead letter, or None if the letter is another group's.
 
-        The group `red.mailers` of a deleted tenant has dead letters that name `mailers`. So does a group that has this
-        very name, and only the topic's id tells them apart.
+        If the tenant `red` was deleted and its data kept, the dead letters of `red.mailers` still name the group
+        `mailers`. A separate group named `mailers` may also exist. The source topic's id shows which group is meant.
         """
         group, topic = context.get("group"), context.get("topic", "")
         if group == self._group:
@@ -220,7 +244,7 @@ class DeadLetterRetry(ExitStack):
         if self._prefix or not separator or group != own_name or not letter_topic.startswith(former):
             return None
         for prefix in (former, ""):
-            if topic and (found := self._topic(prefix + topic)) and found.id == context.get("topic.id"):
+            if topic and (source := self._topic(prefix + topic)) and source.id == context.get("topic.id"):
                 return prefix or None
         raise Unrecoverable(f"it names the group {group}, perhaps of a former tenant {owner}, and its topic is gone")
 
@@ -233,7 +257,11 @@ class DeadLetterRetry(ExitStack):
         return self._topics[name]
 
     def _job(self, letter: Message, context: Mapping[str, str], key: PartitionKey, offset: int) -> Record:
-        """The copy, unless only the original can tell what the job is, or whether its transaction was committed."""
+        """Return the record to queue again for a dead letter. Raise Unrecoverable if there is none.
+
+        The copy in the dead letter is used if possible. The original record is read if there is no copy, or if its
+        transaction was still open when the job failed.
+        """
         if context.get("transaction") == "aborted":
             raise Unrecoverable(ABORTED)
         was_open = "transaction" in context
@@ -257,6 +285,7 @@ class DeadLetterRetry(ExitStack):
         return self._originals[read_committed]
 
     def _read(self, consumer: Consumer, key: PartitionKey, start: int, end: int) -> Iterator[Message]:
+        """Yield the messages of one partition from the offset `start` up to, but not including, `end`."""
         if start >= end:
             return
         consumer.assign([TopicPartition(*key, start)])
@@ -279,9 +308,10 @@ class DeadLetterRetry(ExitStack):
         return record
 
     def _write(self, key: PartitionKey, job: Record) -> str:
-        """Return why the write failed, if it did.
+        """Write a job to a partition. Return the error message, or an empty string on success.
 
-        Each job is written alone, so that none after a failed one is written now and again by the next run.
+        A job that is too large is tried again with compression. Jobs are written one at a time. Otherwise the jobs
+        after a failed one would be written now and again by the next run.
         """
         for compression in range(len(_COMPRESSIONS)):
             error = _send(self._producer(compression), key, job)
@@ -307,6 +337,7 @@ class DeadLetterRetry(ExitStack):
 
 
 def _send(producer: Producer, key: PartitionKey, job: Record) -> KafkaError | None:
+    """Produce one record and wait for its delivery report. Return the error, or None."""
     errors: list[KafkaError | None] = []
     producer.produce(
         key[0],
@@ -322,7 +353,7 @@ def _send(producer: Producer, key: PartitionKey, job: Record) -> KafkaError | No
 
 
 def _context(letter: Message) -> dict[str, str]:
-    """The headers that the broker has added, without their prefix."""
+    """Return the headers that the broker added to a dead letter, without their common prefix."""
     return {
         name.removeprefix(_HEADER_PREFIX): (value or b"").decode(errors="replace")
         for name, value in headers_of(letter)
@@ -331,6 +362,7 @@ def _context(letter: Message) -> dict[str, str]:
 
 
 def _source(prefix: str, context: Mapping[str, str]) -> tuple[PartitionKey, int]:
+    """Return the partition and offset of the original record that a dead letter's headers name."""
     topic, partition, offset = (context.get(name, "") for name in ("topic", "partition", "offset"))
     if not (topic and partition.isdecimal() and offset.isdecimal()):
         raise Unrecoverable("its headers do not name a record")
@@ -338,11 +370,11 @@ def _source(prefix: str, context: Mapping[str, str]) -> tuple[PartitionKey, int]
 
 
 def _own_headers(headers: Headers) -> Headers:
-    """The headers that the job of a dead letter had."""
-    own = []
+    """Return the original job's headers, given the headers of its dead letter."""
+    original = []
     for name, value in headers:
         if name.startswith(_ORIGINAL_PREFIX):
-            own.append((_HEADER_PREFIX + name.removeprefix(_ORIGINAL_PREFIX), value))
+            original.append((_HEADER_PREFIX + name.removeprefix(_ORIGINAL_PREFIX), value))
         elif not name.startswith(_HEADER_PREFIX):
-            own.append((name, value))
-    return own
+            original.append((name, value))
+    return original

@@ -1,7 +1,7 @@
-"""List, describe, commit for and delete groups in our own codec. Rejections are raised as KafkaError.
+"""Lists, describes and deletes groups, and sets their offsets, with our own codec.
 
-All groups of a cluster take only a few requests per broker, so that the console can poll them. Commands and
-workers use `Admin` instead.
+Reading all groups takes only a few requests per broker, so the console can poll them. Commands and workers use `Admin`
+instead. Rejections are raised as KafkaError.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ _CLASSIC_MEMBER = 0  # a member type of ConsumerGroupDescribe
 
 @dataclass(frozen=True, slots=True)
 class GroupsResult:
-    """`silent`: the brokers whose groups are missing, with the reason."""
+    """The groups of a cluster. `silent` gives the reason for each broker whose groups could not be read."""
 
     groups: dict[str, GroupDescription]
     silent: dict[int, str]
@@ -87,7 +87,10 @@ class GroupsResult:
 
 
 def all_groups(brokers: BrokerPool) -> GroupsResult:
-    """Every group that the user may describe. Raises KafkaError, LoginFailed, Unreachable if no broker responds."""
+    """Return every group that the user may describe, with its members and offsets.
+
+    Raise Unreachable only if no broker responds. A rejection raises KafkaError or LoginFailed.
+    """
     groups: dict[str, GroupDescription] = {}
     silent: dict[int, str] = {}
     for node_id in sorted(brokers.nodes()):
@@ -107,17 +110,17 @@ def all_groups(brokers: BrokerPool) -> GroupsResult:
 
 
 def one_group(brokers: BrokerPool, name: str) -> GroupDescription:
-    """One group of any type, with its offsets. Raises NotFound."""
+    """Describe a group of any type, with its offsets. Raise NotFound if it does not exist."""
     link, node_id = coordinator_of(brokers, name)
-    listed = {each.group_id: each for each in link.ask(ListGroupsRequest(), ListGroupsResponse).groups}
-    found = _describe_listed(link, node_id, [listed[name]]) if name in listed else {}
-    if name not in found:
+    listed = {group.group_id: group for group in link.ask(ListGroupsRequest(), ListGroupsResponse).groups}
+    described = _describe_listed(link, node_id, [listed[name]]) if name in listed else {}
+    if name not in described:
         raise NotFound(f"group {name} does not exist")
-    return found[name]
+    return described[name]
 
 
 def describe_group(connection: Connection, name: str, kind: str) -> GroupDescription:
-    """A group that is known to be CLASSIC or CONSUMER, with its members and without its offsets."""
+    """Describe a group of the given `kind` (CLASSIC or CONSUMER), with its members but without its offsets."""
     with BrokerPool(connection) as brokers:
         ((group, code, message),) = _DESCRIBE[kind](*coordinator_of(brokers, name), [name], False)
     raise_for_error(code, message)
@@ -125,7 +128,7 @@ def describe_group(connection: Connection, name: str, kind: str) -> GroupDescrip
 
 
 def describe_any(link: BrokerConnection, node_id: int, name: str) -> GroupDescription:
-    """Describe a group as `describe_group` does, without knowing whether it is CLASSIC or CONSUMER."""
+    """Describe a consumer group whose protocol is unknown. Try the KIP-848 API first, then the classic API."""
     code: int = ErrorCode.UNSUPPORTED_VERSION
     with suppress(UnsupportedApi):
         ((group, code, message),) = _describe_consumer(link, node_id, [name], False)
@@ -136,13 +139,13 @@ def describe_any(link: BrokerConnection, node_id: int, name: str) -> GroupDescri
 
 
 def group_states(connection: Connection) -> dict[str, str]:
-    """The state of every group. librdkafka does not know all states of KIP-848 groups."""
+    """Return the state of every group, including the KIP-848 states that librdkafka does not know."""
     with BrokerPool(connection) as brokers:
         return {group.name: group.state for group in _list_groups(brokers)}
 
 
 def share_groups(brokers: BrokerPool) -> list[GroupDescription]:
-    """The share groups, which librdkafka does not list, without members. Raises the first error of any broker."""
+    """Return all share groups without their members. Raise if any broker fails."""
     return [group for group in _list_groups(brokers) if group.kind == SHARE]
 
 
@@ -159,7 +162,7 @@ def _from_listing(group: ListedGroup, node_id: int) -> GroupDescription:
 
 
 def find_share_group(brokers: BrokerPool, name: str) -> GroupDescription | None:
-    """A share group with its members and offsets. None if it has another type or does not exist."""
+    """Return a share group with its members and offsets, or None if no share group has that name."""
     for _ in range(COORDINATOR_TRIES):
         try:
             link, node_id = coordinator_of(brokers, name)
@@ -178,7 +181,10 @@ def find_share_group(brokers: BrokerPool, name: str) -> GroupDescription | None:
 
 
 def _disabled_share_group(link: BrokerConnection, node_id: int, name: str) -> GroupDescription | None:
-    """After a downgrade of share.version, its groups are listed but cannot be described."""
+    """Return a share group from the coordinator's listing, or None if it is not listed.
+
+    This is the fallback after a downgrade of share.version, when share groups can be listed but not described.
+    """
     for group in link.ask(ListGroupsRequest(), ListGroupsResponse).groups:
         if group.group_id == name and group.group_type.lower() == SHARE:
             return replace(_from_listing(group, node_id), offsets_problem=SHARE_GROUPS_DISABLED)
@@ -186,7 +192,7 @@ def _disabled_share_group(link: BrokerConnection, node_id: int, name: str) -> Gr
 
 
 def coordinator_of(brokers: BrokerPool, group: str) -> tuple[BrokerConnection, int]:
-    """The connection to a group's coordinator, and its node id."""
+    """Return the connection to a group's coordinator, and the coordinator's node id."""
     for _ in range(COORDINATOR_TRIES):
         coordinator = find_coordinator(brokers, GROUP_KEY, group)
         if coordinator.error_code != ErrorCode.COORDINATOR_NOT_AVAILABLE:
@@ -199,13 +205,16 @@ def coordinator_of(brokers: BrokerPool, group: str) -> tuple[BrokerConnection, i
 def _describe_listed(
     link: BrokerConnection, node_id: int, listed: Collection[ListedGroup]
 ) -> dict[str, GroupDescription]:
-    """A group whose description fails keeps its listed state."""
+    """Read the members and offsets of the groups that one broker has listed.
+
+    If a group cannot be described, the result has only what the listing says about it.
+    """
     groups = {group.group_id: _from_listing(group, node_id) for group in listed}
     for kind, describe in _DESCRIBE.items():
         if names := [name for name, group in groups.items() if group.kind == kind]:
             with suppress(UnsupportedApi):
-                found = describe(link, node_id, names, True)
-                groups.update((each.name, each) for each, code, _ in found if not code and each.state != "dead")
+                results = describe(link, node_id, names, True)
+                groups.update((group.name, group) for group, code, _ in results if not code and group.state != "dead")
     wanted = [name for name, group in groups.items() if group.kind in (CLASSIC, CONSUMER, STREAMS)]
     for name, committed in _committed(link, wanted).items():
         groups[name] = replace(groups[name], committed=committed)
@@ -215,6 +224,7 @@ def _describe_listed(
 
 
 def _describe_classic(link: BrokerConnection, node_id: int, names: list[str], operations: bool) -> _Results:
+    """Yield (description, error code, error message) for each named classic group."""
     for group in link.ask(DescribeGroupsRequest(names, operations), DescribeGroupsResponse).groups:
         members = tuple(
             MemberDescription(
@@ -234,6 +244,7 @@ def _describe_classic(link: BrokerConnection, node_id: int, names: list[str], op
 
 
 def _describe_consumer(link: BrokerConnection, node_id: int, names: list[str], operations: bool) -> _Results:
+    """Yield (description, error code, error message) for each named KIP-848 consumer group."""
     for group in link.ask(ConsumerGroupDescribeRequest(names, operations), ConsumerGroupDescribeResponse).groups:
         members = tuple(
             MemberDescription(
@@ -253,6 +264,7 @@ def _describe_consumer(link: BrokerConnection, node_id: int, names: list[str], o
 
 
 def _describe_share(link: BrokerConnection, node_id: int, names: list[str], operations: bool) -> _Results:
+    """Yield (description, error code, error message) for each named share group."""
     for group in link.ask(ShareGroupDescribeRequest(names, operations), ShareGroupDescribeResponse).groups:
         members = tuple(
             MemberDescription(
@@ -270,7 +282,7 @@ def _describe_share(link: BrokerConnection, node_id: int, names: list[str], oper
 
 
 def _with_epochs(group: Any, kind: str, node_id: int, members: tuple[MemberDescription, ...]) -> GroupDescription:
-    """`group` is the DescribedGroup of a consumer group or a share group."""
+    """Convert the DescribedGroup of a KIP-848 group or a share group to a GroupDescription."""
     return GroupDescription(
         *(group.group_id, group.group_state.lower(), kind, node_id, group.assignor_name, members),
         operations=group.authorized_operations,
@@ -283,12 +295,13 @@ _DESCRIBE = {CLASSIC: _describe_classic, CONSUMER: _describe_consumer, SHARE: _d
 
 
 def _classic_assignment(member: DescribedGroupMember) -> tuple[PartitionKey, ...]:
+    """Decode the partitions that are assigned to a member of a classic consumer group."""
     data = bytes(member.member_assignment)
     if not data:  # during a rebalance
         return ()
     version = min(int.from_bytes(data[:2], "big"), _ASSIGNMENT_VERSION)
     assignment, _ = decoder(ConsumerProtocolAssignment, version)(data, 2, len(data))
-    return tuple(sorted((each.topic, part) for each in assignment.assigned_partitions for part in each.partitions))
+    return tuple(sorted((entry.topic, part) for entry in assignment.assigned_partitions for part in entry.partitions))
 
 
 def _consumer_assignment(assignment: Assignment | ShareAssignment) -> tuple[PartitionKey, ...]:
@@ -296,7 +309,7 @@ def _consumer_assignment(assignment: Assignment | ShareAssignment) -> tuple[Part
 
 
 def _committed(link: BrokerConnection, names: list[str]) -> dict[str, dict[PartitionKey, int]]:
-    """The committed offsets of each group. Groups that the user may not describe are omitted."""
+    """Return the committed offsets of each group. Omit groups that the user may not describe."""
     if not names:
         return {}
     asked = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(name, topics=None) for name in names])
@@ -314,6 +327,7 @@ def _committed(link: BrokerConnection, names: list[str]) -> dict[str, dict[Parti
 
 
 def _with_share_configs(link: BrokerConnection, groups: Mapping[str, GroupDescription]) -> dict[str, GroupDescription]:
+    """Return the share groups with their configs added, where the user may read the configs."""
     # A denied request would be audited at every poll.
     names = [name for name, group in groups.items() if is_authorized(group.operations, AclOperation.DESCRIBE_CONFIGS)]
     configs = own_group_configs(link, names)
@@ -321,10 +335,11 @@ def _with_share_configs(link: BrokerConnection, groups: Mapping[str, GroupDescri
 
 
 def _with_share_offsets(link: BrokerConnection, groups: Mapping[str, GroupDescription]) -> Iterator[GroupDescription]:
+    """Yield the share groups with their start offsets and lags added, or with the reason why that failed."""
     request = DescribeShareGroupOffsetsRequest([DescribeShareGroupOffsetsRequestGroup(name, None) for name in groups])
     try:
         response = link.ask(request, DescribeShareGroupOffsetsResponse)
-    except (Unreachable, UnsupportedApi) as error:  # it also waits for other brokers: the share coordinators
+    except (Unreachable, UnsupportedApi) as error:  # this request also depends on the share coordinators
         yield from (replace(group, offsets_problem=str(error)) for group in groups.values())
         return
     for group in response.groups:
@@ -341,10 +356,13 @@ def _with_share_offsets(link: BrokerConnection, groups: Mapping[str, GroupDescri
 
 
 def commit(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int]) -> None:
-    """Commit offsets for an empty group. Raises the first partition's error; the other offsets are committed."""
+    """Commit offsets for a group without members.
+
+    If some are rejected, the rest are still committed and the first error is raised.
+    """
     for _ in range(COORDINATOR_TRIES):
         response = send_commit(coordinator_of(brokers, group)[0], group, offsets, {})
-        if not any(part.error_code in _COORDINATOR_NOT_READY for each in response.topics for part in each.partitions):
+        if not any(part.error_code in _COORDINATOR_NOT_READY for topic in response.topics for part in topic.partitions):
             break
         time.sleep(COORDINATOR_WAIT_S)
     for topic_response in response.topics:
@@ -371,7 +389,7 @@ _HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERAT
 
 
 def delete_group(brokers: BrokerPool, name: str) -> None:
-    """Delete an empty group and its offsets. Raises NotFound."""
+    """Delete an empty group and its offsets. Raise NotFound if the group does not exist."""
     link, _ = coordinator_of(brokers, name)
     for result in link.ask(DeleteGroupsRequest([name]), DeleteGroupsResponse).results:
         if result.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
@@ -381,7 +399,7 @@ def delete_group(brokers: BrokerPool, name: str) -> None:
 
 
 def delete_offsets(brokers: BrokerPool, group: str, keys: Iterable[PartitionKey]) -> None:
-    """Delete committed offsets. Raises the first partition's error; the other offsets are deleted."""
+    """Delete committed offsets. If some are rejected, the rest are still deleted and the first error is raised."""
     topics: dict[str, list[OffsetDeleteRequestPartition]] = {}
     for topic, partition in keys:
         topics.setdefault(topic, []).append(OffsetDeleteRequestPartition(partition))

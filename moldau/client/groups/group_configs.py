@@ -1,4 +1,4 @@
-"""The configs of groups, in our own codec. They can be set before a group exists, and they outlive it."""
+"""Reads and alters group configs. They can be set before a group exists, and they outlive the group."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SHARE_PREFIXES = ("share.", "moldau.share.", "errors.deadletterqueue.")  # of th
 
 
 def configured_groups(brokers: BrokerPool) -> list[str]:
-    """The groups that have configs of their own. Raises KafkaError, and UnsupportedApi before Kafka 4.1."""
+    """Return the names of the groups that have configs set. Raise UnsupportedApi before Kafka 4.1."""
     if brokers.any.versions().get(schema_of(ListConfigResourcesRequest).key, (0, 0))[1] < 1:
         raise UnsupportedApi("this cluster cannot list the groups that have configs")
     response = brokers.any.ask(ListConfigResourcesRequest([GROUP_RESOURCE]), ListConfigResourcesResponse)
@@ -31,14 +31,14 @@ def configured_groups(brokers: BrokerPool) -> list[str]:
 
 
 def describe_group_configs(brokers: BrokerPool, group: str) -> list[ConfigDescription]:
-    """Every config of a group, sorted by name, also those for other types of groups. Raises KafkaError."""
+    """Return all configs of a group, sorted by name, including those that apply to other group types."""
     (result,) = describe_configs(brokers.any, GROUP_RESOURCE, [group], details=True)
     raise_for_error(result.error_code, result.error_message, resource=f"group {group}")
     return config_descriptions(result)
 
 
 def own_group_configs(link: BrokerConnection, groups: Sequence[str]) -> dict[str, dict[str, str]]:
-    """The configs that are set for each group. Groups whose configs the user may not describe are omitted."""
+    """Return the configs that are set for each group. Omit groups whose configs the user may not describe."""
     return {
         result.resource_name: {entry.name: entry.value or "" for entry in config_descriptions(result) if entry.own}
         for result in (describe_configs(link, GROUP_RESOURCE, groups, details=True) if groups else ())
@@ -54,7 +54,7 @@ def alter_group_configs(
     *,
     validate_only: bool = False,
 ) -> None:
-    """Set some configs of a group and reset others to their defaults. Raises KafkaError."""
+    """Set some configs of a group and reset others to their defaults. Raise KafkaError on a rejection."""
     try:
         alter_configs(brokers.any, GROUP_RESOURCE, group, setting, removing, validate_only=validate_only)
     except KafkaError as error:

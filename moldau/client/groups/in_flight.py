@@ -1,4 +1,7 @@
-"""Asks the partitions' leaders for share groups' records in flight and counters. Apache Kafka does not report them."""
+"""Asks partition leaders for the in-flight records and delivery counters of share groups.
+
+Apache Kafka does not report them.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,11 @@ BLOCKED_HINT = f"check that the dead-letter topic exists, has {ACCEPTS_DEAD_LETT
 
 
 class InFlight(NamedTuple):
-    """One group's records by partition: those that members hold (None if unknown), and blocked dead letters."""
+    """The in-flight record counts of one share group, by partition.
+
+    `locked` counts the records that members hold, with None if unknown. `blocked` counts the dead letters that cannot
+    be written.
+    """
 
     locked: dict[PartitionKey, int | None]
     blocked: dict[PartitionKey, int]
@@ -34,19 +41,19 @@ class InFlight(NamedTuple):
 
     @property
     def total_counts(self) -> ShareCounts | None:
-        """The sums of all partitions that have reported counts; None if none has."""
+        """The counters summed over all partitions, or None if no partition has reported any."""
         return ShareCounts(*map(sum, zip(*self.counts.values(), strict=True))) if self.counts else None
 
     @property
     def total(self) -> int | None:
-        """The records that members hold; None unless all leaders have reported them."""
+        """The number of records that members hold, or None if a leader has not reported its count."""
         return None if None in self.locked.values() else sum(filter(None, self.locked.values()))
 
 
 def records_in_flight(
     brokers: BrokerPool, groups: Iterable[GroupDescription], silent: Collection[int] = ()
 ) -> dict[str, InFlight]:
-    """Return an entry for each of these share groups. The brokers in `silent` are not asked."""
+    """Return the in-flight record counts of each share group. The brokers in `silent` are not asked."""
     result = {group.name: InFlight(dict.fromkeys(group.partitions), {}, {}, {}) for group in groups}
     leaders = _leaders(brokers, {topic for in_flight in result.values() for topic, _ in in_flight.locked})
     by_leader: dict[int, dict[str, dict[str, list[int]]]] = {}
@@ -55,8 +62,8 @@ def records_in_flight(
             by_leader.setdefault(leaders[topic, index], {}).setdefault(name, {}).setdefault(topic, []).append(index)
     for leader in by_leader.keys() - set(silent):
         with suppress(Unreachable, UnsupportedApi):
-            for some in batched(by_leader[leader].items(), GROUPS_MAX):
-                _add(brokers.node(leader).ask(_request(some), DescribeShareGroupOffsetsResponse), result)
+            for batch in batched(by_leader[leader].items(), GROUPS_MAX):
+                _add(brokers.node(leader).ask(_request(batch), DescribeShareGroupOffsetsResponse), result)
     return result
 
 
@@ -70,6 +77,7 @@ def _leaders(brokers: BrokerPool, topics: Collection[str]) -> dict[PartitionKey,
 
 
 def _request(groups: Iterable[tuple[str, dict[str, list[int]]]]) -> DescribeShareGroupOffsetsRequest:
+    """Build the request for in-flight counts from pairs of a group name and its partitions by topic."""
     request = DescribeShareGroupOffsetsRequest(in_flight_only=True)
     for name, partitions in groups:
         topics = [DescribeShareGroupOffsetsRequestTopic(topic, indexes) for topic, indexes in partitions.items()]
@@ -78,6 +86,7 @@ def _request(groups: Iterable[tuple[str, dict[str, list[int]]]]) -> DescribeShar
 
 
 def _add(response: DescribeShareGroupOffsetsResponse, result: Mapping[str, InFlight]) -> None:
+    """Copy the in-flight counts from a leader's response into `result`, which is keyed by group."""
     for group in response.groups:
         in_flight = result[group.group_id]
         for topic in group.topics:

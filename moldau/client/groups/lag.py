@@ -1,8 +1,8 @@
-"""Consumer lag in records and seconds, for all groups in a few requests.
+"""Computes consumer lag in records and seconds, for all groups in a few requests.
 
-Transaction markers are no lag, and aborted records only for a share group that gets them. Seconds are the age of the
-oldest unread record. They are estimated only for partitions with lag, and cached while the committed offset stays the
-same.
+Transaction markers do not count as lag. Aborted records count only for a share group that receives them. The lag in
+seconds is the age of the oldest unread record. It is estimated only for partitions with lag, and cached while the
+committed offset stays the same.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ _REMOTE_WAIT_MS = 1000  # a lag in seconds is left out if remote storage takes l
 
 @dataclass(frozen=True, slots=True)
 class PartitionLag:
-    """`committed`, `end` and `records` are None if unknown. `lost`: at most so many records were deleted unread.
+    """A group's lag in one partition. `committed`, `end` and `records` are None if unknown.
 
-    `waiting_since_ms`: the timestamp of the next record to read; None without lag.
+    `waiting_since_ms` is the timestamp of the next record to read, or None if there is no lag.
     """
 
     topic: str
@@ -45,14 +45,15 @@ class PartitionLag:
     waiting_since_ms: int | None = None
     start: int | None = None
     from_start: bool = False  # without a committed offset, the group reads from `start`
-    scan: RangeScan | None = None  # of the offsets from the next one that it reads
+    scan: RangeScan | None = None  # counts the records from the group's next offset
     no_record_before: int = 0  # the offsets from `committed` to this one are known to have had no records
-    is_shared: bool = False  # of a share group, so that records after `committed` may be finished
+    is_shared: bool = False  # True for a share group, which may have finished records after `committed`
     share_lag: int | None = None
     gets_aborted: bool | None = False  # None if unknown
 
     @property
     def count(self) -> RecordCount | None:
+        """The number of records that the group still has to process, or None if it is unknown."""
         if self.end is None or (self.committed is None and (self.start is None or not self.from_start)):
             return None
         offset = max(self.committed or 0, self.start or 0)
@@ -67,7 +68,7 @@ class PartitionLag:
 
     @property
     def is_exact(self) -> bool:
-        """Otherwise `records` is an upper bound."""
+        """Whether `records` is an exact count rather than an upper bound."""
         return (count := self.count) is None or count.is_exact
 
     @property
@@ -77,6 +78,7 @@ class PartitionLag:
 
     @property
     def lost(self) -> int:
+        """An upper bound on the number of records that were deleted before the group read them."""
         if self.committed is None or self.start is None or self.share_lag == 0:
             return 0
         return max(0, self.start - max(self.committed, self.no_record_before))
@@ -84,7 +86,7 @@ class PartitionLag:
 
 @dataclass(frozen=True, slots=True)
 class GroupLag:
-    """`unknown`: assigned partitions without a committed offset, and partitions without a leader."""
+    """A group's lag in all its partitions."""
 
     group: GroupDescription
     partitions: tuple[PartitionLag, ...]
@@ -99,6 +101,7 @@ class GroupLag:
 
     @property
     def unknown(self) -> int:
+        """The number of partitions whose lag is unknown, because they have no committed offset or no leader."""
         return sum(part.records is None for part in self.partitions)
 
     @property
@@ -116,7 +119,7 @@ class GroupLag:
         return sum(part.lost for part in self.partitions)
 
     def seconds(self, now_ms: int) -> float | None:
-        """The age of the oldest unread record; 0 without lag, None if unknown."""
+        """Return the age of the oldest unread record in seconds: 0 if there is no lag, or None if it is unknown."""
         since = [part.waiting_since_ms for part in self.partitions if part.waiting_since_ms is not None]
         if since:
             return max(0.0, (now_ms - min(since)) / 1000)
@@ -124,13 +127,16 @@ class GroupLag:
 
 
 class LagReader:
-    """Polls the lag. Times are record timestamps, so they are only as accurate as the producers' clocks."""
+    """Reads the lag of groups, and caches counts and timestamps between polls.
+
+    Times are record timestamps, so they are only as accurate as the producers' clocks.
+    """
 
     def __init__(self) -> None:
         self._times: dict[Position, int] = {}
         self._counter = RecordCounter()
         self._scans: Mapping[Position, RangeScan] = {}
-        self._no_record_before: dict[Position, int] = {}  # by committed offset; it outlasts retention
+        self._no_record_before: dict[Position, int] = {}  # by committed offset; kept after retention deletes the range
 
     def read(
         self,
@@ -140,7 +146,7 @@ class LagReader:
         now_ms: int,
         topics: Iterable[TopicDescription] = (),
     ) -> dict[str, GroupLag]:
-        """The lag of each group, by name. Records are counted in those of `topics` that the user may read."""
+        """Return the lag of each group, by name. Records are counted only in the `topics` that the user may read."""
         keys = {key for group in groups.values() for key in group.partitions}
         ends = partition_offsets(brokers, leaders, keys, LATEST)
         behind = sorted(
@@ -172,7 +178,7 @@ class LagReader:
         }
 
     def _note_gaps(self, behind: Iterable[Position], starts: Mapping[PartitionKey, int]) -> None:
-        """Remember which offsets after a committed one have no records: deleting them loses nothing."""
+        """Remember which offsets after each committed offset hold no records, so that their deletion is no loss."""
         known, self._no_record_before = self._no_record_before, {}
         for key, committed in behind:
             scan, until = self._scans[key, max(committed, starts.get(key, 0))], known.get((key, committed), committed)
@@ -181,16 +187,16 @@ class LagReader:
     def _found_times(
         self, brokers: BrokerPool, leaders: Mapping[PartitionKey, int], waiting: Sequence[Position], now_ms: int
     ) -> dict[Position, int]:
-        """The timestamps of the records at these offsets, from the cache where possible."""
-        found = {position: self._times[position] for position in waiting if position in self._times}
-        rest = [position for position in waiting if position not in found]
+        """Return the timestamps of the records at the `waiting` offsets, from the cache where possible."""
+        timestamps = {position: self._times[position] for position in waiting if position in self._times}
+        rest = [position for position in waiting if position not in timestamps]
         while rest:
             # Groups may be at different offsets of a partition, which a request can name only once.
             asked = dict(reversed(rest))
             times = record_times(lambda at: list_offsets(brokers, leaders, at, wait_ms=_REMOTE_WAIT_MS), asked, now_ms)
-            found.update(((key, asked[key]), ms) for key, ms in times.items())
+            timestamps.update(((key, asked[key]), ms) for key, ms in times.items())
             rest = [(key, offset) for key, offset in rest if asked[key] != offset]
-        return found
+        return timestamps
 
     def _partition(
         self,
@@ -199,6 +205,7 @@ class LagReader:
         starts: Mapping[PartitionKey, int],
         ends: Mapping[PartitionKey, int],
     ) -> PartitionLag:
+        """Build a group's PartitionLag for one partition, from the counts and timestamps of the current poll."""
         committed, start = group.committed.get(key), starts.get(key)
         from_start = committed is None and group.name.startswith(SINK_GROUP_PREFIX)
         if from_start and ends.get(key) == 0:
@@ -232,10 +239,10 @@ def unread_records(
     ends: Mapping[PartitionKey, int],
     share_group: GroupDescription | None = None,
 ) -> dict[PartitionKey, RecordCount]:
-    """The records after one group's committed offsets, in the partitions that have an end offset.
+    """Count the records after a group's committed offsets, in the partitions that `ends` has.
 
-    Of a `share_group`, only the unfinished records count. With a login that only librdkafka supports, they are upper
-    bounds. Raises Unreachable, LoginFailed, KafkaError, ConfigError.
+    For a `share_group`, only unfinished records count. If our codec does not support the login, the counts are upper
+    bounds. Raise Unreachable, LoginFailed, KafkaError or ConfigError on failure.
     """
     counts = {key: RecordCount(0) for key in committed if key in ends}
     behind = {key: offset for key, offset in committed.items() if offset < ends.get(key, 0)}
@@ -257,7 +264,7 @@ def unread_records(
 
 
 def gets_aborted(group: GroupDescription) -> bool | None:
-    """Whether aborted records count as the group's lag. None if a share group's configs could not be read."""
+    """Return whether aborted records count as a group's lag, or None if a share group's configs are unknown."""
     if group.kind != SHARE:
         return False
     if group.share_configs is None:
@@ -268,10 +275,10 @@ def gets_aborted(group: GroupDescription) -> bool | None:
 def unfinished_records(
     scan: RangeScan, offsets: range, share_lag: int | None, with_aborted: bool | None
 ) -> RecordCount:
-    """A share group's lag in a partition, from the records after its start offset and the lag that the broker reports.
+    """Return a share group's lag in one partition. `offsets` runs from the group's start offset to the log end.
 
-    The first includes finished records. The second includes offsets without a record that the group has not reached.
-    If both do, the smaller one is only an upper bound. `offsets` go from the start offset to the end.
+    The result is the smaller of two upper bounds. The count from `scan` includes records that are already finished. The
+    broker's `share_lag` includes offsets that hold no record. If both may be too high, the result is marked as inexact.
     """
     after_start = scan.count(offsets.stop, with_aborted=with_aborted is not False)
     if share_lag is None:
@@ -282,12 +289,13 @@ def unfinished_records(
 
 
 def _next_record(scan: RangeScan, with_aborted: bool = False) -> int:
-    """The first offset that has a record, or may have one."""
+    """Return the first offset in a scan that holds a record or was not fetched yet."""
     first = scan.reached if scan.first is None else scan.first
     return min(first, scan.first_aborted) if with_aborted and scan.first_aborted is not None else first
 
 
 def _next_offsets(group: GroupDescription) -> Mapping[PartitionKey, int]:
+    """Return the offsets that a group reads next. A sink connector starts at 0 where it has not committed."""
     if not group.name.startswith(SINK_GROUP_PREFIX):
         return group.committed
     return {**dict.fromkeys(group.owners, 0), **group.committed}

@@ -1,4 +1,4 @@
-"""Estimates the timestamp of the record at an offset with ListOffsets requests, so it needs no READ permission. Pure.
+"""Estimates the timestamp of the record at an offset. It uses only ListOffsets, so it needs no READ permission.
 
 ListOffsets returns the first record at or after a time, and that record's timestamp. This allows a binary search over
 time. Each round covers all partitions at once.
@@ -24,7 +24,7 @@ _GROWTH = 8
 
 @dataclass(slots=True)
 class _TimestampSearch:
-    """A record before `offset` has the timestamp `low_ms`, and the record at `offset` is older than `high_ms`."""
+    """A binary search for the timestamp of the record at `offset`, which lies between `low_ms` and `high_ms`."""
 
     offset: int
     high_ms: int
@@ -32,7 +32,7 @@ class _TimestampSearch:
     time_ms: int | None = None  # the result
 
     def next_ms(self, now_ms: int) -> int:
-        """The time to ask for."""
+        """Return the timestamp to look up next. Until there is a lower bound, go back in growing steps."""
         age_ms = now_ms - self.high_ms
         if self.low_ms is None:
             return max(0, now_ms - max(_FIRST_AGE_MS, _GROWTH * age_ms))
@@ -40,25 +40,28 @@ class _TimestampSearch:
             return self.low_ms + 1  # the next record is usually the one we look for
         return self.low_ms + (self.high_ms - self.low_ms) // 2
 
-    def learn(self, asked_ms: int, found: OffsetAndTimestamp, now_ms: int) -> None:
+    def learn(self, asked_ms: int, result: OffsetAndTimestamp, now_ms: int) -> None:
+        """Narrow the search with the result of looking up `asked_ms`. Set `time_ms` when the search is done."""
         is_last = self.low_ms is not None and self._is_near(now_ms - self.high_ms)
-        if found.offset == self.offset or (found.offset > self.offset and asked_ms == 0):
-            self.time_ms = max(0, found.timestamp)  # with a higher offset: the first one that compaction left
+        if result.offset == self.offset or (result.offset > self.offset and asked_ms == 0):
+            self.time_ms = max(0, result.timestamp)  # a higher offset is the first record that compaction left
         elif is_last:
             self.time_ms = self.low_ms  # records of one batch often share their time
-        elif found.offset < 0 or found.offset > self.offset:
+        elif result.offset < 0 or result.offset > self.offset:
             self.high_ms = asked_ms
         else:
-            self.low_ms = min(max(asked_ms, found.timestamp), self.high_ms)
+            self.low_ms = min(max(asked_ms, result.timestamp), self.high_ms)
 
     def _is_near(self, age_ms: int) -> bool:
+        """Return whether the search interval is narrow enough for a record of this age."""
         return self.low_ms is not None and self.high_ms - self.low_ms <= max(PRECISE_MS, PRECISION * age_ms)
 
 
 def record_times(ask: OffsetLookup, positions: Mapping[PartitionKey, int], now_ms: int) -> dict[PartitionKey, int]:
-    """The approximate timestamp (ms) of the record at each offset, or of the one before if compaction removed it.
+    """Estimate the timestamp (ms) of the record at each offset.
 
-    Partitions that do not respond, or whose timestamps are out of order, are omitted.
+    If compaction removed a record, the previous record's timestamp is used. Partitions that do not respond, or whose
+    timestamps are out of order, are omitted.
     """
     searches = {key: _TimestampSearch(offset, now_ms) for key, offset in positions.items()}
     left = set(searches)
@@ -66,10 +69,10 @@ def record_times(ask: OffsetLookup, positions: Mapping[PartitionKey, int], now_m
         times = {key: searches[key].next_ms(now_ms) for key in left}
         if not times:
             break
-        found = ask(times)
+        results = ask(times)
         for key, asked_ms in times.items():
-            if key in found:
-                searches[key].learn(asked_ms, found[key], now_ms)
-            if key not in found or searches[key].time_ms is not None:
+            if key in results:
+                searches[key].learn(asked_ms, results[key], now_ms)
+            if key not in results or searches[key].time_ms is not None:
                 left.discard(key)
     return {key: search.time_ms for key, search in searches.items() if search.time_ms is not None}

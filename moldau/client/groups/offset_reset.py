@@ -1,7 +1,10 @@
-"""Offset resets of a consumer group: parses --to and plans the new offset of each partition. Pure.
+"""Plans the offset reset of a consumer group: parses `--to` and computes each partition's new offset.
 
-earliest | latest | current | N (that offset) | +N | -N (from the committed offset) | @TIME (first record at or after:
-ms, or ISO-8601) | -PT1H30M (that long ago, ISO-8601)
+earliest, latest, current
+N            that offset
++N, -N       a shift from the committed offset
+@TIME        the first record at or after a time, in milliseconds or ISO-8601
+-PT1H30M     that long ago, as an ISO-8601 duration
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ class ResetStrategy(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ResetTarget:
-    """`number`: an offset, a shift in records or a timestamp in ms, depending on `kind`."""
+    """Where to reset offsets to. Depending on `kind`, `number` is an offset, a shift or a timestamp in ms."""
 
     kind: ResetStrategy
     number: int = 0
@@ -39,7 +42,7 @@ class ResetTarget:
 
 @dataclass(frozen=True, slots=True)
 class OffsetChange:
-    """One partition of a plan. `current` is None where nothing is committed."""
+    """The planned offset change of one partition. `current` is None if nothing is committed."""
 
     topic: str
     partition: int
@@ -57,7 +60,10 @@ class OffsetChange:
 
 @dataclass(frozen=True, slots=True)
 class OffsetBounds:
-    """A partition's offsets [start, end). `at_time`: the offset for the target time, -1 if it is after all records."""
+    """A partition's offset range [start, end).
+
+    `at_time` is the offset at the target time, or -1 if all records are older.
+    """
 
     start: int
     end: int
@@ -65,7 +71,7 @@ class OffsetBounds:
 
 
 def parse_target(text: str, now_ms: int) -> ResetTarget:
-    """Parse the value of --to. Raises ValueError."""
+    """Parse the target of an offset reset (`--to`). Raise ValueError if it is invalid."""
     for kind in (ResetStrategy.EARLIEST, ResetStrategy.LATEST, ResetStrategy.CURRENT):
         if text == kind.value:
             return ResetTarget(kind)
@@ -88,15 +94,15 @@ def parse_target(text: str, now_ms: int) -> ResetTarget:
 def plan(
     target: ResetTarget, committed: Mapping[PartitionKey, int], bounds: Mapping[PartitionKey, OffsetBounds]
 ) -> list[OffsetChange]:
-    """One step for each partition of `bounds`, sorted, with the new offset clamped to the bounds.
+    """Return the offset change for each partition in `bounds`, sorted. New offsets are clamped to the bounds.
 
-    Raises ValueError if the target needs a committed offset and there is none.
+    Raise ValueError if the target needs a committed offset and there is none.
     """
     return [_step(target, key, committed.get(key), held) for key, held in sorted(bounds.items())]
 
 
 def read_plan(lines: Iterable[str], committed: Mapping[PartitionKey, int]) -> list[OffsetChange]:
-    """A plan as TOPIC,PARTITION,OFFSET lines, the form of Kafka's own tool. Raises ValueError."""
+    """Parse a reset plan from TOPIC,PARTITION,OFFSET lines, as Kafka's tool writes them, or raise ValueError."""
     steps: dict[PartitionKey, OffsetChange] = {}
     for number, row in enumerate(csv.reader(lines), 1):
         if not row or row[0].startswith("#"):
@@ -111,12 +117,12 @@ def read_plan(lines: Iterable[str], committed: Mapping[PartitionKey, int]) -> li
 def clamped(
     steps: Iterable[OffsetChange], starts: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int]
 ) -> list[OffsetChange]:
-    """The steps, each with its new offset inside its partition's range."""
+    """Return the offset changes with each new offset clamped to its partition's range."""
     return [replace(step, new=min(max(starts[step.key], step.new), ends[step.key])) for step in steps]
 
 
 def parse_topics(texts: Iterable[str]) -> dict[str, frozenset[int]]:
-    """TOPIC or TOPIC:0,1,2; no partitions means all of them. Raises ValueError."""
+    """Parse `TOPIC` or `TOPIC:0,1,2` into partitions by topic, or raise ValueError. An empty set means all."""
     wanted: dict[str, frozenset[int]] = {}
     for text in texts:
         topic, colon, numbers = text.partition(":")
@@ -128,7 +134,10 @@ def parse_topics(texts: Iterable[str]) -> dict[str, frozenset[int]]:
 
 
 def partitions_of(topics: Iterable[TopicDescription], wanted: Mapping[str, frozenset[int]]) -> list[PartitionKey]:
-    """The selected partitions of `topics`; no numbers means all. Raises ValueError for a missing partition."""
+    """Return the partitions of `topics` that `wanted` selects. An empty set selects all partitions of a topic.
+
+    Raise ValueError if a selected partition does not exist.
+    """
     keys: list[PartitionKey] = []
     for item in topics:
         numbers = {partition.id for partition in item.partitions}
@@ -139,24 +148,25 @@ def partitions_of(topics: Iterable[TopicDescription], wanted: Mapping[str, froze
     return keys
 
 
-def _step(target: ResetTarget, key: PartitionKey, current: int | None, held: OffsetBounds) -> OffsetChange:
+def _step(target: ResetTarget, key: PartitionKey, current: int | None, bounds: OffsetBounds) -> OffsetChange:
+    """Compute one partition's new offset for a reset target, clamped to the partition's bounds."""
     if target.kind is ResetStrategy.EARLIEST:
-        new = held.start
+        new = bounds.start
     elif target.kind is ResetStrategy.LATEST:
-        new = held.end
+        new = bounds.end
     elif target.kind is ResetStrategy.OFFSET:
         new = target.number
     elif target.kind is ResetStrategy.TIME:
-        new = held.at_time if held.at_time >= 0 else held.end
+        new = bounds.at_time if bounds.at_time >= 0 else bounds.end
     elif current is None and target.kind is ResetStrategy.SHIFT:
         raise ValueError(f"{key[0]}-{key[1]} has no committed offset to shift from")
     else:
-        new = (held.end if current is None else current) + target.number
-    return OffsetChange(*key, current, min(max(held.start, new), held.end))
+        new = (bounds.end if current is None else current) + target.number
+    return OffsetChange(*key, current, min(max(bounds.start, new), bounds.end))
 
 
 def duration_s(text: str) -> int:
-    """The seconds of a duration such as -PT1H30M or -P2D, capped at an age older than any record. Raises ValueError."""
+    """Parse a duration such as -PT1H30M into seconds, or raise ValueError. Huge values are capped."""
     match = _DURATION.fullmatch(text)
     numbers = match.groups() if match is not None else ()
     if not any(numbers) or text.endswith("T"):

@@ -11,7 +11,7 @@ from moldau.core.base.errors import CorruptData, MoldauError
 from moldau.core.protocol.batch import Record, RecordBatch
 from moldau.core.protocol.record_checksums import batch_checksum, record_checksum
 
-RECORD_BYTES_MAX = 1_000_000_000  # the topic's limit decides
+RECORD_BYTES_MAX = 1_000_000_000  # effectively unlimited, so that only the topic's limit applies
 ABORTED = "its transaction was aborted"
 
 _READ_S = 0.05
@@ -19,7 +19,7 @@ _DELETED = "the original was deleted"
 
 
 class Unrecoverable(Exception):
-    """Another run would not find the job either."""
+    """The job of a dead letter cannot be recovered, and trying again later would not help."""
 
 
 class _DecodedBatch(NamedTuple):
@@ -30,7 +30,10 @@ class _DecodedBatch(NamedTuple):
 
 
 class OriginalRecords:
-    """With a `reader` in read_committed, it also verifies that the record's transaction was committed."""
+    """Looks up the original records of dead letters.
+
+    If `reader` uses read_committed, the lookup also verifies that the record's transaction was committed.
+    """
 
     def __init__(self, reader: BulkReader, timeout_s: float) -> None:
         self._reader = reader
@@ -38,7 +41,11 @@ class OriginalRecords:
         self._last: _DecodedBatch | None = None  # the records of a batch often fail together
 
     def find(self, key: PartitionKey, offset: int, checksum: str) -> Record:
-        """Raises Unrecoverable, and MoldauError if a later run may succeed."""
+        """Return the record at `offset`, after checking it against the dead letter's `checksum`.
+
+        Raise Unrecoverable if the record was deleted, replaced or aborted. Raise MoldauError if a later run may
+        succeed.
+        """
         last = self._last
         if last is None or last.key != key or offset not in last.records:
             last = self._last = self._decode(key, offset)
@@ -53,6 +60,7 @@ class OriginalRecords:
         return record
 
     def _decode(self, key: PartitionKey, offset: int) -> _DecodedBatch:
+        """Fetch and decode the batch at `offset`. Raise Unrecoverable if it is deleted or damaged."""
         part = self._fetch(key, offset)
         batch = part.first_batch
         if batch is None or batch.is_control:
@@ -64,6 +72,7 @@ class OriginalRecords:
         return _DecodedBatch(key, batch, records, is_aborted=not part.batches or part.batches[0] is not batch)
 
     def _fetch(self, key: PartitionKey, offset: int) -> FetchedPartition:
+        """Fetch a partition's data at `offset`. Raise Unrecoverable if it is gone, and MoldauError on a timeout."""
         reader, deadline_s = self._reader, time.monotonic() + self._timeout_s
         reason = ""
         reader.seek({key: offset})

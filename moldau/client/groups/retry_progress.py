@@ -1,11 +1,12 @@
-"""How far `moldau group retry` has read a dead-letter partition, and whether the log still has what it read (KIP-320).
+"""Tracks how far `moldau group retry` has read a dead-letter partition, and detects truncation (KIP-320).
 
-An offset alone does not tell: a log that is truncated or recreated gives the same offsets to other records. So the
-committed offset's metadata has the topic's id, and each leader epoch with the first offset that was read in it:
+An offset alone is not enough, because a truncated or recreated log reuses offsets for other records. The metadata of
+the committed offset therefore holds the topic's id, and each leader epoch with the first offset that was read in it:
 
     TOPIC_ID EPOCH@OFFSET EPOCH@OFFSET ...
 
-The last epoch alone is not enough. If the leader never had it, the logs diverge no later than where it began.
+Earlier epochs are kept because the current leader may never have had the last one. The logs then diverge at or before
+the start of that epoch.
 """
 
 from __future__ import annotations
@@ -42,7 +43,10 @@ _RETRIED = (
 
 
 class RetryProgress(NamedTuple):
-    """`offset` is the next one to read. `epochs` has (leader epoch, first offset read), oldest first."""
+    """How far a dead-letter partition has been retried.
+
+    `offset` is the next offset to read. `epochs` has pairs of (leader epoch, first offset read), oldest first.
+    """
 
     offset: int
     topic_id: str = ""
@@ -50,7 +54,10 @@ class RetryProgress(NamedTuple):
 
     @classmethod
     def parse(cls, offset: int, metadata: str) -> RetryProgress:
-        """An offset that another program has committed, such as `moldau group reset`, has no id and no epochs."""
+        """Parse the progress from a committed offset and its metadata.
+
+        An offset that another program committed, such as `moldau group reset`, has no topic id and no epochs.
+        """
         if (match := _METADATA.fullmatch(metadata)) is None:
             return cls(offset)
         entries = (entry.split("@") for entry in match[2].split())
@@ -66,13 +73,16 @@ class RetryProgress(NamedTuple):
         return self.epochs[-1][0] if self.epochs else None
 
     def after(self, offset: int, epoch: int | None) -> RetryProgress:
-        """The progress once the record at `offset` is done."""
+        """Return the progress after the record at `offset`, which has the leader epoch `epoch`."""
         if epoch is None or epoch < 0 or epoch == self.epoch:
             return self._replace(offset=offset + 1)
         return self._replace(offset=offset + 1, epochs=(*self.epochs, (epoch, offset))[-_EPOCHS_MAX:])
 
     def shared_with(self, epoch: int, end_offset: int) -> RetryProgress | None:
-        """The part that the leader's log has too, given its response for `self.epoch`; None if that is unknown."""
+        """Return the progress cut back to the part that the leader's log still has, or None if that is unknown.
+
+        The arguments are the leader's OffsetForLeaderEpoch response for `self.epoch`.
+        """
         if not any(known == epoch for known, _ in self.epochs):
             return None
         offset = min(self.offset, end_offset, *(start for known, start in self.epochs if known > epoch))
@@ -80,9 +90,10 @@ class RetryProgress(NamedTuple):
 
 
 def end_of_epoch(connection: Connection, key: PartitionKey, epoch: int) -> tuple[int, int]:
-    """The leader's largest epoch that is not above `epoch`, and its end offset; (-1, -1) if `epoch` is too new for it.
+    """Return the leader's highest epoch up to `epoch`, and the offset at which that epoch ends.
 
-    Waits for a leader. Raises Unreachable, LoginFailed, KafkaError.
+    Return (-1, -1) if `epoch` is newer than the leader's. The request is retried while there is no leader. Raise
+    Unreachable, LoginFailed or KafkaError on failure.
     """
     deadline_s = time.monotonic() + connection.timeout_s
     while True:
@@ -97,6 +108,7 @@ def end_of_epoch(connection: Connection, key: PartitionKey, epoch: int) -> tuple
 
 
 def _ask_leader(leaders: LeaderCache, key: PartitionKey, epoch: int) -> tuple[int, int]:
+    """Send OffsetForLeaderEpoch to a partition's leader, and return (epoch, end offset)."""
     topic, partition = key
     leaders.refresh([topic])
     if (leader := leaders.of(key)) is None:

@@ -39,7 +39,7 @@ FEATURE = "share.version"
 
 
 def require_share_groups(brokers: BrokerPool) -> None:
-    """Raise MoldauError, with the next step, unless the cluster has share groups."""
+    """Raise MoldauError if the cluster does not support share groups or has them disabled."""
     feature = next((feature for feature in describe_features(brokers) if feature.name == FEATURE), None)
     if feature is None:
         raise MoldauError("this cluster does not support share groups: upgrade its brokers (Apache Kafka: to 4.2)")
@@ -50,7 +50,8 @@ def require_share_groups(brokers: BrokerPool) -> None:
 def readable_ends(brokers: BrokerPool, group: str, ends: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
     """Lower end offsets to the last stable offsets, unless the share group is known to read uncommitted records.
 
-    A group that started after those would get only a part of an open transaction. Raises OffsetsUnknown.
+    A group that started after the last stable offset would get only a part of an open transaction. Raise OffsetsUnknown
+    if a leader does not respond.
     """
     with suppress(KafkaError, UnsupportedApi):  # the user may not describe the configs
         configs = {entry.name: entry.value or "" for entry in describe_group_configs(brokers, group)}
@@ -62,10 +63,10 @@ def readable_ends(brokers: BrokerPool, group: str, ends: Mapping[PartitionKey, i
 
 
 def reset_share_offsets(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int]) -> None:
-    """Set start offsets of an empty share group, or create it with them.
+    """Set the start offsets of a share group without members. A missing group is created.
 
-    The group forgets its acknowledgements and delivery counts in these partitions. Raises the first partition's error;
-    the other offsets are set.
+    The group forgets its acknowledgements and delivery counts in these partitions. If some partitions are rejected, the
+    rest are still set and the first error is raised.
     """
     topics: dict[str, list[AlterShareGroupOffsetsRequestPartition]] = {}
     for (name, partition), offset in offsets.items():
@@ -79,7 +80,7 @@ def reset_share_offsets(brokers: BrokerPool, group: str, offsets: Mapping[Partit
 
 
 def delete_share_offsets(brokers: BrokerPool, group: str, topics: Iterable[str]) -> None:
-    """Make an empty share group forget whole topics. Raises NotFound, or the first topic's error."""
+    """Delete an empty share group's offsets in `topics`. Raise NotFound if the group does not exist."""
     request = DeleteShareGroupOffsetsRequest(group, [DeleteShareGroupOffsetsRequestTopic(name) for name in topics])
     for topic in _change(brokers, request, DeleteShareGroupOffsetsResponse).responses:
         raise_for_error(topic.error_code, topic.error_message, resource=f"topic {topic.topic_name}")
@@ -88,6 +89,7 @@ def delete_share_offsets(brokers: BrokerPool, group: str, topics: Iterable[str])
 def _change(
     brokers: BrokerPool, request: AlterShareGroupOffsetsRequest | DeleteShareGroupOffsetsRequest, kind: type[Response]
 ) -> Response:
+    """Send a change of share offsets to the group's coordinator. Raise if the whole request is rejected."""
     group = request.group_id
     for _ in range(COORDINATOR_TRIES):
         response = coordinator_of(brokers, group)[0].ask(request, kind)

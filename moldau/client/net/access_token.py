@@ -4,7 +4,7 @@ librdkafka requests tokens itself (`sasl.oauthbearer.method=oidc`). Our own conn
 OAuth 2.0 client credentials grant (RFC 6749, section 4.4), as Kafka's Java clients do. All connections of a process
 share one token until most of its lifetime has passed.
 
-Blocking. Redirects are not followed, so credentials go only to the configured address.
+The calls block. Redirects are not followed, so credentials go only to the configured address.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from moldau.core.base.documents import load_document
 from moldau.security.tls.trust import client_context
 
 ENDPOINT = "sasl.oauthbearer.token.endpoint.url"
-CLIENT_ID, CLIENT_SECRET, SCOPE = (f"sasl.oauthbearer.{each}" for each in ("client.id", "client.secret", "scope"))
-_ALIASES = {each: each.replace(".client.", ".client.credentials.client.") for each in (CLIENT_ID, CLIENT_SECRET)}
+CLIENT_ID, CLIENT_SECRET, SCOPE = (f"sasl.oauthbearer.{key}" for key in ("client.id", "client.secret", "scope"))
+_ALIASES = {key: key.replace(".client.", ".client.credentials.client.") for key in (CLIENT_ID, CLIENT_SECRET)}
 GRANT = "sasl.oauthbearer.grant.type"
 CA = "https.ca.location"
 
@@ -37,7 +37,7 @@ _OK = (200, 201)
 
 
 class AccessToken(NamedTuple):
-    """`ends_s`: the expiry, in seconds since the epoch."""
+    """An OAuth access token. `ends_s` is its expiry in seconds since the epoch."""
 
     text: str
     ends_s: float
@@ -46,17 +46,17 @@ class AccessToken(NamedTuple):
         return f"AccessToken(ends_s={self.ends_s})"
 
 
-_known: dict[tuple[str, ...], tuple[AccessToken, float]] = {}  # each with the time of its refresh
+_known: dict[tuple[str, ...], tuple[AccessToken, float]] = {}  # cached tokens, and when to refresh them
 _guard = threading.Lock()
 
 
 def is_token_file(settings: Mapping[str, str]) -> bool:
-    """Whether the token is read from a file, like a Kubernetes service account token."""
+    """Return whether the token is read from a file, like a Kubernetes service account token."""
     return urlsplit(settings.get(ENDPOINT, "")).scheme == "file"
 
 
 def supports_token_settings(settings: Mapping[str, str]) -> bool:
-    """Whether `access_token` supports these settings. librdkafka also has other grant types and callbacks."""
+    """Return whether `access_token` supports these settings. librdkafka also has other grants and callbacks."""
     by_secret = settings.get(GRANT, "client_credentials") == "client_credentials" and _setting_value(
         settings, CLIENT_ID
     )
@@ -64,10 +64,13 @@ def supports_token_settings(settings: Mapping[str, str]) -> bool:
 
 
 def access_token(settings: Mapping[str, str]) -> AccessToken:
-    """The token to log in with; `settings` are librdkafka's. Raises LoginFailed, whose message contains no secret."""
-    given = settings.get("sasl.password")
-    if given:
-        return AccessToken(given, time.time() + LIFE_S)
+    """Return an access token from the settings, a token file or the token endpoint.
+
+    `settings` use librdkafka's names. A failure raises LoginFailed, whose message contains no secret.
+    """
+    fixed = settings.get("sasl.password")
+    if fixed:
+        return AccessToken(fixed, time.time() + LIFE_S)
     if not supports_token_settings(settings):
         raise LoginFailed(f"OAUTHBEARER needs an access token in sasl.password, or {ENDPOINT} and {CLIENT_ID}")
     if is_token_file(settings):
@@ -78,22 +81,23 @@ def access_token(settings: Mapping[str, str]) -> AccessToken:
             why = error.strerror if isinstance(error, OSError) else "not a text"
             raise LoginFailed(f"no access token in {path}: {why}") from None
         return AccessToken(text, _expiry_of(text) or time.time() + LIFE_S)
-    asked = tuple(_setting_value(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE, CA))
+    cache_key = tuple(_setting_value(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE, CA))
     with _guard:  # held during the request, so that other threads wait for the same token
-        token, due_s = _known.get(asked, (None, 0.0))
+        token, due_s = _known.get(cache_key, (None, 0.0))
         if token is None or time.time() >= due_s:
             begun_s = time.time()
             token = _request_token(settings)
-            _known[asked] = token, begun_s + (token.ends_s - begun_s) * USED
+            _known[cache_key] = token, begun_s + (token.ends_s - begun_s) * USED
         return token
 
 
 def _setting_value(settings: Mapping[str, str], key: str) -> str:
-    """A setting's value. Some settings have two names in librdkafka."""
+    """Return a setting's value under either of its librdkafka names, or an empty string."""
     return settings.get(key) or settings.get(_ALIASES.get(key, key), "")
 
 
 def _request_token(settings: Mapping[str, str]) -> AccessToken:
+    """Request a new access token from the token endpoint. Raise LoginFailed if that fails."""
     url = settings[ENDPOINT]
     status, body = _post(url, settings)
     try:
@@ -114,6 +118,7 @@ def _request_token(settings: Mapping[str, str]) -> AccessToken:
 
 
 def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
+    """Send the OAuth client credentials request to `url`, and return the HTTP status and body."""
     scope = settings.get(SCOPE)
     form = {"grant_type": "client_credentials", **({"scope": scope} if scope else {})}
     headers = {
@@ -134,7 +139,7 @@ def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
 
 
 def _expiry_of(token: str) -> float:
-    """The expiry of a JSON Web Token; 0 if it has none."""
+    """Return the expiry of a JSON Web Token in seconds since the epoch, or 0 if it has none."""
     try:
         claims = token.split(".")[1]
         return float(json.loads(base64.urlsafe_b64decode(claims + "=" * (-len(claims) % 4)))["exp"])

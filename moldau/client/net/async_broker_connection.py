@@ -1,6 +1,4 @@
-"""One pipelined asyncio connection to one broker, in our own codec: the transport and timeouts around a
-`ClientProtocol`.
-"""
+"""An asyncio connection to one broker. It adds the transport and timeouts to a `ClientProtocol`."""
 
 from __future__ import annotations
 
@@ -26,7 +24,7 @@ _InFlight = tuple[PendingResponse, type[Any], asyncio.Future[Any], float]
 
 
 class AsyncBrokerConnection(asyncio.Protocol):
-    """Created by `open`. Once `closed`, it stays closed."""
+    """A pipelined asyncio connection to one broker. Create it with `open`. It never reconnects."""
 
     def __init__(self, state: ClientProtocol, timeout_s: float) -> None:
         self.closed = False
@@ -42,7 +40,10 @@ class AsyncBrokerConnection(asyncio.Protocol):
 
     @classmethod
     async def open(cls, address: tuple[str, int], settings: Mapping[str, str], timeout_s: float) -> Self:
-        """Connect and log in. `settings` are librdkafka's. Raises Unreachable, LoginFailed, KafkaError."""
+        """Connect and log in with librdkafka-style `settings`.
+
+        Raise Unreachable, LoginFailed or KafkaError on failure.
+        """
         state = ClientProtocol(address, settings.get("client.id", "moldau"))
         protocol = settings.get("security.protocol", "plaintext").lower()
         context = tls_context(settings) if protocol.endswith("ssl") else None
@@ -72,6 +73,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
         return link
 
     async def _run(self, exchange: Exchange) -> None:
+        """Send each request that the generator `exchange` yields, and pass the response back to it."""
         result = None
         with suppress(StopIteration):
             while True:
@@ -79,9 +81,9 @@ class AsyncBrokerConnection(asyncio.Protocol):
                 result = await self.ask(request, response, version=version)
 
     def ask(self, request: Any, response: type[R], extra_s: float = 0, version: int | None = None) -> asyncio.Future[R]:
-        """Send a request. `extra_s` extends its timeout. Raises UnsupportedApi at once.
+        """Send a request and return a future for its response. `extra_s` extends the timeout.
 
-        If the future fails with Unreachable, the outcome of the request is unknown.
+        UnsupportedApi is raised immediately. If the future fails with Unreachable, the request's outcome is unknown.
         """
         frame, awaited = self._state.encode(request, version)
         future: asyncio.Future[R] = self._loop.create_future()
@@ -99,7 +101,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
                 self._flush()
         deadline = self._loop.time() + self._timeout_s + extra_s
         self._in_flight.append((awaited, response, future, deadline))
-        # A later timer was set for a response that was allowed to take longer.
+        # The running timer may be too late, if it was set for a request with a longer timeout.
         if self._timer is None or (len(self._in_flight) == 1 and deadline < self._timer_deadline):
             self._set_timer(deadline)
         return future
@@ -115,7 +117,10 @@ class AsyncBrokerConnection(asyncio.Protocol):
             self._transport.write(b"".join(unsent))
 
     def _check_deadline(self) -> None:
-        """Responses arrive in order: if the first one is late, all are."""
+        """Fail the connection if the oldest request is overdue, or else restart the timer.
+
+        Responses arrive in order, so only the oldest request needs to be checked.
+        """
         self._timer = None
         if not self._in_flight:
             return
@@ -126,7 +131,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
             self._set_timer(deadline)
 
     def close(self) -> None:
-        """Requests in flight fail."""
+        """Close the connection, and fail the requests in flight with Unreachable."""
         self._fail(f"the connection to {self._state.peer} was closed")
 
     def _fail(self, why: str) -> None:
@@ -150,6 +155,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
             self._fail(f"the broker at {self._state.peer} closed the connection{why}")
 
     def data_received(self, data: bytes) -> None:
+        """Complete a request for each whole response frame, and buffer the remaining bytes."""
         if self._received:
             self._received += data
             data = self._received  # type: ignore[assignment]
@@ -170,6 +176,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
         self._received = rest if isinstance(rest, bytearray) else bytearray(rest)
 
     def _complete(self, frame: bytes) -> None:
+        """Decode a response frame, and resolve the future of the oldest request with it."""
         awaited, response, future, _ = self._in_flight.popleft()
         if future.done():  # cancelled
             return

@@ -33,13 +33,14 @@ CONNECTION_SETTINGS = frozenset(
 
 
 def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
-    """A shared context that follows the certificate files. Do not change it.
+    """Return a TLS context that reloads changed certificate files. It is shared, so do not modify it.
 
-    Raises LoginFailed for key stores that only librdkafka can read, and OSError for unreadable files.
+    Raise LoginFailed for key stores that only librdkafka can read, and OSError for unreadable files.
     """
     tls = frozenset((name, value) for name, value in settings.items() if name.startswith(("ssl.", "enable.ssl.")))
     paths = tls_files(settings)
-    # Only files can be half written later. Without them, a new context also sees changes to the system's CAs.
+    # A shared context survives a half-written file. Without files, a new context is better: it sees changes to the
+    # system's CAs.
     return _shared_context(tls, tuple(paths)) if paths else _load_context(settings)
 
 
@@ -49,6 +50,7 @@ def _shared_context(settings: frozenset[tuple[str, str]], paths: tuple[str, ...]
 
 
 def _load_context(settings: Mapping[str, str]) -> ssl.SSLContext:
+    """Build a client TLS context from librdkafka's `ssl.*` settings."""
     if settings.get("ssl.keystore.location"):
         raise LoginFailed("this command reads keys from PEM files only: ssl.certificate.location and ssl.key.location")
     where = settings.get("ssl.ca.location", "")
@@ -72,7 +74,10 @@ def _load_context(settings: Mapping[str, str]) -> ssl.SSLContext:
 
 
 def for_librdkafka(settings: Mapping[str, str]) -> dict[str, str]:
-    """Settings with which librdkafka connects as our codec does: no unknown keys, and Python's TLS defaults."""
+    """Return settings that make librdkafka connect as our codec does.
+
+    Other keys are dropped, and Python's TLS defaults are added.
+    """
     defaults = {"ssl.key.location": settings.get("ssl.certificate.location")}
     if not settings.get("ssl.ca.pem"):
         defaults["ssl.ca.location"] = os.environ.get("SSL_CERT_FILE") or os.environ.get("SSL_CERT_DIR")
@@ -80,12 +85,12 @@ def for_librdkafka(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def mechanism_of(settings: Mapping[str, str]) -> str:
-    """The configured SASL mechanism."""
+    """Return the configured SASL mechanism."""
     return settings.get("sasl.mechanism") or settings.get("sasl.mechanisms") or "GSSAPI"
 
 
 def can_log_in(settings: Mapping[str, str]) -> bool:
-    """Whether our own connections support this login. librdkafka supports more."""
+    """Return whether our own connections support the login in `settings`. librdkafka supports more logins."""
     sasl = settings.get("security.protocol", "").lower().startswith("sasl")
     return not settings.get("ssl.keystore.location") and (not sasl or _supports_mechanism(settings))
 
@@ -96,9 +101,9 @@ def _supports_mechanism(settings: Mapping[str, str]) -> bool:
 
 
 def sasl_dialogue(settings: Mapping[str, str], nonce: str = "") -> SaslClientMessages:
-    """The client's SASL messages. Raises LoginFailed, also if the broker fails to authenticate itself.
+    """Return a generator of the client's SASL messages. This blocks if it must request an access token.
 
-    Blocks if an access token has to be requested first.
+    Unusable settings raise LoginFailed. The generator also raises it if the broker fails to authenticate itself.
     """
     mechanism = mechanism_of(settings)
     user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
@@ -113,9 +118,9 @@ def sasl_dialogue(settings: Mapping[str, str], nonce: str = "") -> SaslClientMes
     )
 
 
-def _raising_login_failed(said: SaslClientMessages) -> SaslClientMessages:
-    """The same dialogue, raising LoginFailed."""
+def _raising_login_failed(messages: SaslClientMessages) -> SaslClientMessages:
+    """Wrap a SASL dialogue so that it raises LoginFailed instead of AuthenticationFailed."""
     try:
-        yield from said
+        yield from messages
     except AuthenticationFailed as error:
         raise LoginFailed(str(error)) from None

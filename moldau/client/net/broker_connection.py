@@ -1,4 +1,4 @@
-"""One blocking connection to one broker, in our own codec: the socket and TLS around a `ClientProtocol`."""
+"""A blocking connection to one broker. It adds the socket and TLS to a `ClientProtocol`."""
 
 from __future__ import annotations
 
@@ -27,10 +27,11 @@ _uncleared_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctyp
 
 
 class BrokerConnection:
-    """Use as a context manager. `settings` are librdkafka's, for TLS and SASL.
+    """A blocking connection to one broker. Use it as a context manager.
 
-    `timeout_s` applies to each response. `connect_s`, if given, applies to connecting, TLS and each SASL response.
-    Raises Unreachable, LoginFailed, and KafkaError if the broker rejects the credentials.
+    `settings` configure TLS and SASL, with librdkafka's names. `timeout_s` applies to each response. `connect_s`, if
+    given, applies to connecting, TLS and each SASL response. The constructor raises Unreachable or LoginFailed, or
+    KafkaError if the broker rejects the credentials.
     """
 
     def __init__(
@@ -76,7 +77,7 @@ class BrokerConnection:
             raise TlsFailed(f"TLS with {where} failed: {error.verify_message}", certain=named) from None
         except TimeoutError:
             raise ResponseTimeout(f"{where} did not complete the TLS handshake in time") from None
-        except OSError as error:  # of TLS or of the connection
+        except OSError as error:  # ssl.SSLError is an OSError too
             closed = isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ConnectionError)
             if closed or getattr(error, "reason", "") in _NO_TLS:
                 raise TlsFailed(f"{where} does not speak TLS", certain=True) from None
@@ -84,6 +85,7 @@ class BrokerConnection:
             raise TlsFailed(f"TLS with {where} failed: {why}") from None
 
     def _run(self, exchange: Exchange) -> None:
+        """Send each request that the generator `exchange` yields, and pass the response back to it."""
         result = None
         with suppress(StopIteration):
             while True:
@@ -91,11 +93,11 @@ class BrokerConnection:
                 result = self.ask(request, response, version)
 
     def ask(self, request: Any, response: type[R], version: int | None = None) -> R:
-        """Send a request and wait for its response. Raises UnsupportedApi, Unreachable, CorruptData."""
+        """Send a request and return its response. Raise UnsupportedApi, Unreachable or CorruptData on failure."""
         return self.receive(self.send(request, version), response)
 
     def probe(self, timeout_s: float) -> None:
-        """Check that the broker responds within this time. Raises Unreachable."""
+        """Raise Unreachable if the broker does not respond to a request within `timeout_s`."""
         before = self._socket.gettimeout()
         self._socket.settimeout(timeout_s)
         self.versions()
@@ -107,7 +109,7 @@ class BrokerConnection:
         return self._state.versions
 
     def send(self, request: Any, version: int | None = None) -> PendingResponse:
-        """Send a request without waiting; several may be in flight. Raises UnsupportedApi, Unreachable."""
+        """Send a request without waiting for its response. Raise UnsupportedApi or Unreachable on failure."""
         if version is None and not self._state.versions:
             self.versions()
         frame, awaited = self._state.encode(request, version)
@@ -121,7 +123,7 @@ class BrokerConnection:
         return awaited
 
     def receive(self, awaited: PendingResponse, response: type[R]) -> R:
-        """Wait for the next response; they arrive in request order. Raises Unreachable, CorruptData."""
+        """Wait for the response to the oldest request in flight. Raise Unreachable or CorruptData on failure."""
         try:
             frame = self._read_exactly(frame_size(self._read_exactly(SIZE.size)))
         except CorruptData:
@@ -135,6 +137,7 @@ class BrokerConnection:
         return awaited.decode(frame, response)
 
     def _lost(self, error: OSError) -> Unreachable:
+        """Mark the connection as broken, and return the exception to raise for a socket error."""
         self.is_broken = True
         if "ALERT" in (reason := getattr(error, "reason", None) or ""):
             # In TLS 1.3, the client's handshake is complete before the broker has checked its certificate.
@@ -144,31 +147,32 @@ class BrokerConnection:
         return Unreachable(f"the connection broke: {error.strerror or error}")
 
     def fileno(self) -> int:
-        """For selectors: readable when a response starts to arrive."""
+        """Return the socket's descriptor, so that a selector can wait for a response."""
         return self._socket.fileno()
 
     def has_buffered_data(self) -> bool:
-        """Whether TLS has buffered bytes that a selector cannot see."""
+        """Return whether TLS has buffered bytes, which a selector cannot see."""
         return isinstance(self._socket, ssl.SSLSocket) and self._socket.pending() > 0
 
     def close(self) -> None:
         self._socket.close()
 
     def _read_exactly(self, size: int) -> bytearray:
-        found: bytearray = bytearray(size) if size < _UNCLEARED_FROM_BYTES else _uncleared_bytearray(None, size)
-        rest = memoryview(found)
+        buffer: bytearray = bytearray(size) if size < _UNCLEARED_FROM_BYTES else _uncleared_bytearray(None, size)
+        rest = memoryview(buffer)
         while rest:
             count = self._socket.recv_into(rest)
             if not count:
                 raise OSError("closed by the broker")
             rest = rest[count:]
-        return found
+        return buffer
 
 
 def try_login(address: tuple[str, int], timeout_s: float, settings: Mapping[str, str]) -> None:
-    """Log in once and raise any failure: LoginFailed, KafkaError, Unreachable.
+    """Test the login at one broker. Raise LoginFailed, KafkaError or Unreachable if it fails.
 
-    Raises nothing where librdkafka may still succeed: other mechanisms, key stores, other trusted certificates.
+    Nothing is raised if librdkafka could still succeed, because it supports more mechanisms and key stores, and may
+    trust other CAs.
     """
     if not can_log_in(settings):
         return
@@ -179,4 +183,4 @@ def try_login(address: tuple[str, int], timeout_s: float, settings: Mapping[str,
         if error.certain:
             raise
     except OSError:
-        return  # a file that cannot be read: librdkafka says which
+        return  # librdkafka will report the unreadable file by name

@@ -17,7 +17,7 @@ GROUP_KEY, TRANSACTION_KEY = 0, 1  # the key types of FindCoordinator
 
 
 class BrokerPool:
-    """Connections by node id, opened on first use. Use as a context manager."""
+    """Blocking connections to a cluster's brokers, opened on first use. Use it as a context manager."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -37,13 +37,16 @@ class BrokerPool:
 
     @property
     def any(self) -> BrokerConnection:
-        """A connection to the first bootstrap server that responds, else to a known broker. Raises Unreachable."""
+        """A connection to the first bootstrap server or known broker that responds.
+
+        Unreachable is raised if none does.
+        """
         if self._first is None or self._first.is_broken:
             self._first = self._connect_to_bootstrap()
         return self._first
 
     def refresh(self) -> None:
-        """Discard the cached broker list. For pools that stay open for long."""
+        """Discard the cached broker list, so that a long-lived pool sees changes to the cluster."""
         self._metadata = None
 
     def _connect_to_bootstrap(self) -> BrokerConnection:
@@ -56,6 +59,7 @@ class BrokerPool:
             raise
 
     def _connect_to_first(self, servers: list[str]) -> BrokerConnection:
+        """Return a connection to the first server that responds. Raise Unreachable with all reasons if none does."""
         # A silent server must leave time for the others.
         share_s = self._connection.timeout_s / len(servers)
         problems: list[Unreachable] = []
@@ -67,32 +71,34 @@ class BrokerPool:
                 return link
             except Unreachable as error:
                 problems.append(error)
-        kinds = (kind for kind in (NotListening, ResponseTimeout) if all(isinstance(each, kind) for each in problems))
+        kinds = (
+            kind for kind in (NotListening, ResponseTimeout) if all(isinstance(problem, kind) for problem in problems)
+        )
         raise next(kinds, Unreachable)("; ".join(map(str, problems)))
 
     def nodes(self) -> dict[int, tuple[str, int]]:
-        """Address of each broker."""
+        """Return the address of each broker, by node id."""
         return {node.node_id: (node.host, node.port) for node in self.metadata().brokers}
 
     def node(self, node_id: int) -> BrokerConnection:
-        """Raises Unreachable."""
+        """Return the connection to a broker. Raise Unreachable if the broker is unknown or down."""
         nodes = self.nodes()
         if node_id not in nodes:
             raise Unreachable(f"broker {node_id} is not in the cluster")
         try:
             return self.at(nodes[node_id])
         except NotListening as error:
-            raise Unreachable(str(error)) from None  # the cluster responds: the address may be wrong
+            raise Unreachable(str(error)) from None  # not NotListening, because the cluster does respond
 
     def metadata(self) -> MetadataResponse:
-        """Brokers and controller; no topics."""
+        """Return the cached Metadata response, which has the brokers and the controller but no topics."""
         if self._metadata is None:
             self._metadata = self.any.ask(MetadataRequest(topics=[]), MetadataResponse)
             self._connection.learn_brokers(self._metadata)
         return self._metadata
 
     def at(self, address: tuple[str, int], connect_s: float | None = None) -> BrokerConnection:
-        """The connection to an address, also that of a fenced broker. Raises Unreachable."""
+        """Return the connection to an address, which may be a fenced broker's. Raise Unreachable on failure."""
         known = self._links.get(address)
         if known is not None and known.is_broken:
             known.close()
@@ -112,7 +118,7 @@ def ask_cluster(connection: Connection, request: object, response: type[R]) -> R
 
 
 def find_coordinator(brokers: BrokerPool, key_type: int, key: str) -> Coordinator:
-    """The coordinator of a group or transactional id. The caller checks its error code."""
+    """Look up the coordinator of a group or transactional id. The caller must check the error code."""
     request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
-    (found,) = brokers.any.ask(request, FindCoordinatorResponse).coordinators
-    return found
+    (coordinator,) = brokers.any.ask(request, FindCoordinatorResponse).coordinators
+    return coordinator

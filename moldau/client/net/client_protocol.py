@@ -1,7 +1,7 @@
 """The client's side of one Kafka connection, without I/O: framing, correlation ids, API versions, the SASL exchange.
 
-The blocking and the asyncio connection only move its bytes. Brokers have their own connection to each other in
-`moldau.core.net`, because they may not import this layer.
+The blocking connection and the asyncio connection both use it, and only add the I/O. Brokers connect to each other with
+`moldau.core.net` instead, because they may not import this layer.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ class PendingResponse(NamedTuple):
     correlation_id: int
 
     def decode(self, frame: bytes | bytearray, response: type[R]) -> R:
-        """Decode the response from a frame without its size prefix. Raises CorruptData."""
+        """Decode the response from a frame without its size prefix. Raise CorruptData if it is malformed."""
         start = parse_response_header(frame, self.correlation_id, self.api.flexible_response(self.version))
         return decoder(response, self.version)(frame, start, len(frame))[0]
 
 
 def frame_size(data: bytes | bytearray, start: int = 0) -> int:
-    """Read a response's size prefix. Raises CorruptData."""
+    """Read a response's size prefix. Raise CorruptData if the size is invalid."""
     size: int = SIZE.unpack_from(data, start)[0]
     if not 0 < size <= RESPONSE_BYTES_MAX:
         raise CorruptData(f"invalid response size: {size} bytes")
@@ -52,7 +52,10 @@ def frame_size(data: bytes | bytearray, start: int = 0) -> int:
 
 
 class ClientProtocol:
-    """`versions`: the oldest and newest version that the broker supports, by API key; empty until `negotiate`."""
+    """Encodes the requests of one connection, and tracks its correlation ids and API versions.
+
+    After `negotiate`, `versions` has the oldest and newest version that the broker supports, by API key.
+    """
 
     def __init__(self, address: tuple[str, int], client_id: str) -> None:
         self.peer = f"{address[0]}:{address[1]}"
@@ -61,7 +64,10 @@ class ClientProtocol:
         self._correlation_id = 0
 
     def encode(self, request: Any, version: int | None = None) -> tuple[bytes, PendingResponse]:
-        """Frame a request, by default in the newest version that both sides support. Raises UnsupportedApi."""
+        """Return a request's frame, and the information needed to decode its response.
+
+        The default is the newest version that both sides support. Raise UnsupportedApi if there is none.
+        """
         api = APIS[schema_of(type(request)).key]
         if version is None:
             low, high = self.versions.get(api.key, (0, -1))
@@ -74,13 +80,16 @@ class ClientProtocol:
         return frame, PendingResponse(api, version, correlation_id)
 
     def negotiate(self) -> Exchange:
-        """Fetch `versions`."""
+        """Yield an ApiVersions request, and store the versions from the response that is sent back."""
         response = yield ApiVersionsRequest(), ApiVersionsResponse, 0
-        self.versions = {each.api_key: (each.min_version, each.max_version) for each in response.api_keys}
+        self.versions = {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}
 
 
 def authenticate(mechanism: str, dialogue: SaslClientMessages) -> Exchange:
-    """The SASL exchange. Raises LoginFailed, and KafkaError if the broker rejects the credentials."""
+    """Yield the requests of a SASL login. The caller sends each response back into the generator.
+
+    Raise KafkaError if the broker rejects the credentials, and LoginFailed for other failures.
+    """
     token = next(dialogue)
     handshake = yield SaslHandshakeRequest(mechanism), SaslHandshakeResponse, 1
     if handshake.error_code:

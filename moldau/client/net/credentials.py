@@ -1,4 +1,4 @@
-"""When a user's cluster login may be passed on to an HTTP service: only over TLS or to a loopback address.
+"""Decides whether a user's cluster login may be sent to an HTTP service: only over TLS or to localhost.
 
 This is for addresses that the user or an administrator configured. An address that was discovered in the cluster, such
 as in a client id, can be anybody's and must get no credentials.
@@ -14,7 +14,7 @@ _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 class HttpLogin(TypedDict, total=False):
-    """Keyword arguments of the REST clients."""
+    """Credentials, as keyword arguments for the REST clients."""
 
     user: str
     password: str
@@ -22,9 +22,9 @@ class HttpLogin(TypedDict, total=False):
 
 
 def credentials(url: str, settings: Mapping[str, str]) -> HttpLogin:
-    """`user` and `password`, or `token`, from client `settings`, if it is safe to send them to `url`.
+    """Return the user and password, or the token, from the cluster `settings`, for a request to `url`.
 
-    Credentials in the URL take precedence.
+    The result is empty if sending them is unsafe, or if the URL has its own credentials.
     """
     if not settings.get("sasl.password") or is_withheld(url, settings) or _parts(url)[1]:
         return {}
@@ -34,18 +34,18 @@ def credentials(url: str, settings: Mapping[str, str]) -> HttpLogin:
 
 
 def takes_login(url: str) -> bool:
-    """Whether `url` is safe and has no credentials of its own."""
+    """Return whether a user's login may be sent to `url`: it is HTTPS or local, and has no credentials."""
     return _parts(url) == (True, False)
 
 
 def is_withheld(url: str, settings: Mapping[str, str]) -> bool:
-    """Whether a request to `url` has no credentials only because others could read them."""
+    """Return whether the user's login is left out of requests to `url` because the connection is insecure."""
     is_safe, has_own = _parts(url)
     return bool(settings.get("sasl.password")) and not is_safe and not has_own
 
 
 def _parts(url: str) -> tuple[bool, bool]:
-    """Whether the address is safe, and whether it contains credentials."""
+    """Return whether the URL is HTTPS or local, and whether it contains credentials."""
     try:
         parts = urlsplit(url if "//" in url else f"http://{url}")
     except ValueError:  # the client reports the invalid address

@@ -40,7 +40,7 @@ class HttpResponse(NamedTuple):
 
 
 class TrustedCas(TypedDict):
-    """Keyword arguments of `trusting` and the REST clients: a PEM file or directory, and a PEM text."""
+    """The CAs to trust, as keyword arguments for `trusting` and the REST clients."""
 
     ca_file: str | None
     ca_pem: str | None
@@ -58,7 +58,10 @@ class BaseUrl(NamedTuple):
 
 
 def parse_base_url(url: str, what: str) -> BaseUrl:
-    """[http[s]://][USER:PASSWORD@]HOST[:PORT][/PATH]. Raises ConfigError, whose message starts with `what`."""
+    """Parse `[http[s]://][USER:PASSWORD@]HOST[:PORT][/PATH]`, or raise ConfigError.
+
+    `what` names the URL in the error message.
+    """
     try:
         parts = urlsplit(url if "//" in url else f"http://{url}")
         host, is_https = parts.hostname or "", parts.scheme == "https"
@@ -77,7 +80,10 @@ def basic_authorization(user: str, password: str) -> str:
 
 
 def authorization_header(base: BaseUrl, user: str = "", password: str = "", token: str = "") -> dict[str, str]:
-    """The header for a token, else for a user, else for the credentials in the URL. Raises ConfigError."""
+    """Return the Authorization header for the token, the user or the URL's credentials, in that order.
+
+    Raise ConfigError if the token has control characters.
+    """
     if not token.isprintable():
         raise ConfigError(f"the token for {base.url} has control characters")
     value = f"Bearer {token}" if token else basic_authorization(user, password) if user else base.authorization
@@ -85,19 +91,25 @@ def authorization_header(base: BaseUrl, user: str = "", password: str = "", toke
 
 
 def trusting(ca_file: str | None, ca_pem: str | None = None) -> ssl.SSLContext:
-    """A context as from `load_trust` that follows its files. Do not change it. Raises ConfigError."""
+    """Return a TLS context that trusts these CAs and the system's, and reloads the files when they change.
+
+    Do not modify the context. Raise ConfigError if the CAs cannot be loaded.
+    """
     return ReloadingContext(trust_files(ca_file, ca_pem), lambda: load_trust(ca_file, ca_pem))
 
 
 def load_trust(ca_file: str | None, ca_pem: str | None = None) -> ssl.SSLContext:
-    """Trusts these CAs besides the system's: the cluster's CA is not always a service's. Raises ConfigError."""
+    """Return a TLS context that trusts these CAs and the system's, or raise ConfigError.
+
+    The system's CAs are included because an HTTP service does not always use the cluster's CA.
+    """
     context = client_context()
     add_trust(context, ca_file, ca_pem)
     return context
 
 
 def add_trust(context: ssl.SSLContext, ca_file: str | None, ca_pem: str | None) -> None:
-    """Load a PEM file or directory, and a PEM text. Raises ConfigError."""
+    """Add the CAs of a PEM file or directory, and of a PEM text, to a TLS context, or raise ConfigError."""
     if ca_file and ca_file != SYSTEM_CAS:
         try:
             context.load_verify_locations(*((None, ca_file) if os.path.isdir(ca_file) else (ca_file, None)))
@@ -113,17 +125,17 @@ def add_trust(context: ssl.SSLContext, ca_file: str | None, ca_pem: str | None) 
 
 
 def trust_files(ca_file: str | None, ca_pem: str | None = None) -> list[str]:
-    """The files that `load_trust` reads."""
+    """Return the files that these CAs come from, so that they can be watched for changes."""
     return tls_files({"ssl.ca.location": ca_file or "", "ssl.ca.pem": ca_pem or ""})
 
 
 def cluster_cas(settings: Mapping[str, str]) -> TrustedCas:
-    """The CAs in a cluster's client settings. Every client of an HTTP service beside that cluster trusts them."""
+    """Return the CAs in a cluster's client settings, for clients of the cluster's HTTP services to trust."""
     return {"ca_file": settings.get("ssl.ca.location"), "ca_pem": settings.get("ssl.ca.pem")}
 
 
 class HttpClient:
-    """Sends requests to one server. Thread-safe. It keeps up to `idle_max` connections, which `close` closes."""
+    """A thread-safe HTTP client for one server. It keeps up to `idle_max` idle connections until `close`."""
 
     def __init__(
         self,
@@ -145,10 +157,10 @@ class HttpClient:
         self._lock = threading.Lock()
 
     def request(self, method: str, target: str, body: bytes | None, headers: Mapping[str, str]) -> HttpResponse:
-        """Raises HttpFailure.
+        """Send a request and return the response. Raise HttpFailure if no complete response arrives.
 
-        If the server has closed an idle connection, the request is sent again on another. It may then be executed
-        twice, so DELETE, whose second result differs, always uses a new connection.
+        If the server has closed an idle connection, the request is sent again on another, and may be executed twice. A
+        repeated DELETE would have a different result, so DELETE always uses a new connection.
         """
         while True:
             with self._lock:
@@ -196,6 +208,7 @@ class HttpClient:
 
 
 def _failure(error: Exception, *, was_sent: bool) -> HttpFailure:
+    """Convert a socket, TLS or HTTP error to an HttpFailure whose message contains no credentials."""
     if isinstance(error, TimeoutError):
         reason = "timed out"
     elif isinstance(error, ssl.SSLError):

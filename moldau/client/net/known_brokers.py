@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import NamedTuple
 
-KNOWN_MAX = 5  # they share the time of one connection attempt
+KNOWN_MAX = 5  # kept small, because they all share one connection timeout
 FRESH_S = 300.0
 MISSING_MAX_S = 600.0  # longer than a restart takes
 
@@ -18,18 +18,21 @@ MISSING_MAX_S = 600.0  # longer than a restart takes
 class _Cluster(NamedTuple):
     id: str | None
     updated_s: float
-    servers: dict[str, float | None]  # each with the time since which responses have omitted it
+    servers: dict[str, float | None]  # when each went missing from Metadata; None if it is listed
 
 
 class KnownBrokers:
-    """By bootstrap servers, since the copies of a Connection share it and may name another cluster. Thread-safe."""
+    """A thread-safe cache of the brokers seen in Metadata responses.
+
+    It is keyed by bootstrap servers, because copies of a Connection share the cache and may point to other clusters.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._clusters: dict[str, _Cluster] = {}
 
     def of(self, bootstrap: str) -> list[str]:
-        """The brokers as HOST:PORT, those of the latest response first."""
+        """Return the known brokers as HOST:PORT. The brokers of the latest response come first."""
         cluster = self._clusters.get(bootstrap)
         return [] if cluster is None else list(cluster.servers)
 
@@ -37,7 +40,7 @@ class KnownBrokers:
         return bootstrap in self._clusters and self._clock() - self._clusters[bootstrap].updated_s < FRESH_S
 
     def learn(self, bootstrap: str, cluster_id: str | None, addresses: Iterable[tuple[str, int]]) -> None:
-        """Add the brokers of a Metadata response. It omits those that are down, so earlier ones are kept a while."""
+        """Store the brokers of a Metadata response. A missing broker is kept for a while, as it may be restarting."""
         now_s, known = self._clock(), self._clusters.get(bootstrap)
         earlier = known.servers if known is not None and known.id == cluster_id else {}
         servers: dict[str, float | None] = {

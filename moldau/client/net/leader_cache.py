@@ -29,9 +29,9 @@ class LeaderCache:
         self.partitions: dict[str, int] = {}  # the count, by topic
 
     def refresh(self, topics: Iterable[str], *, create: bool = False) -> None:
-        """Fetch the current leaders of `topics`. `create`: allow automatic topic creation, as a producer does.
+        """Fetch the current leaders of `topics`. `create` allows automatic topic creation.
 
-        Raises Unreachable, LoginFailed, and KafkaError for a topic that is missing or not authorized.
+        Raise KafkaError if a topic is missing or not authorized, and Unreachable or LoginFailed if connecting fails.
         """
         request = MetadataRequest(
             [MetadataRequestTopic(name=topic) for topic in topics], allow_auto_topic_creation=create
@@ -52,14 +52,14 @@ class LeaderCache:
                     self._by_key[name, part.partition_index] = leader
 
     def of(self, key: PartitionKey) -> PartitionLeader | None:
-        """The leader of a partition, or None."""
+        """Return the cached leader of a partition, or None."""
         return self._by_key.get(key)
 
     def all(self, topic: str) -> list[PartitionLeader]:
         return [leader for (name, _), leader in self._by_key.items() if name == topic]
 
     def link(self, address: Address) -> BrokerConnection:
-        """The connection to a leader, opened when it is first needed. Raises Unreachable, LoginFailed."""
+        """Return the connection to a leader, and open it if necessary. Raise Unreachable or LoginFailed on failure."""
         if address not in self._links:
             self._links[address] = self._connect(address)
         return self._links[address]
@@ -79,7 +79,10 @@ class LeaderCache:
         return BrokerConnection(address, settings.get("client.id", "moldau"), self._connection.timeout_s, settings)
 
     def _ask_any(self, request: MetadataRequest) -> MetadataResponse:
-        """Uses a new connection: those to the leaders may have requests in flight."""
+        """Send a Metadata request to the first broker that responds.
+
+        A new connection is used, because the connections to the leaders may have requests in flight.
+        """
         problem: Unreachable | None = None
         known = {leader.address: None for leader in self._by_key.values()}
         servers = [*self._connection.bootstrap.split(","), *self._connection.fallback_servers]

@@ -1,4 +1,4 @@
-"""Which SASL mechanisms a listener has enabled, found out without logging in."""
+"""Finds out which SASL mechanisms a listener has enabled, without logging in."""
 
 from __future__ import annotations
 
@@ -20,16 +20,17 @@ PASSWORD_MECHANISMS = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")  # the best fi
 
 
 def without_login(connection: Connection) -> Connection:
-    """The same connection without SASL credentials. TLS is kept."""
+    """Return a copy of the connection without SASL. TLS is kept."""
     settings = {key: value for key, value in connection.settings.items() if not key.startswith("sasl.")}
     tls = settings.get("security.protocol", "plaintext").lower().endswith("ssl")
     return replace(connection, settings={**settings, "security.protocol": "ssl" if tls else "plaintext"})
 
 
 def accepted_mechanisms(connection: Connection, client_id: str) -> tuple[str, ...]:
-    """The listener's mechanisms; none if it requires no login. `connection` must have no SASL settings.
+    """Return the listener's SASL mechanisms. The result is empty if the listener requires no login.
 
-    A SASL listener responds to a handshake for an empty mechanism with its list. Raises Unreachable.
+    A listener sends its list in response to a handshake for an empty mechanism. `connection` must have no SASL
+    settings. Raise Unreachable if no server responds.
     """
     problems: list[str] = []
     for server in [*connection.bootstrap.split(","), *connection.fallback_servers]:
@@ -40,12 +41,13 @@ def accepted_mechanisms(connection: Connection, client_id: str) -> tuple[str, ..
                 return tuple(response.mechanisms)
         except (MoldauError, OSError) as error:
             problems.append(str(error))
-    raise (NotListening if all("no broker answers" in each for each in problems) else Unreachable)("; ".join(problems))
+    raise (NotListening if all("no broker answers" in text for text in problems) else Unreachable)("; ".join(problems))
 
 
 def most_specific(rejections: Sequence[E]) -> E:
-    """Of one password's rejections by several mechanisms: the first that says more than that the password is wrong.
+    """Return the most informative error after several SASL mechanisms have rejected one password.
 
-    Only the mechanism for which the user has credentials tells, for example, that its tenant is suspended.
+    A mechanism for which the user has no credentials only reports a wrong password. The user's own mechanism may give
+    the real reason, such as a suspended tenant.
     """
-    return next((each for each in rejections if not _WRONG_PASSWORD.search(str(each))), rejections[0])
+    return next((error for error in rejections if not _WRONG_PASSWORD.search(str(error))), rejections[0])

@@ -1,4 +1,7 @@
-"""The files behind a client's TLS settings, including the settings file from which an inline PEM text was read."""
+"""Tracks the files that a client's TLS settings come from, so that renewed certificates can be reloaded.
+
+This includes the properties file from which an inline PEM text was read.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ _PATH_SETTINGS = (
     "ssl.crl.location",
 )
 _PEM_SETTINGS = ("ssl.ca.pem", "ssl.certificate.pem", "ssl.key.pem")
-SYSTEM_CAS = "probe"  # librdkafka's value of ssl.ca.location for them
+SYSTEM_CAS = "probe"  # the value of ssl.ca.location that makes librdkafka use the system's CAs
 
 
 class _Origin(NamedTuple):
@@ -25,17 +28,18 @@ class _Origin(NamedTuple):
     texts: Reloading[Mapping[str, str]]
 
 
-# By setting and text. Settings are copied and merged on their way to a client, so a text is all that identifies them.
+# The source file of each (setting, PEM text). Settings are copied and merged on their way to a client, so only the text
+# can identify its source.
 _origins: dict[tuple[str, str], _Origin] = {}
 
 
 def follow_inline_pem(
     path: str, read: Callable[[], Mapping[str, str]], earlier: Mapping[str, str] | None = None
 ) -> None:
-    """Renew the PEM texts of a settings file, such as a tenant's saved login, when that file is replaced.
+    """Register a settings file, so that its inline PEM texts are reloaded when the file is replaced.
 
-    `read` returns the file's settings in librdkafka's names. Its other settings are read only at startup.
-    `earlier` has texts that another process read from it, perhaps before it was replaced.
+    `read` returns the file's settings with librdkafka's names. Only the PEM texts are reloaded. `earlier` has the texts
+    that another process read from the file, which may be outdated by now.
     """
     if not os.path.isfile(path):  # a pipe can be read only once
         return
@@ -52,21 +56,22 @@ def follow_inline_pem(
 
 
 def tls_files(settings: Mapping[str, str]) -> list[str]:
-    """The files and directories from which a client with these settings gets its certificates and keys."""
+    """Return the files and directories from which a client with these settings gets its certificates and keys."""
     paths = [settings.get(name, "") for name in _PATH_SETTINGS]
     paths += (origin.path for origin in _origins_of(settings).values())
     return [path for path in dict.fromkeys(paths) if path not in ("", SYSTEM_CAS)]
 
 
 def inline_pem_files(settings: Mapping[str, str]) -> dict[str, str]:
-    """The file that each inline PEM text follows, by setting. A child process needs them beside the settings."""
+    """Return the source file of each inline PEM setting, so that a child process can reload it too."""
     return {name: origin.path for name, origin in _origins_of(settings).items()}
 
 
 def with_current_pem(settings: Mapping[str, str]) -> dict[str, str]:
-    """The settings with the PEM texts that their file has now."""
+    """Return the settings with each inline PEM text replaced by the current text from its source file."""
     return {**settings, **{name: origin.texts.get()[name] for name, origin in _origins_of(settings).items()}}
 
 
 def _origins_of(settings: Mapping[str, str]) -> dict[str, _Origin]:
+    """Return the registered source file of each inline PEM text in `settings`, by setting name."""
     return {name: origin for name in _PEM_SETTINGS if (origin := _origins.get((name, settings.get(name, ""))))}
