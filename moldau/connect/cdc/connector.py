@@ -284,7 +284,7 @@ class CaptureSource(SourceConnector):
         if not TOPIC_NAME.fullmatch(self.prefix):
             self._problems["topic.prefix"] = "only letters, digits, hyphens, dots and underscores are allowed"
         if "kafka" in self.signal_channels and not self.signal_servers and under(self._given, _SIGNAL_CONSUMER):
-            self._problems["signal.kafka.bootstrap.servers"] = "signal.consumer.* needs it"
+            self._problems["signal.kafka.bootstrap.servers"] = "it is required if signal.consumer.* is set"
         self.namespaces = self._selection(self.namespace_kind)
         self.tables = self._selection("table")
         self.columns = self._selection("column")

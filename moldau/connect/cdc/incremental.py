@@ -123,7 +123,7 @@ class IncrementalSnapshot:
         if self._placement.position and stored.get(_MASKS, 0) != self._masks:  # older offsets have neither
             logger.warning(
                 "%s has other masks than at its last run. Copies keep the earlier form of the existing rows until you "
-                "send a snapshot signal for their tables, and topics until their records expire",
+                "send a snapshot signal for their tables. Topics keep it until their records expire",
                 connector.name,
             )
         self._chunk: Chunk | None = None
@@ -217,7 +217,7 @@ class IncrementalSnapshot:
         else:
             logger.warning(
                 "%s reads %s with your own SELECT, so each column that it lacks becomes NULL in copies. If the table "
-                "has got such columns, add them there, and send a signal for a blocking snapshot",
+                "has such columns, add them to the SELECT, and send a signal for a blocking snapshot",
                 *(connector.name, table),
             )
             self._queue_blocking(scan)

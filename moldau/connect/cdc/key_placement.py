@@ -24,8 +24,8 @@ from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_ma
 _FIELD = "moldau_placements"
 _KEY_SCHEMA = attrgetter("key_schema")
 _EFFECT = (
-    "which moves rows among partitions. A consumer that lags may keep older values, unless it is a SQL sink that "
-    "removes the rows that are gone; for any other, send a snapshot signal once it has caught up"
+    "which moves rows among partitions. A consumer that lags may keep older values. Send a snapshot signal once "
+    "it has caught up. A SQL sink that removes the rows that are gone needs no signal"
 )
 
 

@@ -66,7 +66,7 @@ def require_no_successor(connector: CaptureSource, table: TableId, before: Set[s
         if setting := uncovered(connector, f"{table}.{old}", f"{table}.{new}"):
             raise ConfigError(
                 f"the column {table}.{old} of {setting} is gone, and the new column {new} may have its values. Add "
-                f"{table}.{new} to that setting. If it is another column, take it out once the connector has caught up"
+                f"{table}.{new} to that setting. If it is unrelated, remove it again once the connector has caught up"
             )
 
 

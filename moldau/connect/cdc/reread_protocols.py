@@ -1,4 +1,7 @@
-"""What `TableHistory` needs of a connector and of a table's events, which both depend on it in turn."""
+"""Declares what `TableHistory` needs from a connector and from a table's record builder.
+
+These protocols avoid an import cycle, because both classes depend on `TableHistory` in turn.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ Source = Mapping[str, Any]
 
 
 class Connector(Protocol):
-    """See `CaptureSource`."""
+    """The part of `CaptureSource` that `TableHistory` uses."""
 
     name: str
     counts: Counter[str]
@@ -53,7 +56,7 @@ class Connector(Protocol):
 
 
 class Events(Protocol):
-    """See `TableEvents`."""
+    """The part of `TableEvents` that `TableHistory` uses."""
 
     table: TableId
     topic: str

@@ -23,7 +23,7 @@ def optional(schema: Schema) -> Schema:
 
 
 def semantic(carrier: SchemaType, name: str, **parameters: str) -> Schema:
-    """The type `io.debezium.NAME`."""
+    """Return the schema of Debezium's semantic type `io.debezium.NAME`, whose base type is `carrier`."""
     return Schema(carrier, name=f"io.debezium.{name}", version=1, parameters=parameters)
 
 
@@ -78,7 +78,7 @@ def enum_set(allowed: Iterable[str]) -> Schema:
 
 
 def decimal(mode: str, precision: int | None, scale: int | None) -> tuple[Schema, Callable[[Decimal], Any]]:
-    """The schema under `decimal.handling.mode`, and the function that gives its value for a finite number."""
+    """Return a decimal's schema for a `decimal.handling.mode`, and the function that converts a finite number to it."""
     if mode == "double":
         return DOUBLE, float
     if mode == "string":
@@ -95,7 +95,7 @@ def _variable_decimal(value: Decimal) -> dict[str, Any]:
 
 
 def binary(mode: str) -> tuple[Schema, Callable[[bytes], Any]]:
-    """The schema under `binary.handling.mode`, and the function that gives its value."""
+    """Return the schema of binary data for a `binary.handling.mode`, and the function that converts bytes to it."""
     if mode == "bytes":
         return BYTES, bytes
     if mode == "hex":
@@ -127,7 +127,7 @@ _ZEROS: dict[str | None, Any] = {
 
 
 def stand_in(schema: Schema) -> Any:
-    """What a field has if the database gave no value: null if that is allowed, else its default or a zero."""
+    """Return the value for a field that the database left empty: None if allowed, else its default or a zero."""
     if schema.optional:
         return None
     if schema.default is not None:
@@ -137,12 +137,12 @@ def stand_in(schema: Schema) -> Any:
     if schema.name in _ZEROS:
         return _ZEROS[schema.name]
     if schema.type == "struct":
-        return {name: stand_in(each) for name, each in schema.fields.items()}
+        return {name: stand_in(field) for name, field in schema.fields.items()}
     return _ZEROS[schema.type]
 
 
 def zero(schema: Schema) -> Any:
-    """A value of a field's type that is not null."""
+    """Return some valid value of this schema that is not null: usually the default or a zero."""
     if schema.name == UUID.name:
         return "00000000-0000-0000-0000-000000000000"
     if schema.type == "string" and "allowed" in schema.parameters:
@@ -156,7 +156,7 @@ _SNAPSHOT = enum(
 
 
 def source_schema(connector: str, own: Mapping[str, Schema]) -> Schema:
-    """The `source` block of `io.debezium.connector.CONNECTOR`: the common fields, then `own`."""
+    """Return the schema of a connector's `source` block: the common fields, followed by the fields in `own`."""
     common = {
         "version": STRING,
         "connector": STRING,

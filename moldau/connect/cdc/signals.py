@@ -1,11 +1,9 @@
-"""A signal is a command to the connector, in a row of the signal table or in a record of the signal topic.
+"""Parses Debezium's signals, and reads them from the signal topic.
 
-The table that `signal.data.collection` names has the text columns `id`, `type` and `data`. With the `kafka` channel,
-send `{"type": ..., "data": {...}}` with the topic prefix as the key.
+A signal is a command to the connector, such as `execute-snapshot`. It arrives as a row of the signal table, or as a
+record of the signal topic whose key is the connector's topic prefix.
 
-The types are `execute-snapshot`, `stop-snapshot`, `pause-snapshot`, `resume-snapshot` and `log`. The data may have
-`type` (`incremental` or `blocking`), `additional-conditions` and `surrogate-key`. Conditions are SQL that runs as the
-connector's user, so restrict who may send signals.
+A signal's conditions are SQL that runs as the connector's user, so whoever may send signals is trusted.
 """
 
 from __future__ import annotations
@@ -50,7 +48,7 @@ class _Message(msgspec.Struct):
 
 
 class Signal(NamedTuple):
-    """`conditions` are SQL from whoever may write signals, as in Debezium."""
+    """A parsed snapshot signal. As in Debezium, its `conditions` are raw SQL from the signal's sender."""
 
     type: str
     tables: Patterns
@@ -66,31 +64,35 @@ class Signal(NamedTuple):
 
 
 def _names(patterns: Patterns, table: TableId) -> bool:
+    """Return whether the patterns match a table's name, with or without quotes."""
     namespace, name = table
     return any(map(patterns.match, (str(table), f'"{namespace}"."{name}"', f'{namespace}."{name}"')))
 
 
 def parse_signal(connector: CaptureSource, kind: str, data: str | bytes | None) -> Signal | None:
-    """None if nothing is left to do. An invalid signal is logged and counted: it would come again after a restart."""
+    """Parse a signal. Return None for an invalid signal, and for a `log` signal, which is handled here.
+
+    An invalid signal is only logged and counted. Failing would not help, because it would come again after a restart.
+    """
     try:
         if kind not in _TYPES:
             raise ValueError(f"the types are {', '.join(_TYPES)}")
-        given = load_struct(data or "{}", _Data)
-        if given.type.lower() not in ("incremental", "blocking"):
+        request = load_struct(data or "{}", _Data)
+        if request.type.lower() not in ("incremental", "blocking"):
             raise ValueError("the type of a snapshot is incremental or blocking")
-        if kind == "execute-snapshot" and not given.data_collections:
+        if kind == "execute-snapshot" and not request.data_collections:
             raise ValueError("data-collections names no table")
-        conditions = [(Patterns([each.data_collection]), each.filter) for each in given.additional_conditions]
-        if given.additional_condition:
-            conditions.append((Patterns(".*"), given.additional_condition))
-        tables = Patterns(given.data_collections)
+        conditions = [(Patterns([entry.data_collection]), entry.filter) for entry in request.additional_conditions]
+        if request.additional_condition:
+            conditions.append((Patterns(".*"), request.additional_condition))
+        tables = Patterns(request.data_collections)
     except ValueError as error:
         _skip(connector, kind, error)
         return None
     if kind == "log":
-        logger.info("%s: signal: %s", connector.name, given.message)
+        logger.info("%s: signal: %s", connector.name, request.message)
         return None
-    return Signal(kind, tables, given.type.lower() == "blocking", conditions, given.surrogate_key or None)
+    return Signal(kind, tables, request.type.lower() == "blocking", conditions, request.surrogate_key or None)
 
 
 def _skip(connector: CaptureSource, kind: str, error: ValueError) -> None:
@@ -99,9 +101,10 @@ def _skip(connector: CaptureSource, kind: str, error: ValueError) -> None:
 
 
 class SignalTopic:
-    """The kafka channel: partition 0 of a topic. Its offset is part of the connector's position."""
+    """Reads signals from partition 0 of the signal topic. Its offset is stored in the connector's position."""
 
     def __init__(self, connector: CaptureSource, position: Position | None) -> None:
+        """Start a consumer at the stored offset, if the `kafka` signal channel is enabled."""
         self._connector = connector
         stored = (position or {}).get(_OFFSET)
         self._offset = stored if isinstance(stored, int) else None
@@ -127,11 +130,11 @@ class SignalTopic:
         return {} if self._offset is None else {_OFFSET: self._offset}
 
     def poll(self) -> list[Signal]:
-        """The new signals whose key is the connector's topic prefix. Does not wait."""
+        """Return the new signals whose key is the connector's topic prefix, without waiting."""
         if self._consumer is None or time.monotonic() < self._due_s:
             return []
         self._due_s = time.monotonic() + self._connector.signal_poll_ms / 1000
-        found = []
+        signals = []
         for message in self._consumer.consume(100, 0):
             if error := message.error():
                 logger.warning("%s cannot read its signal topic: %s", self._connector.name, error.str())
@@ -139,12 +142,12 @@ class SignalTopic:
             self._offset = (message.offset() or 0) + 1
             if message.key() == self._connector.prefix.encode():
                 try:
-                    given = load_struct(message.value() or b"", _Message)
+                    content = load_struct(message.value() or b"", _Message)
                 except ValueError as invalid:
                     _skip(self._connector, "kafka", invalid)
                 else:
-                    found.append(parse_signal(self._connector, given.type, bytes(given.data)))
-        return [each for each in found if each is not None]
+                    signals.append(parse_signal(self._connector, content.type, bytes(content.data)))
+        return [signal for signal in signals if signal is not None]
 
     def close(self) -> None:
         if self._consumer is not None:

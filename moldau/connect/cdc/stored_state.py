@@ -1,4 +1,4 @@
-"""Structured state inside a source position, which holds only scalars: JSON, compressed if it is long."""
+"""Stores structured state in a source position, which can hold only scalars, as JSON that is compressed if long."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def pack(state: object) -> str:
 
 
 def unpack(stored: Scalar, kind: type[T]) -> T:
-    """Raises ConfigError."""
+    """Decode state that `pack` has stored. Raise ConfigError if it is damaged."""
     text = str(stored)
     try:
         content = zlib.decompress(base64.b64decode(text[len(_COMPRESSED) :])) if text.startswith(_COMPRESSED) else text

@@ -1,28 +1,14 @@
-"""When rows change without change events, the connector reads the table again, logs the cause, and counts `rereads`.
+"""Tracks each table's renamed columns and latest snapshot, and supplies the `moldau.` headers that report them.
 
-A SQL sink then deletes the rows that were not found. It also does so after any other snapshot of a whole table, except
-the first one into a new topic. The connector only warns and counts `skipped_rereads` with `snapshot.mode=no_data` or
-`never`, with `moldau.reread.enabled=false`, or outside of `snapshot.include.collection.list`. Send a signal then.
+When a table is read again, its records get a *mark*: a header with the snapshot's id and state. The last mark also has
+the number of rows, so that a SQL sink can then delete the rows that the snapshot did not have. If there is no record
+that could have the mark, a *carrier* is sent, which is a record that changes nothing.
 
-| `skipped.operations` | TRUNCATE gives | copies lose the rows that are gone |
-|---|---|---|
-| not set (unlike an explicit `t`) | a carrier | yes |
-| `none`, or only `c`, `u` | a truncate record | yes; after a truncate with `truncate.enabled` |
-| with `t` | nothing | no |
-| with `d`, without `t` | a truncate record | only after a truncate |
+No mark is set if a sink must not delete rows: for a filtered snapshot, a topic that several tables share, or deletes or
+truncates that the user skips.
 
-Copies also keep their rows if a condition or a SELECT of yours limits the snapshot, or if several tables share a topic.
-The connector warns and counts `unreported_removals`; `moldau connect verify` lists the rows.
-
-After the offsets were reset, the connector recognizes an earlier run only by its topics. If you delete those too, the
-SQL sink warns and keeps its rows. A snapshot signal then removes the rows that are gone.
-
-Implementation:
-What has happened to each table apart from its change events: renamed columns, and the latest snapshot.
-
-It is stored in the position as `moldau_table_history`, and supplies the `moldau.` headers of the table's records. A
-change takes effect with the next record that is built, so call the methods at the place in the stream that they
-describe, and never for a part of the log that is being read a second time.
+The state is stored in the position as `moldau_table_history`. A change takes effect with the next record that is built.
+Call the methods in stream order, and never for a part of the log that is being read a second time.
 """
 
 from __future__ import annotations
@@ -56,11 +42,14 @@ logger = logging.getLogger("moldau.connect")
 _HISTORY = "moldau_table_history"
 _IS_TAKEN_OVER = "moldau_taken_over"
 _LISTING_S = 2.0
-_SPARE_ENTRIES = 100  # of tables that are no longer captured
+_SPARE_ENTRIES = 100  # how many entries may stay for tables that are no longer captured
 
 
 class TableHeaders:
-    """The current headers of a table's records. It is updated in place, so read its attributes for each use."""
+    """The current headers of a table's records: `rows` for inserts and updates, `deletes`, and `reads` for snapshots.
+
+    The object is updated in place, so read its attributes again for each use.
+    """
 
     __slots__ = ("deletes", "reads", "rows")
 
@@ -70,6 +59,8 @@ class TableHeaders:
 
 
 class _Entry(msgspec.Struct, omit_defaults=True):
+    """The stored history of one table."""
+
     table: TableId
     renames: list[tuple[str, str | None, int | str]] = []
     mark: SnapshotMark | None = None
@@ -77,14 +68,17 @@ class _Entry(msgspec.Struct, omit_defaults=True):
     in_chunks: bool = False  # whether the mark is that of an incremental snapshot
     lacks_carrier: bool = False  # no record has said yet that the snapshot has finished
     lacks_row: bool = False  # no record has shown the table's new columns yet
-    is_repeated: bool = False  # its present or next snapshot is one that the connector has asked for itself
+    is_repeated: bool = False  # the connector itself has asked for the current or next snapshot
     is_awaited: bool = False  # such a snapshot is queued or being read, and will have a mark
-    is_repartitioned: bool = False  # it stays, because a sink that lags may meet any later snapshot first
+    is_repartitioned: bool = False  # never reset, because any later snapshot may be the first that a lagging sink sees
     has_lost_past: bool = False  # its topic has records from before the position began, with unknown columns
 
 
 class TableHistory:
-    """The history of a connector's tables. Pass each batch to `complete` before its position is taken."""
+    """Records the renames and snapshots of a connector's tables, and keeps their record headers up to date.
+
+    Pass each batch to `complete` before taking its position.
+    """
 
     def __init__(self, connector: Connector) -> None:
         self._connector = connector
@@ -96,12 +90,13 @@ class TableHistory:
         self._counted: dict[tuple[str, bytes], _Entry] = {}  # by the header of the records that `complete` looks for
         self._ended: list[tuple[_Entry, list[SourceRecord]]] = []  # in this batch, with the carrier of an empty table
         self._lacking: dict[TableId, None] = {}  # in order
-        self._restored: list[_Entry] = []  # whose `reads` change after this batch
+        self._restored: list[_Entry] = []  # the entries whose `reads` headers are rebuilt after this batch
         self._warnings = LogLimiter(logger)
         self._position: Position | None = {}
         self._latest_id = 0
         self._is_taken_over = False  # from Debezium or an earlier release, which kept no history
-        self._sends_carriers = connector.rereads and connector.snapshot_mode != "initial_only"  # they come in chunks
+        # Carriers need incremental snapshots.
+        self._sends_carriers = connector.rereads and connector.snapshot_mode != "initial_only"
         self._listing: dict[str, list[TableId]] = {}
         self._listing_due_s = 0.0
 
@@ -116,14 +111,14 @@ class TableHistory:
 
     @property
     def position(self) -> Position:
-        """To be merged into each of the connector's positions."""
+        """The tables' history, as entries that the connector adds to each position that it stores."""
         if self._position is None:
             entries = {_HISTORY: pack(list(self._entries.values()))} if self._entries else {}
             self._position = {**entries, _IS_TAKEN_OVER: True} if self._is_taken_over else entries
         return self._position
 
     def take_over(self) -> None:
-        """Note that the stored position has nothing to compare the server with."""
+        """Record that the offset comes from Debezium or an earlier release, and warn of undetected migrations."""
         self._is_taken_over, self._position = True, None
         logger.warning(
             "%s continues from an offset of Debezium or of an earlier release, so it may not notice a migration or a "
@@ -132,7 +127,7 @@ class TableHistory:
         )
 
     def headers(self, table: TableId) -> TableHeaders:
-        """Return the one object that holds a table's headers."""
+        """Return the shared object that always holds a table's current headers."""
         if table not in self._headers:
             self._headers[table] = TableHeaders(self._connector.headers, self._of_deletes(table))
             topic = self._connector.topic(*table)
@@ -140,22 +135,23 @@ class TableHistory:
         return self._headers[table]
 
     def table_of(self, topic: str) -> TableId | None:
-        """Return the table whose records have this topic before any transform, or None if there is not just one."""
+        """Return the table that writes to a topic, before transforms. Return None if no table or several tables do."""
         return self._tables.get(topic)
 
     def _of_deletes(self, table: TableId) -> Headers:
+        """Return the header for a table's deletes which says that cascaded tables are read again, if they are."""
         connector = self._connector
         is_reread = connector.rereads_cascades and not (connector.kept_operations or connector.reread_obstacle(table))
         return (READS_CASCADES,) if is_reread else ()
 
     def renamed(self, table: TableId, old: str, new: str | None, place: int | str) -> None:
-        """Note that a column has a new name, or with None that it was dropped.
+        """Record that a column was renamed or dropped, for the header `moldau.renames`.
 
         Args:
             table: The table.
             old: The column's name until now.
-            new: Its name from now on.
-            place: The place in the log, by which sinks tell this step from one with the same names.
+            new: Its name from now on, or None if it was dropped.
+            place: The place in the log, which lets sinks distinguish two renames with the same names.
         """
         mode = self._connector.field_adjustment
         step = adjusted(old, mode, is_field=True), None if new is None else adjusted(new, mode, is_field=True)
@@ -165,13 +161,14 @@ class TableHistory:
             self.altered(table)
 
     def lose_past(self, table: TableId) -> None:
-        """Note that copies of a table may have columns that the position does not know of."""
+        """Record that copies of a table may have columns from an earlier run that the connector knows nothing about."""
         self._entry(table).has_lost_past, self._position = True, None
 
     def added_column(self, table: TableId, column: str) -> str | None:
         """Return why a table must be read again although its new column is NULL in all rows, or None.
 
-        Copies keep a dropped column with its values. A migration that a restore has undone is usually run again.
+        Copies may still have old values in a column of that name. For example, a restore has undone a migration, and
+        the migration is now run again.
         """
         if table in self._entries and self._entries[table].has_lost_past:
             return f"copies may have values for its new column {column} from before the connector started anew"
@@ -184,7 +181,10 @@ class TableHistory:
         return None
 
     def had_namesake(self, table: TableId) -> bool:
-        """Return whether the topic of a table that the position does not know has the records of an earlier one."""
+        """Return whether a new table's topic already has records, which means that an earlier table had its name.
+
+        If so, also record that copies may have unknown columns.
+        """
         connector = self._connector
         if self._shared_with(table) or not connector.destinations.has_records(connector.topic(*table)):
             return False
@@ -192,28 +192,35 @@ class TableHistory:
         return True
 
     def repartitioned(self, table: TableId) -> None:
-        """Note that a table's topic has got more partitions, so that a row's earlier records may be in another one."""
+        """Record that a table's topic has gained partitions, so that a row's older records may be in another one."""
         entry = self._entry(table)
         entry.is_repartitioned = True
         self._changed(entry)
 
     def retyped(self, table: TableId, column: str, place: int | str) -> None:
-        """Note that a column has changed between binary data, a date or time, and any other type.
+        """Report a column as dropped, because it has changed between binary data, a date or time, and another type.
 
-        A sink would write the new values to its old column as Base64 or as numbers. The table must be read again.
+        Otherwise a sink would write the new values to its old column as Base64 or as numbers. Nothing is reported if
+        the settings forbid reading the table again.
         """
         if self._connector.reread_obstacle(table) is None:
             self.renamed(table, column, None, f"{place}{RETYPED_SUFFIX}")
 
     def altered(self, table: TableId) -> None:
-        """Note that a table's columns have changed. Unless a change follows, one row is sent again to show them."""
+        """Record that a table's columns have changed.
+
+        If no change event follows, one row is sent again to show them.
+        """
         connector, entry = self._connector, self._entry(table)
         entry.lacks_row = connector.reread_obstacle(table) is None and connector.snapshot_select(table) is None
         self._changed(entry)
         self.on_altered(table)
 
     def repeats(self, table: TableId, *, is_repeated: bool) -> None:
-        """Note whether the rows of a table's next snapshot are ones that nobody has asked for."""
+        """Record whether the connector itself, rather than a user, has asked for a table's next snapshot.
+
+        The rows of such a snapshot get the header `moldau.repeated`.
+        """
         if is_repeated or table in self._entries:
             entry = self._entry(table)
             entry.is_repeated = is_repeated
@@ -231,9 +238,10 @@ class TableHistory:
             self._changed(entry)
 
     def doubts(self, table: TableId) -> None:
-        """Note that a table will be read again, although that cannot be queued yet.
+        """Record that a table will be read again, although the snapshot cannot be queued yet.
 
-        Its next records may have another key. A scan under way must not count them, and sinks must wait for the next.
+        The table's next records may have a different key. A running snapshot must therefore stop counting them, and
+        sinks must wait for the next snapshot.
         """
         if self._connector.reread_obstacle(table) is None:
             self._stop_counting(table)
@@ -241,14 +249,17 @@ class TableHistory:
                 self.awaits(table, is_awaited=True)
 
     def sends_row(self, table: TableId) -> None:
-        """Note that this batch will have one row of a table that needs it, and no other row of a snapshot."""
+        """Label the table's one snapshot row in this batch as a repeat, sent only for its headers or columns."""
         self.needs_no_carrier(table)
         holder = self.headers(table)
         holder.reads = (*holder.rows, REPEATED_ROW)
         self._restored.append(self._entries[table])
 
     def truncated(self, events: Events, source: Source) -> list[SourceRecord]:
-        """Return the records of a TRUNCATE. If it is skipped only by default, copies lose their rows all the same."""
+        """Return the records for a TRUNCATE.
+
+        If truncates are skipped only by default, return a record that tells sinks that the table is empty instead.
+        """
         connector = self._connector
         if "t" in connector.skipped_operations:
             connector.counts["skipped_truncates"] += 1
@@ -258,7 +269,10 @@ class TableHistory:
         return events.truncate(source)
 
     def emptied(self, events: Events, source: Source, reason: str) -> list[SourceRecord]:
-        """Return the records which say that a table is empty here, and that the log has all of its later rows."""
+        """Return the records that tell sinks that a table is now empty.
+
+        If the settings do not let copies lose rows, warn and return no record.
+        """
         table = events.table
         if not self._connector.rereads:
             self._warn_of_kept_rows(table, f"{reason}, and moldau.reread.enabled is false")
@@ -270,11 +284,11 @@ class TableHistory:
     def begin(
         self, events: Events, source: Source, *, is_new: bool, is_filtered: bool = False, in_chunks: bool = False
     ) -> list[SourceRecord]:
-        """Note that a snapshot reads a table from its first row. Returns the records to put before its rows.
+        """Record that a snapshot starts at a table's first row, and return the records that must precede its rows.
 
         Args:
-            events: The table.
-            source: The source block of such records.
+            events: The table's record builder.
+            source: The source block for the returned records.
             is_new: Whether the position knows of no earlier record of the table. Its topic may still have some.
             is_filtered: Whether a condition or the user's own statement selects the rows.
             in_chunks: Whether it is an incremental snapshot.
@@ -300,7 +314,7 @@ class TableHistory:
         return self.emptied(events, source, "it has no key and is read again")
 
     def end(self, events: Events, source: Source, *, in_chunks: bool = False) -> None:
-        """Note that the last rows of a table's snapshot, if there are any, are in this batch."""
+        """Record that a table's snapshot ends in the current batch."""
         if (repeated := self._entries.get(events.table)) is not None and repeated.is_repeated:
             repeated.is_repeated = False
             self._restored.append(repeated)
@@ -309,7 +323,8 @@ class TableHistory:
             self._ended.append((entry, self._carrier(events, source, entry.mark)))
 
     def _carrier(self, events: Events, source: Source, mark: SnapshotMark) -> list[SourceRecord]:
-        if not self._connector.rereads:  # then no record is written that Debezium would not write
+        """Return a record that marks the snapshot of an empty table as finished."""
+        if not self._connector.rereads:  # with this setting, write only the records that Debezium would write
             return []
         return events.carrier(source, structs.replace(mark, state=SnapshotState.READ))
 
@@ -319,6 +334,7 @@ class TableHistory:
         self._stop_counting(table)
 
     def _stop_counting(self, table: TableId) -> None:
+        """Mark a table's running incremental snapshot as stopped, so that sinks delete no rows because of it."""
         if entry := self._being_read(table, in_chunks=True):
             assert entry.mark is not None
             entry.mark = structs.replace(entry.mark, state=SnapshotState.STOPPED)
@@ -326,26 +342,30 @@ class TableHistory:
 
     @property
     def lacking_carriers(self) -> list[TableId]:
-        """The tables whose snapshot has finished, or whose columns have changed, without a record that says so."""
+        """The tables that still need a record to report their finished snapshot or their changed columns."""
         return list(self._lacking)
 
     def carrier(self, events: Events, source: Source) -> list[SourceRecord]:
-        """Return the records for a table that lacks a carrier, and is now empty."""
+        """Return the record that reports the finished snapshot of an empty table, if it is still needed."""
         entry = self._entries[events.table]
         records = events.carrier(source, entry.mark) if entry.mark and entry.lacks_carrier else []
         self.needs_no_carrier(events.table)
         return records
 
     def needs_no_carrier(self, table: TableId) -> None:
+        """Record that a table needs no extra record to report its finished snapshot or its new columns."""
         entry = self._entries[table]
         entry.lacks_carrier = entry.lacks_row = False
         self._changed(entry)
 
     def complete(self, records: list[SourceRecord]) -> list[SourceRecord]:
-        """Count a batch's rows for the snapshots, and mark their last records in place. Returns records to append."""
+        """Count a batch's rows for the running snapshots, and mark the last record of each finished snapshot in place.
+
+        Return the records to append for snapshots of empty tables.
+        """
         for table in self.lacking_carriers:
             holder, topic = self.headers(table), self._connector.topic(*table)
-            # By identity, because the records from before the table's last change may have equal headers.
+            # Compare by identity, because records from before the table was last altered may have equal headers.
             of_table = (record.headers for record in records if record.topic == topic)
             if any(headers is holder.rows or headers is holder.reads for headers in of_table):
                 self.needs_no_carrier(table)
@@ -354,6 +374,10 @@ class TableHistory:
         return self._count(records) if self._counted else []
 
     def _count(self, records: list[SourceRecord]) -> list[SourceRecord]:
+        """Count the records of each running snapshot, and put the total on the last record of each finished snapshot.
+
+        Return the records that report finished snapshots without any rows.
+        """
         last: dict[TableId, int] = {}
         for index, record in enumerate(records):
             for header in record.headers:
@@ -381,6 +405,7 @@ class TableHistory:
         return carriers
 
     def _being_read(self, table: TableId, in_chunks: bool) -> _Entry | None:
+        """Return a table's entry if a snapshot of this kind (incremental or blocking) is running, and else None."""
         entry = self._entries.get(table)
         is_reading = entry is not None and entry.mark is not None and entry.mark.state is SnapshotState.READING
         return entry if entry is not None and is_reading and entry.in_chunks == in_chunks else None
@@ -389,6 +414,7 @@ class TableHistory:
         return self._entries.setdefault(table, _Entry(table))
 
     def _mark(self, table: TableId, state: SnapshotState, *, in_chunks: bool = False) -> SnapshotMark:
+        """Give a table a new snapshot mark with a new id, which its records have as a header from now on."""
         # The time keeps ids in order after the offsets were reset. No two tables have the same id.
         self._latest_id = max(time.time_ns() // 1_000_000, self._latest_id + 1)
         if len(self._entries) > len(self._by_topic()) + _SPARE_ENTRIES:
@@ -406,6 +432,7 @@ class TableHistory:
         return entry.mark
 
     def _changed(self, entry: _Entry) -> None:
+        """Rebuild the headers of a table's records after its entry has changed."""
         self._position = None
         self._counted = {header: other for header, other in self._counted.items() if other is not entry}
         holder, headers = self.headers(entry.table), self._connector.headers
@@ -423,7 +450,8 @@ class TableHistory:
             holder.deletes = (*holder.deletes, AWAITS_SNAPSHOT)
             if entry.mark is None or entry.mark.state is not SnapshotState.READING:
                 holder.rows = holder.deletes
-        # Another object than `rows`, because a delete may not show the table's columns.
+        # This must be a different object than `rows`, because `complete` must not take a delete for a record that shows
+        # the table's columns.
         holder.deletes = (*holder.deletes, *self._of_deletes(entry.table))
         holder.reads = (*holder.rows, REPEATED_TABLE) if entry.is_repeated else holder.rows
         if entry.lacks_carrier or entry.lacks_row:
@@ -432,6 +460,7 @@ class TableHistory:
             self._lacking.pop(entry.table, None)
 
     def _may_remove_rows(self, table: TableId, event: str) -> bool:
+        """Return whether sinks may be told to remove the rows that a table no longer has. Warn if they may not."""
         if kept := self._connector.kept_operations:
             self._warn_of_kept_rows(table, f"{event}, but skipped.operations has {kept[0]}")
         elif other := self._shared_with(table):
@@ -441,13 +470,17 @@ class TableHistory:
         return False
 
     def _shared_with(self, table: TableId) -> TableId | None:
+        """Return another captured table that is routed to the same topic, or None."""
         return next((other for other in self._by_topic().get(self._topic(table), ()) if other != table), None)
 
     def _topic(self, table: TableId) -> str:
         return self._connector.destinations.route(self._connector.topic(*table))
 
     def _by_topic(self) -> dict[str, list[TableId]]:
-        """The captured tables. A snapshot of thousands must not list them all for each."""
+        """Return the captured tables by their routed topic.
+
+        The result is cached briefly, so that a snapshot of thousands of tables does not list them again for each table.
+        """
         if time.monotonic() >= self._listing_due_s:
             self._listing = defaultdict(list)
             for table in self.captured():
@@ -456,7 +489,10 @@ class TableHistory:
         return self._listing
 
     def _forget_dropped_tables(self) -> None:
-        """Or tables with changing names would fill the position. A table that returns needs its renames."""
+        """Forget tables that are no longer captured, so that the stored position stays small.
+
+        Keep entries with an unfinished snapshot. Also keep entries with renames, which a table needs if it returns.
+        """
         listing = self._by_topic()
         for entry in list(self._entries.values()):
             is_busy = entry.table in self._lacking or (entry.mark is not None and entry.mark.header in self._counted)

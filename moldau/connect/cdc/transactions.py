@@ -1,4 +1,4 @@
-"""`provide.transaction.metadata`: BEGIN and END records, and each change's place in its transaction."""
+"""Builds the BEGIN and END records and the `transaction` blocks of `provide.transaction.metadata`."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class TransactionMetadata:
         return self._record("BEGIN", None, None, time_ms)
 
     def count(self, table: TableId) -> dict[str, Any]:
-        """The `transaction` block of the next change."""
+        """Count a change of a table, and return the `transaction` block for its record."""
         self._total += 1
         self._counts[table] += 1
         return {"id": self.id, "total_order": self._total, "data_collection_order": self._counts[table]}

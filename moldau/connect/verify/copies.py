@@ -1,20 +1,10 @@
-"""Rows are matched by the sink's key, or else by the source's primary key. Without either, equal rows are counted.
+"""Pairs a sink's table with the source tables that are written to it, and reads both sides as comparable texts.
 
-- Values are compared in the type of the copy's column: `1.50` equals `1.5`, and JSON may differ in its spacing and the
-  order of members. Text is compared exactly in any collation, and NULL is not the empty string.
-- A value that capture replaced with null, or that the copy's column rounded, is a difference, also with
-  `moldau.rounding=allow`.
-- A column that the copy lacks counts as NULL. A row that ExtractNewRecordState has marked as `__deleted` counts as
-  deleted.
-- In a copy on PostgreSQL, the rows of an inheriting table count as its parent's, unless the sink writes that table too
-  or it also inherits in the source.
-- Columns that describe the change, such as `__op` and `__ts_ms`, and columns that only the copy has are named and left
-  out. So are captured tables whose topics the sink does not read.
+Source values are converted to the type of the copy's column, as the sink would convert them. A column that the copy
+lacks counts as NULL. Columns that describe the change, such as `__op`, are not compared.
 
-Implementation:
-A table of the sink with the source tables that are written to it. It gives the rows of both sides as texts.
-
-A row's *identity* is the texts of the sink's key, or else of the source's key, or else of all compared columns.
+Rows are matched by their *identity*: the texts of the sink's key, or else of the source's key, or else of all compared
+columns.
 """
 
 from __future__ import annotations
@@ -46,20 +36,21 @@ _BATCH_BYTES = 4 << 20
 
 
 class Feed:
-    """A source table of a copy. `fields` has its field for each compared column, if it has one."""
+    """A source table that is written to a copy. `fields` has its field for each compared column, or None."""
 
     def __init__(self, table: SourceTable, shape: Shape) -> None:
         self.table = table
         self.shape = shape
         self.fields: list[str | None] = []
-        # The column that has the text of each part of an identity. Each row that is read must confirm it.
+        # For each column of the identity, the source column that has the same text. An entry becomes None as soon as a
+        # row shows that the texts differ.
         self.origins: list[str | None] = []
 
 
 class Copy:
-    """`columns` are compared, and the first `width` of them are the identity. Raises Incomparable.
+    """A sink's table, together with the source tables (`feeds`) that are written to it.
 
-    `others` are the sink's other tables.
+    `columns` lists the compared columns. The first `width` of them identify a row.
     """
 
     def __init__(
@@ -72,10 +63,14 @@ class Copy:
         ignored: Collection[str],
         others: Collection[TableName],
     ) -> None:
+        """Choose the columns to compare, and the key that matches rows. Raise Incomparable if that is not possible.
+
+        `ignored` names columns to leave out, and `others` names the sink's other tables.
+        """
         self._target = target
         self._route = route
         self._restored: set[str] = set()  # the fields for which the sink takes values from `moldau.texts`
-        self._unfit: set[str] = set()  # those with such a value that their column cannot hold
+        self._unfit: set[str] = set()  # the fields with such a value that their column cannot hold
         self._options = options
         self._ignored = ignored
         heirs = {heir for feed in feeds for heir in feed.table.heirs} - {feed.table.id.name for feed in feeds}
@@ -100,6 +95,10 @@ class Copy:
             raise Incomparable(f"it lacks the key {', '.join(key)}" if key else "no column is left to compare")
 
     def _describe(self, table: SqlTable) -> None:
+        """Create the reader of the sink's table.
+
+        It skips soft-deleted rows, and child tables that are separate copies.
+        """
         self._table, self.reader = table, self._target.reader(table)
         flags = {table.column(feed.shape.delete_flag) for feed in self.feeds if feed.shape.delete_flag}
         conditions = [
@@ -113,6 +112,7 @@ class Copy:
         return self._table.column(field) or field
 
     def _require_rows(self) -> None:
+        """Raise Incomparable if the sink stores whole change events in the table instead of rows."""
         options = self._options
         for shape in (feed.shape for feed in self.feeds if feed.shape.captured):
             has_envelope = all(self._table.column(name) and name not in shape.fields for name in ("op", "source"))
@@ -121,6 +121,7 @@ class Copy:
                 raise Incomparable("the sink stores change events in it instead of applying them")
 
     def _compared_columns(self) -> list[str]:
+        """Return the columns to compare, and record in `skipped` why each other column is left out."""
         columns = []
         for feed in self.feeds:
             for field in feed.shape.fields:
@@ -139,6 +140,7 @@ class Copy:
         return [column for column in dict.fromkeys(columns) if column not in self.skipped]
 
     def _key(self) -> list[str]:
+        """Return the key columns that all source tables share, or an empty list if there is no such key."""
         keys = []
         for feed in self.feeds:
             fields = {origin: field for field, origin in feed.shape.origins.items()}
@@ -148,6 +150,7 @@ class Copy:
         return keys[0] if is_shared and {*keys[0]} <= {*self.columns} else []
 
     def _normalizer(self, column: str) -> Normalizer | None:
+        """Return the function that normalizes a JSON, timestamp or float column's text, or None if it needs none."""
         index = self.columns.index(column)
         schemas = [feed.shape.schemas.get(feed.fields[index] or "") for feed in self.feeds]
         names = {schema.name for schema in schemas if schema is not None}
@@ -166,7 +169,7 @@ class Copy:
 
     @property
     def mapped(self) -> dict[str, str]:
-        """The compared columns that match without holding the source's values as they are, and how they differ."""
+        """The compared columns whose values are converted in a lossy or surprising way, each with a description."""
         mappings = {}
         for feed in self.feeds:
             masked = {field.name for field in feed.table.events.fields if field.mask}
@@ -189,7 +192,7 @@ class Copy:
         return mappings
 
     def look_for_absent_columns(self) -> None:
-        """The sink adds a column with the first record that has it."""
+        """Check whether the sink has meanwhile added the columns that its table lacked, and use them if so."""
         if self.absent and self.has_key:
             with self._target.database.snapshot():
                 table = self._target.database.find(self.name)
@@ -199,14 +202,14 @@ class Copy:
                 self._normalizers = list(map(self._normalizer, self.columns))
 
     def confirm_origins(self) -> None:
-        """Try them on some rows, which mostly shows it if the connectors change the text of a key."""
+        """Convert a sample of rows, to find out early whether the connectors change the text of a key."""
         for feed in self.feeds:
             for _ in self.source_rows(feed, "1 = 1", SAMPLE_ROWS):
                 pass
 
     @property
     def hashes_on_servers(self) -> bool:
-        """Whether rows with the same texts in both databases are certain to be what the sink should have written."""
+        """Whether the databases can hash the rows themselves, because equal texts prove that the copy is correct."""
         if self.absent or self.origins_failed or any(self._normalizers[: self.width]):
             return False
         kinds = {self._table.kinds[column] for column in self.columns}
@@ -215,7 +218,7 @@ class Copy:
         return all(feed.shape.constants is not None and None not in feed.origins for feed in self.feeds)
 
     def source_texts_sql(self, feed: Feed) -> list[str]:
-        """The expressions of a feed's table for the compared columns. Only if it `hashes_on_servers`."""
+        """Return a source table's SQL expressions for the compared columns. This requires `hashes_on_servers`."""
         reader, origins, constants = feed.table.reader, feed.shape.origins, feed.shape.constants or {}
         return [
             reader.columns[origins[field]].text_sql
@@ -231,7 +234,10 @@ class Copy:
 
     @property
     def shared_key(self) -> list[str] | None:
-        """The sink's primary key, if the ranges of the only source table select the same rows in both databases."""
+        """The copy's primary key if both databases can be compared by ranges of it, and else None.
+
+        This requires a single source table whose key sorts in the same way.
+        """
         source, key = self.feeds[0].table.reader, list(self.reader.key)
         origins = dict(zip(self.columns, self.feeds[0].origins, strict=False))
         if len(self.feeds) > 1 or not key or list(map(origins.get, key)) != source.range_columns:
@@ -246,7 +252,10 @@ class Copy:
         return map(self._normalized if any(self._normalizers) else tuple, rows)
 
     def source_rows(self, feed: Feed, condition: str, limit: int | None = None) -> Iterator[Texts]:
-        """The rows that the sink should have written for a part of a source table."""
+        """Yield the rows that the sink should have written for the source rows that match a condition.
+
+        Set `origins_failed` if a key's text in the source differs from its expected text in the copy.
+        """
         checked = [(index, name) for index, name in enumerate(feed.origins) if name is not None]
         rows = feed.table.rows([feed.table.reader.columns[name].text_sql for _, name in checked], condition, limit)
         for batch in _batches(rows):
@@ -266,6 +275,7 @@ class Copy:
             yield from expected
 
     def _exact_fields(self, row: Written) -> Mapping[str, Any]:
+        """Return a row's fields with the exact values that the sink would restore from the header `moldau.texts`."""
         exact = exact_row(self._target.database.family, self._table, row.record, RowChange(row.fields, row.key))
         if exact.fields is not row.fields:
             self._restored.update(field for field, value in exact.fields.items() if value is not row.fields[field])
@@ -277,6 +287,7 @@ class Copy:
         return tuple([value if normalize is None or value is None else normalize(value) for normalize, value in pairs])
 
     def _value_reader(self, shape: Shape, column: str, field: str | None) -> debezium_types.Reader | None:
+        """Return the function by which the sink converts a field's values for a column, or None if it uses none."""
         if (schema := shape.schemas.get(field or "")) is None:
             return None
         declared, family = self._table.columns[column], self._target.database.family
@@ -290,7 +301,10 @@ class Copy:
         )
 
     def _stored(self, shape: Shape, column: str, field: str | None, values: Sequence[Any]) -> Sequence[str | None]:
-        """The texts that a column would have after the sink has written these values."""
+        """Return the texts that a column would hold after the sink has written these values.
+
+        A value that the column cannot hold is found by bisection, and gets a text that matches nothing.
+        """
         if column not in self._table.columns or not values:
             return list(map(texts.text, values))
         table, read = self._table, self._value_reader(shape, column, field)
@@ -309,7 +323,7 @@ class Copy:
         ]
 
     def look_up(self, identities: Collection[Texts], range_rows: int) -> tuple[RowsByIdentity, RowsByIdentity]:
-        """The current rows with these identities in the source and in the target, with a digest for each column."""
+        """Look up rows by identity in the source and in the copy. Return each row as one digest per column."""
         source: RowsByIdentity = defaultdict(list)
         target: RowsByIdentity = defaultdict(list)
         for feed in self.feeds:
@@ -324,6 +338,7 @@ class Copy:
         return source, target
 
     def _collect(self, rows: Iterable[Texts], wanted: Collection[Texts], into: RowsByIdentity) -> None:
+        """Add the wanted rows to `into` by their identity, with a digest for each of their other columns."""
         for row in rows:
             if (identity := row[: self.width]) in wanted:
                 into[identity].append(tuple([texts.digest([value]) for value in row[self.width :]]))

@@ -1,4 +1,4 @@
-"""Opens the databases of two connectors. A driver is imported only when needed."""
+"""Opens the source and target databases of a comparison. A driver is imported only when it is needed."""
 
 from __future__ import annotations
 
@@ -28,13 +28,14 @@ def open_source(source: CaptureSource) -> SourceDatabase:
 
 
 def open_target(sink: SqlSink | DebeziumSqlSink) -> TargetDatabase:
-    """Raises ConfigError, ConnectionError."""
+    """Open a SQL sink's database for reading. Raise ConfigError or ConnectionError if that fails."""
     address = sink.address() if isinstance(sink, SqlSink) else parse_address(sink.url, sink.user, sink.password)
     if isinstance(address, GenericAddress):
         raise ConfigError("the sink's database must be PostgreSQL, MySQL, MariaDB or SQLite, with its jdbc: URL")
     if isinstance(address, SQLiteAddress):
         return SqliteTarget(connect(address, writes=False))
-    # PostgreSQL describes its columns for a writer as the sink sees them. All transactions are read-only.
+    # Connect to PostgreSQL as a writer, so that its columns are described as the sink sees them. All transactions are
+    # still read-only.
     database = connect(address, writes=isinstance(address, PostgreSQLAddress), once=True)
     if isinstance(address, PostgreSQLAddress):
         from moldau.connect.verify.postgresql import PostgresTarget

@@ -17,7 +17,10 @@ _IDENTITY = msgspec.json.Decoder(Texts)
 
 
 class Ledger:
-    """Counts each row up for the source and down for the target. What has no match yet moves to a temporary file."""
+    """Keeps a balance for each row: +1 for each occurrence in the source, and -1 for each in the target.
+
+    Rows without a match move to a temporary file when the memory limit is reached.
+    """
 
     def __init__(self, memory_bytes: int = _MEMORY_BYTES) -> None:
         self._memory_bytes = memory_bytes
@@ -29,7 +32,7 @@ class Ledger:
         )
 
     def add(self, side: int, rows: Iterable[tuple[Texts, int]]) -> int:
-        """Enter the identities and hashes of rows. Returns their number."""
+        """Enter the identities and hashes of rows from one side, SOURCE or TARGET. Return the number of rows."""
         balances, encode, count = self._balances, msgspec.json.encode, 0
         for identity, row_hash in rows:
             count += 1
@@ -51,7 +54,7 @@ class Ledger:
         self._bytes = 0
 
     def settle(self) -> int:
-        """Call it after the last row. Returns the number of identities whose rows do not match."""
+        """Collect the identities whose rows do not match, and return their number. Call this after the last `add`."""
         self._spill()
         self._file.executescript("""
             CREATE TABLE unmatched AS SELECT DISTINCT identity FROM (

@@ -1,8 +1,6 @@
-"""A column that matches only after a conversion is `equal`, and a line below the table names it.
+"""Recognizes lossy or surprising conversions between a source column and its copy, such as dates stored as numbers.
 
-The conversions are: bytes as text, dates and times as numbers, the reverse of both, decimals as floats, times in
-milliseconds, intervals as numbers, the source's masks, and MySQL's dates that the copy cannot hold. If you did not
-intend one, correct the column's type or the setting, and send a snapshot signal.
+Such a column still counts as equal, but the report names it, because the user may not have intended the conversion.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""MySQL and MariaDB as the source or the target of a comparison."""
+"""Reads MySQL and MariaDB as the source or the target of a comparison."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _FLOAT = struct.Struct("f")
 
 
 class MySqlReader(TableReader):
-    """`name` is quoted."""
+    """Reads a MySQL table for a comparison. `name` is the table's quoted name."""
 
     def __init__(self, query: Query, name: str) -> None:
         described = _rows(query, f"SHOW FULL COLUMNS FROM {name}")
@@ -73,7 +73,8 @@ class MySqlReader(TableReader):
         return "NULL" if text is None else f"_utf8mb4 x'{text.encode().hex()}'"
 
     def hash_sql(self, texts: Sequence[str]) -> str:
-        # CONCAT gives NULL for a text above max_allowed_packet, and so does all of this. CONCAT_WS would skip it.
+        # CONCAT gives NULL for a text above max_allowed_packet, so the hash is NULL too. CONCAT_WS would silently skip
+        # that text.
         parts = (f"""IF({value} IS NULL, 'N', CONCAT('"', REPLACE({value}, '"', '""'), '"'))""" for value in texts)
         line = "CONCAT(" + ", ',', ".join(parts) + ")"
         return f"CAST(CONV(LEFT(SHA2({line}, 256), {HASH_DIGITS}), 16, 10) AS UNSIGNED)"
@@ -83,11 +84,12 @@ class MySqlReader(TableReader):
 
 
 def _rows(query: Query, statement: str) -> list[list[Any]]:
-    """Some columns of MySQL's catalog are binary."""
+    """Run a catalog query and decode its cells, because some columns of MySQL's catalog are binary."""
     return [[cell.decode() if isinstance(cell, bytes) else cell for cell in row] for row in query(statement)]
 
 
 def _column(name: str, declared: str, collation: str | None) -> Column:
+    """Describe a MySQL column for the comparison: the SQL that gives its text, and how its values sort."""
     parts = _DECLARED.match(declared)
     assert parts is not None
     kind, length, scale = parts[1].lower(), int(parts[2] or 0), int(parts[3] or 0)
@@ -119,7 +121,8 @@ class MySqlSourceTable:
         self._connection = connection
         self._table = CapturedTable(settings, table, is_read=True)
         self._adjusts_years = settings.adjusts_years is not False
-        self._sends_years = settings.adjusts_years is None  # in a header, so a zero date is the likelier loss
+        # The exact years are then in a header, so report zero dates first.
+        self._sends_years = settings.adjusts_years is None
         self._dated = [index for index, column in enumerate(table.columns) if column.type in ("date", "datetime")]
         self.adjusted: dict[str, str] = {}
         self.id = table.id
@@ -142,6 +145,7 @@ class MySqlSourceTable:
             yield SourceRow(values, cells[width:], sum(map(sys.getsizeof, cells)))
 
     def _note_adjusted_dates(self, cells: Sequence[Any]) -> None:
+        """Record in `adjusted` the columns of this row whose zero dates or early years the connector replaces."""
         for index in self._dated:
             if cells[index] is None:
                 continue

@@ -1,4 +1,4 @@
-"""PostgreSQL as the source or the target of a comparison."""
+"""Reads PostgreSQL as the source or the target of a comparison."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from moldau.connect.verify.reader import CODE_POINTS, Column, Incomparable, Quer
 from moldau.connect.verify.sides import SourceRow, SourceTable, TargetDatabase
 from moldau.connect.verify.texts import HASH_DIGITS, LONGEST_BYTES, Form, text
 
-# Compiling a checksum's expression takes longer than computing it for one range.
+# JIT is off, because compiling a checksum's expression takes longer than computing it for one range.
 _SOURCE_TRANSACTION = "SET TRANSACTION READ ONLY; SET LOCAL lock_timeout = '5s'; SET LOCAL jit = off"
 # As in the capture connector's sessions. With row-level security, an error is better than some of the rows.
 _TARGET_TRANSACTION = """
@@ -87,7 +87,7 @@ _PAGE_RANGES_SINCE = 140000  # older servers would scan the whole table for each
 
 
 class PostgresReader(TableReader):
-    """`name` is quoted, and `relation` may have ONLY before it."""
+    """Reads a PostgreSQL table for a comparison. `name` is its quoted name, and `relation` is its FROM clause item."""
 
     def __init__(self, query: Query, name: str, relation: str) -> None:
         columns, key = {}, {}
@@ -105,7 +105,7 @@ class PostgresReader(TableReader):
         super().__init__(query, relation, columns, [key[place] for place in sorted(key)], int(rows or 0))
 
     def literal(self, column: Column, text: str) -> str:
-        if column.form is Form.INTEGER:  # as a string, one that is too large for the column would be an error
+        if column.form is Form.INTEGER:  # a quoted number that is too large for the column would be an error
             return str(int(text))
         return literal(f"\\x{text}" if column.form is Form.BYTES else text)
 
@@ -119,6 +119,7 @@ class PostgresReader(TableReader):
         return f"('x' || {digits})::bit({4 * HASH_DIGITS})::int8"
 
     def keyless_pieces(self, rows: int) -> Iterator[str]:
+        """Yield conditions that divide a table without a key into page ranges of about `rows` rows."""
         step, start = max(1, rows // _ROWS_PER_PAGE), 0
         while start + step < self._pages:
             yield f"ctid >= '({start},0)' AND ctid < '({start + step},0)'"
@@ -132,7 +133,10 @@ def _stream(connection: Connection, statement: str) -> Iterator[Sequence[Any]]:
 
 
 class _SourceSession:
-    """Each transaction has its own settings, because a pooler may give the session to the application after it."""
+    """A read-only session on the source database.
+
+    Its settings last only for one transaction, because a pooler may give the session to an application afterwards.
+    """
 
     def __init__(self, settings: PostgresSettings) -> None:
         self._connections = Connections(settings)
@@ -156,6 +160,7 @@ class _SourceSession:
 
 class PostgresSourceTable:
     def __init__(self, session: _SourceSession, context: TableContext, stored: StoredTable) -> None:
+        """Describe a captured table: its conversions, its reader, and its unsupported and generated columns."""
         self._session, settings = session, context.settings
         self._counts = settings.counts
         with session.reading():
@@ -245,7 +250,7 @@ class PostgresTarget(TargetDatabase):
         return PostgresReader(self._query, name, name)
 
     def without_children(self, table: SqlTable, children: Collection[str]) -> str | None:
-        # Other children count: a trigger or an extension may move the table's own rows into them.
+        # The rows of other child tables count, because a trigger or an extension may move the table's own rows there.
         is_named = f"names && ARRAY[{', '.join(map(literal, children))}]::name[]"
         rows = self._query(_DESCENDANTS.format(literal(self.database.quote(table.name)), is_named))
         oids = ", ".join(oid for oid, _ in rows)

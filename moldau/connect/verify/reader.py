@@ -1,10 +1,6 @@
-"""Each statement covers one range of keys, and is its own read-only transaction.
+"""Reads a table's rows as texts or hashes for a comparison. Subclasses supply the SQL of each database.
 
-On PostgreSQL no setting outlives it, so the command may share a pooler such as PgBouncer with an application. A view,
-and a table of MySQL or PostgreSQL 13 without a primary key, is read in one statement.
-
-Implementation:
-Reads one table as texts, in statements that each cover a bounded range. A subclass has one database's SQL.
+Where possible, each statement covers a bounded range of rows. Each statement is its own read-only transaction.
 """
 
 from __future__ import annotations
@@ -28,7 +24,11 @@ class Incomparable(Exception):
 
 
 class Column(NamedTuple):
-    """`order` is the same for columns that sort their values alike. `text` is SQL, with `{0}` for the value."""
+    """A column as the comparison reads it.
+
+    `text` is the SQL that converts a value to text, with `{0}` for the value. Columns with the same `order` sort their
+    values in the same way.
+    """
 
     quoted: str
     form: Form
@@ -43,14 +43,17 @@ class Column(NamedTuple):
 
 
 class KeyRange(NamedTuple):
-    """The keys after `low` and up to `high`. None is no bound."""
+    """The keys that are greater than `low` and at most `high`. None means no bound."""
 
     low: Texts | None
     high: Texts | None
 
 
 class TableReader(ABC):
-    """`relation` is what follows FROM, `key` the primary key, and `condition` selects the rows that count."""
+    """Builds and runs the queries that read one table for a comparison.
+
+    `relation` is the SQL after FROM, `key` is the primary key, and `condition` selects the rows to compare.
+    """
 
     def __init__(
         self, query: Query, relation: str, columns: Mapping[str, Column], key: Sequence[str], estimated_rows: int
@@ -65,44 +68,51 @@ class TableReader(ABC):
 
     @abstractmethod
     def literal(self, column: Column, text: str) -> str:
-        """The constant of the column's type that has this text."""
+        """Return a SQL literal of the column's type for the value with this text."""
 
     @abstractmethod
     def string(self, text: str | None) -> str:
-        """A constant text."""
+        """Return a SQL string literal, or NULL for None."""
 
     @abstractmethod
     def hash_sql(self, texts: Sequence[str]) -> str:
-        """The first digits of the SHA-256 of the `line` of these expressions, as a number."""
+        """Return SQL that hashes these text expressions into a number, with the same result as `texts.digest`."""
 
     def select(self, expressions: Sequence[str], condition: str) -> str:
-        """The statement that reads the rows with a condition."""
+        """Return a SELECT of these expressions from the compared rows that match a condition."""
         return f"SELECT {', '.join(expressions)} FROM {self.relation} WHERE ({self.condition}\n) AND ({condition})"
 
     def hashes(self, identity: Sequence[str], texts: Sequence[str], condition: str) -> Iterator[Sequence[Any]]:
-        """For each row, the texts of the columns `identity`, and then the hash of the expressions `texts`."""
+        """Query each matching row's `identity` columns as texts, followed by the hash of the expressions in `texts`."""
         keys = [self.columns[name].text_sql for name in identity]
         return self.query(self.select([*keys, self.hash_sql(texts)], condition))
 
     def checksum(self, texts: Sequence[str], condition: str) -> Checksum | None:
-        """None if a row is too large to hash. In a sum, unlike with XOR, equal rows do not cancel each other."""
+        """Return the number of matching rows and the sum of their hashes, or None if a row is too large to hash.
+
+        A sum is used because equal rows would cancel each other with XOR.
+        """
         # The limit keeps the server from merging the subquery, which would compute each hash twice.
         hashed = self.select([f"{self.hash_sql(texts)} AS row_hash"], condition) + f" LIMIT {2**62}"
         [(rows, hashes, total)] = self.query(f"SELECT count(*), count(row_hash), sum(row_hash) FROM ({hashed}) hashed")
         return (int(rows), int(total or 0)) if rows == hashes else None
 
     def pieces(self, rows: int) -> Iterator[str]:
-        """Conditions that together select each row once, and about `rows` rows each."""
+        """Return conditions that divide the table into disjoint parts of about `rows` rows each."""
         if not self.range_columns:
             return self.keyless_pieces(rows)
         return (self.within(self.range_columns, key_range) for key_range in self.ranges(rows))
 
     def keyless_pieces(self, rows: int) -> Iterator[str]:
+        """Yield conditions that divide a table without a usable key. By default, the table is read in one part."""
         del rows
         yield "1 = 1"
 
     def ranges(self, rows: int) -> Iterator[KeyRange]:
-        """Adjacent ranges of `range_columns`. The first and the last are open, so they cover any other table too."""
+        """Yield adjacent key ranges of about `rows` rows each.
+
+        The first and the last range are open-ended, so the ranges also cover all rows of the other side's table.
+        """
         columns = [self.columns[name] for name in self.range_columns]
         names = ", ".join(column.quoted for column in columns)
         texts = ", ".join(column.text_sql for column in columns)
@@ -111,7 +121,7 @@ class TableReader(ABC):
             after = self.within(self.range_columns, KeyRange(low, None))
             last = f"SELECT {names} FROM {self.relation} WHERE {after} ORDER BY {names} LIMIT 1 OFFSET {rows - 1}"
             high = next(map(tuple, list(self.query(f"SELECT {texts} FROM ({last}) bound"))), None)
-            if high == low:  # its text does not give the value back, so no range would ever get past it
+            if high == low:  # the key's text is not exact, so no range would ever get past it
                 high = None
             yield KeyRange(low, high)
             if high is None:
@@ -119,12 +129,12 @@ class TableReader(ABC):
             low = high
 
     def can_search(self, names: Sequence[str], values: Texts | None) -> bool:
-        """Whether these texts are values of these columns."""
+        """Return whether each text is a valid value of its column, so that a query can search for it."""
         pairs = zip(names, values or (), strict=False)
         return all(value is not None and self.columns[name].form.accepts(value) for name, value in pairs)
 
     def within(self, names: Sequence[str], key_range: KeyRange) -> str:
-        """The condition for a range of these columns."""
+        """Return the SQL condition that selects a key range of these columns."""
         columns = [self.columns[name] for name in names]
         bounds = [
             self.compared(
@@ -143,7 +153,9 @@ class TableReader(ABC):
     def lookups(
         self, names: Sequence[str | None], identities: Collection[Texts], rows: int
     ) -> Iterator[tuple[str, Collection[Texts]]]:
-        """Conditions that select at least the rows with these identities, each with the identities that it is for.
+        """Yield conditions that find the rows with these identities, each with the identities that it covers.
+
+        A condition may also select other rows.
 
         `names` has the column for each part of an identity, or None if it is not known.
         """
@@ -158,9 +170,9 @@ class TableReader(ABC):
         if len(indexed) > 1:  # a list for each column would make the server try all combinations
             listed = list(identities)
             for start in range(0, len(listed), _KEYS_PER_LOOKUP):
-                some = listed[start : start + _KEYS_PER_LOOKUP]
-                keys = (" AND ".join(self._among(name, {key[searchable[name]]}) for name in indexed) for key in some)
-                yield " OR ".join(keys), set(some)
+                batch = listed[start : start + _KEYS_PER_LOOKUP]
+                keys = (" AND ".join(self._among(name, {key[searchable[name]]}) for name in indexed) for key in batch)
+                yield " OR ".join(keys), set(batch)
         elif searchable:
             lists = (self._among(name, {key[searchable[name]] for key in identities}) for name in indexed or searchable)
             yield " AND ".join(lists), identities
@@ -168,6 +180,7 @@ class TableReader(ABC):
             yield from ((piece, identities) for piece in self.pieces(rows))
 
     def _among(self, name: str, values: Collection[str | None]) -> str:
+        """Return the SQL condition that a column has one of these values. None stands for NULL."""
         column = self.columns[name]
         listed = ", ".join(self.literal(column, value) for value in values if value is not None)
         terms = [f"{column.quoted} IN ({listed})"] * bool(listed) + [f"{column.quoted} IS NULL"] * (None in values)

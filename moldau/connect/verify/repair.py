@@ -1,4 +1,4 @@
-"""The instructions that make a capture connector read the tables that differ again."""
+"""Tells the user how to repair a copy, by making the capture connector read the differing tables again."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ _EFFECT = "A sink with delete.enabled=true also removes the extra rows of a tabl
 
 
 def repair_instructions(report: Report, capture: CaptureSource, bootstrap: str | None) -> str:
-    """Return the steps for the signal channel that the connector has, or else those that also set one up.
+    """Return instructions for sending a snapshot signal for the tables that differ.
+
+    If the connector has no signal channel, the instructions also set one up.
 
     Args:
         report: A report with differences.
@@ -37,10 +39,12 @@ def repair_instructions(report: Report, capture: CaptureSource, bootstrap: str |
 
 
 def _pattern(table: str) -> str:
+    """Escape a table's name for use as a regular expression, leaving its dots as they are."""
     return re.sub(r"[^\w.]", r"\\\g<0>", table)
 
 
 def _through_table(capture: CaptureSource, table: tuple[str, str], data: str) -> str:
+    """Return instructions for inserting a snapshot signal into the signal table."""
     quote, data = '"', data.replace("'", "''")
     if isinstance(capture, BinlogSettings):
         quote, data = "`", data.replace("\\", "\\\\")
@@ -50,7 +54,10 @@ def _through_table(capture: CaptureSource, table: tuple[str, str], data: str) ->
 
 
 def _through_topic(capture: CaptureSource, bootstrap: str | None, signal: str) -> str:
-    """A topic needs no right in the source database, and keeps the signal until the connector has restarted."""
+    """Return instructions for sending a signal through the signal topic, and for enabling that channel if needed.
+
+    A topic needs no right in the source database, and keeps the signal until the connector has restarted.
+    """
     servers = capture.signal_servers or bootstrap
     topic, lines = capture.signal_topic or f"{capture.prefix}-signal", []
     if "kafka" not in capture.signal_channels:

@@ -1,18 +1,4 @@
-"""The result of a comparison is the worst result of its tables.
-
-The exit code is also 6 if a database cannot be reached or no table reaches the sink, and 2 for an invalid file. With
-`-o json` or `ndjson`, the output is one object with `result`, `tables` and `not_copied`. Each table has its counts,
-`problems`, `skipped_columns`, `mapped_columns` and `keys`. Keys beyond `--max-differences` count as `unchecked`.
-
-These are `not compared`:
-
-- A table that the user may not read. MySQL hides such tables, so they get only a warning unless `table.include.list`
-  names them.
-- A table whose snapshot has its own SELECT, or a table that stores change events.
-- A table whose rows a transform or the sink rejects, or whose rows are routed by their values or by time.
-- A column whose type the records lack.
-- A table or topic that the settings name, but that the source does not have.
-"""
+"""Holds the results of `moldau connect verify` for each table. The overall result is the worst of them."""
 
 from __future__ import annotations
 
@@ -26,10 +12,10 @@ from moldau.connect.verify.suspects import Verdict
 
 
 class Result(StrEnum):
-    """From the worst to the best."""
+    """The result of a comparison. The members are ordered from worst to best."""
 
     DIFFERENT = "different"
-    NOT_COMPARED = "not compared"  # or not all of it
+    NOT_COMPARED = "not compared"  # or compared only in part
     CHANGING = "changing"  # equal, except for rows that changed too often to be compared
     EQUAL = "equal"
 
@@ -42,7 +28,7 @@ class Finding(NamedTuple):
 
 @dataclass
 class TableReport:
-    """One table of the sink. `target` is None if it is not known."""
+    """The result for one table of the sink. `target` is that table's name, or None if it is not known."""
 
     sources: Sequence[str]
     target: str | None = None

@@ -1,13 +1,7 @@
-"""Each source row is compared with the row that the sink should have written for it.
+"""Computes the row that the sink should write for a source row, by applying both connectors' transforms and settings.
 
-The comparison applies the table and column lists, masks, the publication's row filters and column lists, the transforms
-of both connectors, `topics` or `topics.regex`, the table name format, the field lists and the time zone.
-
-Implementation:
-The way of a row from the source's record to the fields that the sink writes: topics, transforms and field lists.
-
-Converters are left out, except before the user's own transforms. They should not change a value, and one that does
-is then found as a difference.
+Converters are skipped, except before custom transforms. A converter should not change a value, so any change that it
+makes shows up as a difference.
 """
 
 from __future__ import annotations
@@ -40,7 +34,7 @@ from moldau.connect.transforms.step import Step
 from moldau.connect.verify.reader import Incomparable
 from moldau.connect.verify.sides import SourceTable
 
-# They move, add or drop fields and records, and do that alike for all rows of a table.
+# These transforms only move, add or drop fields and records, in the same way for all rows of a table.
 _MOVING_TRANSFORMS = frozenset({
     "ByLogicalTableRouter", "DropHeaders", "ExtractField", "ExtractNewRecordState", "Filter", "HeaderFrom",
     "InsertField", "InsertHeader", "RegexRouter", "ReplaceField", "SetSchemaMetadata", "ToLogicalTopicRouter",
@@ -63,7 +57,7 @@ class Written(NamedTuple):
 
 
 class Shape(NamedTuple):
-    """What the sink writes for the rows of one table."""
+    """The target table, fields and key that the sink writes for the rows of one source table."""
 
     table: TableName
     fields: Sequence[str]
@@ -71,19 +65,25 @@ class Shape(NamedTuple):
     schemas: Mapping[str, Schema]
     captured: bool
     metadata: frozenset[str]  # the fields that describe the change instead of the row
-    origins: Mapping[str, str]  # the source's column of each field that probably has its value
-    constants: Mapping[str, Any] | None  # set if the origins are certain, and all other fields have these values
+    origins: Mapping[str, str]  # by field: the source column that probably supplies its value
+    constants: Mapping[str, Any] | None  # the values of all other fields; None if they or the origins are uncertain
     delete_flag: str | None  # the field that is true in a deleted row, if the transforms rewrite deletes
 
 
 class _Marker(str):
-    """Stands for the value of the column with this name. A transform that changes it returns a plain `str`."""
+    """A column's name that is passed through the transforms in place of its value, to see where the value ends up.
+
+    A transform that changes the value returns a plain `str`.
+    """
 
 
 class Route:
+    """Simulates the path of a row from the capture connector through all transforms to the sink."""
+
     def __init__(
         self, source: ConnectorConfig, sink: ConnectorConfig, options: SinkOptions, tables: TargetTables
     ) -> None:
+        """Build both connectors' transform chains, and set up the handling of types as a worker would."""
         assert isinstance(sink.common, SinkSettings)
         self.listed_topics: Sequence[str] = sink.common.topics
         self.reached_topics: set[str] = set()
@@ -106,13 +106,18 @@ class Route:
         self._only_moves = all(_only_moves(step) for chain in self._chains for step in chain.steps)
 
     def written(self, table: SourceTable, rows: Sequence[Row], *, later: bool = False) -> Iterator[tuple[int, Written]]:
-        """What the sink writes, each with the index of its row. `later`: for another change. Raises Incomparable."""
+        """Return the rows that the sink would write for these source rows, each with the index of its source row.
+
+        With `later`, the rows are sent as later updates instead of snapshot rows. Raise Incomparable if a row is
+        rejected.
+        """
         records = _records(table, rows)
         if later:
             records = list(map(_as_later_change, records))
         return self._written(records, later=later)
 
     def _written(self, records: list[Record], *, later: bool = False) -> Iterator[tuple[int, Written]]:
+        """Pass records through both connectors' transforms, and yield the sink's rows with their records' indexes."""
         records, indexes = _transformed(self._chains[0], records, range(len(records)))
         self.reached_topics.update(record.topic for record in records)
         read = [(record, index) for record, index in zip(records, indexes, strict=True) if self._reads(record.topic)]
@@ -128,7 +133,10 @@ class Route:
                     raise Incomparable(f"the sink would reject one of its rows: {error}") from None
 
     def _in_sink(self, records: list[Record]) -> tuple[list[Record], Sequence[int]]:
-        """Apply the sink's transforms. As in a worker, the user's own get the values of the JSON in the topic."""
+        """Apply the sink's transforms, and return the results with the indexes of their input records.
+
+        As in a worker, custom transforms see the plain JSON values that the topic would have.
+        """
         if (late := self._late_types) is None:
             return _transformed(self._chains[1], records, range(len(records)))
         typed = list(map(_sink_record, records))
@@ -141,6 +149,7 @@ class Route:
         ], places
 
     def _plain(self, record: SinkRecord) -> SinkRecord:
+        """Encode and decode a record with the converters, so that it has the values that a reader of the topic sees."""
         keys, values = self._converters
         try:
             value, value_schema = values.decode(values.encode(record.value, record.value_schema))
@@ -152,6 +161,7 @@ class Route:
         return structs.replace(record, key=key, key_schema=key_schema, value=value, value_schema=value_schema)
 
     def _flat(self, record: Record, offset: int) -> Written:
+        """Return the table, fields and key that the sink would write for a record, unwrapping a change event."""
         flat = _sink_record(record, offset)
         parts = self._tables.name_parts(flat) or (record.topic,)
         if parts not in self._names:
@@ -162,7 +172,10 @@ class Route:
         return Written(self._names[parts], change.fields or {}, change.key, flat, captured)
 
     def shape(self, table: SourceTable) -> Shape | None:
-        """None if no row of the table reaches the sink. Raises Incomparable."""
+        """Find out from sample rows which table, fields and key the sink writes for a source table.
+
+        Return None if the table's rows do not reach the sink. Raise Incomparable if the samples give no clear result.
+        """
         rows = [row.values for row in table.rows((), "1 = 1", SAMPLE_ROWS)] or [_zeros(table)]
         first = next(iter(list(self.written(table, rows))), None)
         if first is None:
@@ -187,7 +200,10 @@ class Route:
         return Shape(sample.table, fields, key, schemas, sample.captured, frozenset(metadata), origins, constants, flag)
 
     def _delete_flag(self, table: SourceTable, row: Row, sample: Written) -> str | None:
-        """Its name proves nothing: a transform may rename it, and the source may have a column `__deleted`."""
+        """Return the field by which the transforms mark a deleted row, or None, by sending a trial delete through them.
+
+        The name `__deleted` proves nothing: a transform may rename that field, and the source may have such a column.
+        """
         [record] = _records(table, [row])
         delete = record.replace(value=record.value | {"op": "d", "before": record.value["after"], "after": None})
         with suppress(Incomparable):  # the sink or a transform rejects deletes
@@ -198,6 +214,11 @@ class Route:
         return None
 
     def _origins(self, table: SourceTable, fields: Sequence[str]) -> tuple[dict[str, str], dict[str, Any] | None]:
+        """Return the source column of each field, and the constant values of the other fields.
+
+        If the transforms may change values, columns are matched by name. The constants are None in that case, and also
+        if a column is masked.
+        """
         events = table.events
         if self._only_moves:
             try:
@@ -214,6 +235,7 @@ class Route:
 
 
 def _only_moves(step: Step) -> bool:
+    """Return whether a transform is known to keep all values, and to treat all rows of a table alike."""
     kinds = [type(part) for part in (step.transform, step.predicate) if part is not None]
     if not all(kind.__module__.startswith("moldau.connect.transforms.") for kind in kinds):
         return False
@@ -241,6 +263,7 @@ def _records(table: SourceTable, rows: Sequence[Row]) -> list[Record]:
 
 
 def _transformed(chain: Chain, records: list[Record], indexes: Sequence[int]) -> tuple[list[Record], Sequence[int]]:
+    """Apply a transform chain, and return the results with their original indexes. A rejection raises Incomparable."""
     if not chain or not records:
         return records, indexes
     result = chain.apply(records)
@@ -250,7 +273,7 @@ def _transformed(chain: Chain, records: list[Record], indexes: Sequence[int]) ->
 
 
 def _zeros(table: SourceTable) -> Row:
-    """A row for a table that has none."""
+    """Return a sample row of zero values, for a table that is empty."""
     row: list[Any] = [None] * len(table.names)
     for field in (*table.events.fields, *table.events.key_fields):
         row[field.at] = stand_in(Schema(field.schema.type, name=field.schema.name, fields=field.schema.fields))
@@ -258,7 +281,10 @@ def _zeros(table: SourceTable) -> Row:
 
 
 def _as_later_change(record: Record) -> Record:
-    """The same row in an update, where all that describes the change is different."""
+    """Turn a snapshot record into an update of the same row, with different times and positions.
+
+    Fields that differ between the two results describe the change rather than the row.
+    """
     assert record.value_schema is not None
     schemas = record.value_schema.fields["source"].fields
     source = {

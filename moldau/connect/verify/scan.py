@@ -1,12 +1,9 @@
-"""The first pass over a copy finds the rows that may differ, in the cheapest way that the tables allow.
+"""Makes the first pass over a copy, which finds the rows that may differ in the cheapest possible way.
 
-- If both databases sort the key alike, they compute a checksum for each range of keys: the count, and the sum of the
-  rows' SHA-256 hashes.
-- If a range differs, the keys sort differently, or tables share a target, they send a key and a hash for each row.
-- If masks, transforms or a time zone change values, all rows are read and converted. That takes several times as long.
-- Types whose text differs between the two databases, such as arrays stored as JSON, make each row need a lookup.
-
-The keys and hashes of rows that have no match yet move from memory to a temporary file in `TMPDIR`.
+- If both databases sort the key alike, they compute a checksum for each range of keys.
+- If a checksum differs, the keys sort differently, or several tables share a target, the databases send a key and a
+  hash for each row.
+- If masks, transforms or a time zone change values, all rows are read and converted in Python.
 """
 
 from __future__ import annotations
@@ -25,7 +22,10 @@ _Hashes = Iterator[tuple[Texts, int]]
 
 
 class Scan:
-    """`advance` is called with the number of source rows that were just read."""
+    """Reads a copy and its sources once, and enters the rows that may differ in a ledger.
+
+    `advance` reports progress. It is called with the number of source rows that were just read.
+    """
 
     def __init__(self, copy: Copy, ledger: Ledger, range_rows: int, advance: Callable[[int], None]) -> None:
         self._copy = copy
@@ -48,6 +48,7 @@ class Scan:
         self._advance(rows)
 
     def _by_ranges(self, key: Sequence[str], thread: Executor) -> None:
+        """Compare the checksums of each key range, and enter the row hashes of differing ranges in the ledger."""
         copy = self._copy
         [feed], target = copy.feeds, copy.reader
         source, low = feed.table.reader, None
@@ -65,7 +66,7 @@ class Scan:
                 self._ledger.add(TARGET, self._target_hashes(theirs))
 
     def _by_rows(self) -> None:
-        """The sides take turns, so that rows in the same order meet in memory."""
+        """Enter the hashes of all rows in the ledger. The two sides alternate, so that most rows match in memory."""
         copy, rows = self._copy, self._range_rows
         sources = (
             partial(self._add_source, feed, piece) for feed in copy.feeds for piece in feed.table.reader.pieces(rows)
@@ -92,7 +93,7 @@ class Scan:
         return self._hashed(copy.target_rows(condition))
 
     def _split(self, rows: Iterable[Sequence[Any]]) -> _Hashes:
-        """A row that was too large to hash gets a number that matches no other."""
+        """Split query rows into identity and hash. A row that was too large to hash gets a number that matches none."""
         return ((tuple(row[:-1]), next(self._unhashed) if row[-1] is None else int(row[-1])) for row in rows)
 
     def _hashed(self, rows: Iterable[Texts]) -> _Hashes:

@@ -1,4 +1,4 @@
-"""What the comparison needs of the two databases. Each kind of database implements it in its own module."""
+"""Declares the interfaces of a comparison's source and target. Each database implements them in its own module."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from moldau.connect.verify.texts import text
 
 
 class SourceRow(NamedTuple):
-    """`values` are as the connector converts them. `texts` are those of the expressions that were asked for."""
+    """A source row: its `values` as the connector converts them, and the `texts` of any requested expressions."""
 
     values: Row
     texts: Sequence[str | None]
@@ -37,17 +37,20 @@ class SourceTable(Protocol):
     def events(self) -> TableEvents: ...
 
     def rows(self, texts: Sequence[str], condition: str, limit: int | None = None) -> Iterator[SourceRow]:
-        """A value that the connector would replace with null is its text instead, so that the loss is a difference."""
+        """Yield the rows that match a condition, together with the results of the SQL expressions in `texts`.
+
+        If the connector would replace a value with null, the row has its text, so that the loss shows as a difference.
+        """
 
 
 class SourceDatabase(Protocol):
     errors: tuple[type[Exception], ...]  # the driver's
 
     def tables(self) -> list[TableId]:
-        """All tables that the user sees, whether or not the connector selects them or can capture them."""
+        """Return all tables that the user can see, including tables that the connector does not capture."""
 
     def table(self, table: TableId) -> SourceTable:
-        """Raises Incomparable."""
+        """Describe a table for reading. Raise Incomparable if it is gone or cannot be read."""
 
     def close(self) -> None: ...
 
@@ -62,13 +65,16 @@ class TargetDatabase(ABC):
     def reader(self, table: SqlTable) -> TableReader: ...
 
     def without_children(self, table: SqlTable, children: Collection[str]) -> str | None:
-        """The condition that leaves out the rows of the tables with these names, if any of them inherits from it."""
+        """Return a condition that excludes the rows which `table` has from the named child tables, or None."""
         del table, children
         return None
 
     def stored_texts(
         self, table: SqlTable, reader: TableReader, column: str, values: Sequence[Any]
     ) -> list[str | None]:
-        """The texts that a column would have for these values. Raises `data_errors` if it cannot hold one of them."""
+        """Return the texts that a column would hold after storing these values.
+
+        Raise one of the database's `data_errors` if the column cannot hold a value.
+        """
         del reader
         return list(map(text, self.database.fitted(table, column, values)))

@@ -1,4 +1,4 @@
-"""SQLite as the target of a comparison. Its texts and hashes are computed by functions of this module."""
+"""Reads SQLite as the target of a comparison. Hashes and unusual texts are computed in Python."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from moldau.connect.verify.reader import CODE_POINTS, Checksum, Column, KeyRange
 from moldau.connect.verify.sides import TargetDatabase
 from moldau.connect.verify.texts import Form, digest, text, unstorable
 
-# Any spelling of a time or a decimal may be stored, so a query cannot search for one.
+# Times and decimals are not listed: they may be stored in any spelling, so a query cannot search for them.
 _FORMS = {ColumnKind.INTEGER: Form.INTEGER, ColumnKind.TEXT: Form.TEXT, ColumnKind.BYTES: Form.BYTES}
 _AS_INTEGER = "WHEN typeof({0}) = 'integer' THEN CAST({0} AS TEXT)"
 _SECONDS = "'____-__-__ __:__:__"
@@ -21,7 +21,7 @@ _AS_TIMESTAMP = (
     f"WHEN typeof({{0}}) = 'text' AND {{0}} LIKE {_SECONDS}.______' AND substr({{0}}, 21) NOT GLOB '*[^0-9]*' "
     "THEN rtrim(rtrim({0}, '0'), '.')"
 )
-# The values that the sink writes need no call of a Python function.
+# SQL for the texts of the values that the sink usually writes, which saves calling a Python function.
 _SHORTCUTS = {
     ColumnKind.INTEGER: _AS_INTEGER,
     ColumnKind.DECIMAL: _AS_INTEGER,
@@ -55,7 +55,7 @@ class SqliteReader(TableReader):
         return "NULL" if text is None else "'" + text.replace("'", "''") + "'"
 
     def hash_sql(self, texts: Sequence[str]) -> str:
-        return ", ".join(texts)  # `hashes` hashes them: a function may have only 127 arguments
+        return ", ".join(texts)  # `hashes` hashes them in Python, because a SQLite function takes at most 127 arguments
 
     def hashes(self, identity: Sequence[str], texts: Sequence[str], condition: str) -> Iterator[Sequence[Any]]:
         width = len(identity)
@@ -70,12 +70,16 @@ class SqliteReader(TableReader):
         return rows, total
 
     def within(self, names: Sequence[str], key_range: KeyRange) -> str:
-        """A primary key may have NULL here. Such rows are in the first range."""
+        """Return the condition for a key range.
+
+        SQLite allows NULL in a key, and such rows belong to the first range.
+        """
         condition = super().within(names, key_range)
         nulls = " OR ".join(f"{self.columns[name].quoted} IS NULL" for name in names)
         return f"{condition} OR {nulls}" if key_range.low is None else f"{condition} AND NOT ({nulls})"
 
     def pieces(self, rows: int) -> Iterator[str]:
+        """Yield conditions that divide the table into rowid ranges. A table without a rowid is one part."""
         after = "1 = 1"
         while self._has_rowid:
             last = list(self.query(f"SELECT rowid FROM {self.relation} WHERE {after} ORDER BY 1 LIMIT {rows - 1}, 1"))
@@ -95,7 +99,11 @@ def _column(quoted: str, kind: ColumnKind) -> Column:
 
 
 def _stored_text(kind: ColumnKind, value: Any) -> str | None:
-    """A column may hold a value of any type, whatever it was declared as."""
+    """Return the comparison text of a stored value.
+
+    A SQLite column can hold values of any type. A value that does not fit the declared kind gets a text that matches no
+    valid value.
+    """
     if value is None:
         return None
     if kind is ColumnKind.DECIMAL and isinstance(value, float) and 1e-4 <= abs(value) < 1e15:  # it has no exponent

@@ -1,10 +1,10 @@
-"""A row that does not match is looked up again in both databases until `--wait` has passed.
+"""Decides whether a row that did not match is really different, or whether the copy only lags. It does no I/O.
 
-It matches as soon as the copy has a state that the source had during that time. It is `changing` only if it changed on
-both sides, and no column was wrong throughout. A row that changes only in the source is `different`.
+Such a row, a *suspect*, is looked up repeatedly in both databases. It matches as soon as the copy has any state that
+the source had during that time.
 
-Implementation:
-This module does no I/O.
+The row is `changing` if it changed on both sides, and no column was wrong throughout. If it changes only in the source,
+it is `different`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import StrEnum
 
-Rows = tuple[tuple[int, ...], ...]  # those with one identity, sorted; a row is a digest for each column
+Rows = tuple[tuple[int, ...], ...]  # the sorted rows with one identity; each row has a digest for each column
 
 _BUSY_AFTER_CHANGES = 3
 
@@ -25,7 +25,7 @@ class Verdict(StrEnum):
 
 
 class _Side:
-    """What was seen of the rows with one identity in one database."""
+    """Tracks how the rows with one identity change in one database."""
 
     __slots__ = ("changed_columns", "changes", "rows")
 
@@ -42,7 +42,7 @@ class _Side:
 
 
 class Suspect:
-    """The rows with one identity, over several looks at both databases."""
+    """Tracks the rows with one identity that did not match, over repeated lookups in both databases."""
 
     __slots__ = ("_never_equal", "_source", "_source_states", "_target", "matches")
 
@@ -53,7 +53,7 @@ class Suspect:
         self.matches = source == target
 
     def see(self, source: Rows, target: Rows) -> None:
-        """The copy lags, so it matches if it has any state that the source has had since the first look."""
+        """Record another lookup. The copy may lag, so it matches if it has any state that the source was seen in."""
         self._source.see(source)
         self._target.see(target)
         self._source_states.add(hash(source))
@@ -62,13 +62,17 @@ class Suspect:
 
     @property
     def is_busy(self) -> bool:
-        """Whether waiting for a match is of no use."""
+        """Whether the row changes so often on both sides that waiting for a match is useless."""
         changes = min(self._source.changes, self._target.changes)
         return changes >= _BUSY_AFTER_CHANGES and self.verdict is Verdict.CHANGING
 
     @property
     def verdict(self) -> Verdict:
-        """For a row that does not match. Lag explains neither a copy that stands still nor a column that does."""
+        """The kind of mismatch: missing, extra, different or changing.
+
+        A row is changing only if both sides have changed, and lag can explain the mismatch. Lag cannot explain a column
+        that was always wrong although it never changed in the source.
+        """
         source, target = self._source, self._target
         surplus = len(target.rows) - len(source.rows)
         if source.changes and target.changes and (surplus or not self._never_equal & ~source.changed_columns):
@@ -80,13 +84,13 @@ class Suspect:
         return _differing(self._source.rows, self._target.rows)
 
     def columns(self, names: Sequence[str]) -> list[str]:
-        """Those of these columns that differ."""
+        """Return the names of the columns that differ between the source and the copy."""
         differing = self._differing if len(self._source.rows) == len(self._target.rows) else 0
         return [name for index, name in enumerate(names) if differing >> index & 1]
 
 
 def _differing(one: Rows, other: Rows) -> int:
-    """The columns in which equally many rows differ, as bits. Otherwise all."""
+    """Return a bit mask of the columns in which two groups of rows differ. All bits are set if their sizes differ."""
     if len(one) != len(other):
         return -1
     pairs = zip(zip(*one, strict=True), zip(*other, strict=True), strict=True)

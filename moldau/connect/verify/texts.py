@@ -1,4 +1,4 @@
-"""The text by which values are compared. Each database's SQL gives the same text for the common types.
+"""Defines the text form in which values are compared. Each database's SQL gives the same text for common types.
 
 Invariant: two different values of one column never have the same text. Equal texts therefore prove equal values, while
 different texts from two databases prove nothing until the connectors' own conversions have been applied.
@@ -20,13 +20,16 @@ from moldau.connect.sql.values import text_of
 Texts = tuple[str | None, ...]  # None is NULL
 Normalizer = Callable[[str], str]
 HASH_DIGITS = 15  # hexadecimal digits of SHA-256 in a hash; MySQL converts no more than 64 bits to a number
-LONGEST_BYTES = 4096  # more than a key has. Longer values are hashed: MySQL's HEX gives NULL for very long ones
+LONGEST_BYTES = 4096  # longer than any key; longer values are hashed, because MySQL's HEX gives NULL for huge ones
 
 _FRACTION_ZEROS = re.compile(r"\.?0*Z$")
 
 
 class Form(Enum):
-    """The types whose text is the same in all databases. The value matches the texts that a query can search for."""
+    """The types whose text is the same in all databases.
+
+    Each member's value is a regular expression for the texts that a query can search for.
+    """
 
     INTEGER = r"-?[0-9]{1,20}"
     BOOLEAN = r"[01]"
@@ -50,7 +53,7 @@ class Form(Enum):
 
 
 def text(value: Any) -> str | None:
-    """The text of a value that was converted for a column."""
+    """Return the comparison text of a value that was converted for a column, or None for NULL."""
     if value is None or isinstance(value, str):
         return value
     if isinstance(value, int):
@@ -69,22 +72,22 @@ def text(value: Any) -> str | None:
 
 
 def without_trailing_zeros(number: str) -> str:
-    """A number or time without the zeros at the end of its fraction."""
+    """Remove the trailing zeros from the fraction of a number or time."""
     return number.rstrip("0").removesuffix(".") if "." in number else number
 
 
 def unstorable(value: Any) -> str:
-    """Stands for a value that its column cannot hold, so that it equals nothing in that column."""
+    """Return a text for a value that its column cannot hold. It differs from the text of every valid value."""
     return f"\0{text(value)}"
 
 
 def line(texts: Sequence[str | None]) -> str:
-    """A row as one text. Quotes keep NULL apart from the empty string, and each value in its column."""
+    """Join a row's texts into one string. Quotes distinguish NULL from the empty string, and delimit the values."""
     return ",".join(["N" if value is None else '"' + value.replace('"', '""') + '"' for value in texts])
 
 
 def digest(texts: Sequence[str | None]) -> int:
-    """The hash of a row, as `TableReader.hash_sql` computes it."""
+    """Return the hash of a row's texts. `TableReader.hash_sql` computes the same number in SQL."""
     return int(hashlib.sha256(line(texts).encode(errors="surrogatepass")).hexdigest()[:HASH_DIGITS], 16)
 
 
@@ -96,12 +99,12 @@ def normalized_float(number: str) -> str:
 
 
 def normalized_instant(instant: str) -> str:
-    """Snapshots and changes of MySQL differ in the zeros at the end of a ZonedTimestamp."""
+    """Remove the trailing zeros of a ZonedTimestamp's fraction, in which MySQL's snapshots and changes differ."""
     return _FRACTION_ZEROS.sub("Z", instant) if "." in instant else instant
 
 
 def normalized_json(document: str) -> str:
-    """JSON without what databases do not keep: white space, the order of members, and the notation of numbers."""
+    """Normalize the white space, member order and number notation of JSON, which databases do not preserve."""
     try:
         return _json(json.loads(document, parse_float=Decimal, parse_int=Decimal))
     except (ValueError, ArithmeticError, RecursionError):
@@ -109,6 +112,7 @@ def normalized_json(document: str) -> str:
 
 
 def _json(value: Any) -> str:
+    """Serialize a JSON value with sorted members, no spaces, and a single notation for numbers."""
     if isinstance(value, dict):
         return "{" + ",".join(f"{json.dumps(name)}:{_json(value[name])}" for name in sorted(value)) + "}"
     if isinstance(value, list):

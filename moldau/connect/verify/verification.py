@@ -1,7 +1,8 @@
-"""One comparison: finds the copies, scans each, and looks again at the rows that did not match.
+"""Runs one comparison: finds the copies, scans each of them, and checks the rows that did not match again.
 
-The scan reads the two databases at different moments, so it only gives suspects. A difference is always the result of
-looking up a row on both sides, for as long as `Limits.wait_s`, with the connectors' own conversions.
+The scan reads the two databases at different moments, so a row that does not match is only a *suspect*. A suspect is
+looked up on both sides for up to `Limits.wait_s`, with the connectors' own conversions, before it is reported as a
+difference.
 """
 
 from __future__ import annotations
@@ -56,18 +57,18 @@ class Progress(NamedTuple):
 
 
 class _Check:
-    """A copy from its scan to its last suspect."""
+    """The state of one copy's comparison: its report, and the mismatched rows that remain to be checked."""
 
     def __init__(self, copy: Copy, report: TableReport) -> None:
         self.copy = copy
         self.report = report
-        self.on_servers = False  # whether the identities of the suspects are texts of the source's server
+        self.on_servers = False  # whether the scan took the rows' identities from the source server, without conversion
         self.waiting: Iterator[Texts] = iter(())
         self.watched: dict[Texts, Suspect | None] = {}
 
 
 class Verification:
-    """Raises ConfigError if the connectors are not a capture connector and a SQL sink."""
+    """Compares the tables of a capture connector with the copies of a SQL sink."""
 
     def __init__(
         self,
@@ -79,6 +80,7 @@ class Verification:
         now_s: Callable[[], float] = time.monotonic,
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
+        """Prepare the comparison. Raise ConfigError if the connectors are not a capture connector and a SQL sink."""
         capture, writer = source.make(), sink.make()
         if not isinstance(capture, CaptureSource):
             raise ConfigError(f"{source.name} is not a capture connector of PostgreSQL, MySQL or MariaDB")
@@ -94,7 +96,10 @@ class Verification:
         self._rows = self._estimated_rows = 0
 
     def run(self) -> Report:
-        """Raises ConfigError, ConnectionError and the drivers' errors if a database cannot be opened."""
+        """Compare all tables, and return the report.
+
+        Raise ConfigError, ConnectionError or a driver's error if a database cannot be opened.
+        """
         with ExitStack() as self._resources:
             self._source = self._resources.enter_context(closing(open_source(self._capture)))
             self._target = open_target(self._writer)
@@ -110,12 +115,15 @@ class Verification:
         return self._report
 
     def repair(self, bootstrap: str | None) -> str:
-        """The steps that repair the differences that `run` has found. `bootstrap` has the worker's brokers."""
+        """Return instructions for repairing the differences that `run` found.
+
+        `bootstrap` lists the worker's brokers.
+        """
         return repair_instructions(self._report, self._capture, bootstrap)
 
     @contextmanager
     def _reporting(self, report: TableReport) -> Iterator[None]:
-        """An error concerns one table. The others are still compared."""
+        """Catch an error and add it to this table's report, so that the other tables are still compared."""
         drivers = (*self._source.errors, self._target.database.driver_error, sa.exc.DBAPIError)
         errors: tuple[type[Exception], ...] = (Incomparable, ConfigError, *drivers)
         try:
@@ -124,6 +132,7 @@ class Verification:
             report.problems.append(str(getattr(error, "orig", error)).partition("\n")[0])
 
     def _plan(self) -> list[_Check]:
+        """Add a report for each selected table of the sink, and return a check for each table that can be compared."""
         feeds = self._feeds()
         deadline_s, checks = self._now_s() + self._limits.wait_s, []
         for name, of_table in feeds.items():
@@ -148,7 +157,11 @@ class Verification:
         return checks
 
     def _feeds(self) -> dict[TableName, list[Feed]]:
-        """Also those that are not selected, because they may share a table of the sink with one that is."""
+        """Return the captured tables, grouped by the sink's table that they are written to.
+
+        Tables that are not selected for the comparison are included, because they may share a target with a selected
+        table.
+        """
         feeds: dict[TableName, list[Feed]] = {}
         tables = self._source.tables()
         self._report.signal_table = next(filter(self._capture.is_signal_table, tables), None)
@@ -169,7 +182,7 @@ class Verification:
         return feeds
 
     def _unmatched_names(self, tables: Sequence[TableId]) -> Iterator[TableReport]:
-        """The tables and topics that the files name, but that the source does not have."""
+        """Yield a problem report for each table or topic that the settings name, but that the source does not have."""
         capture, known = self._capture, {str(table).lower() for table in tables}
         topics = {*self._route.reached_topics, *self._metadata_topics()}
         advice = "check the source's lists and its user's rights, or choose the tables with --table"
@@ -188,6 +201,7 @@ class Verification:
         return heartbeats, capture.prefix, capture.topic(capture.transaction_suffix), capture.topic("message")
 
     def _feed(self, table: TableId) -> Feed | None:
+        """Pair a source table with what the sink writes for it. Return None if its rows do not reach the sink."""
         described = self._source.table(table)
         if (shape := self._route.shape(described)) is None:
             return None
@@ -198,7 +212,11 @@ class Verification:
     def _awaited(
         self, name: TableName, feeds: Sequence[Feed], report: TableReport, deadline_s: float
     ) -> SqlTable | None:
-        """The sink creates a table with its first row, which may be on its way."""
+        """Return the sink's table, or None if it does not exist.
+
+        The sink creates a table with its first row. So if the source has rows, wait until the deadline before reporting
+        the table as absent.
+        """
         while True:
             with self._target.database.snapshot():
                 table = self._target.database.find(name)
@@ -214,6 +232,7 @@ class Verification:
         self._progress(Progress(self._rows, self._estimated_rows, 0))
 
     def _scan(self, check: _Check) -> None:
+        """Scan a copy once, and queue the rows that did not match for another lookup."""
         report, check.on_servers, check.waiting = check.report, False, iter(())
         report.findings, report.unchecked = [], 0
         with self._reporting(report):
@@ -229,7 +248,10 @@ class Verification:
                 ledger.close()
 
     def _recheck(self, checks: Sequence[_Check]) -> None:
-        """Watch the suspects of all tables together, as many as memory allows, so that they share the wait."""
+        """Look up the mismatched rows repeatedly, until they match or the wait is over.
+
+        The rows of all tables are checked together, as many as memory allows, so that they share one wait.
+        """
         while active := [check for check in checks if self._fill(check, sum(c.report.unchecked > 0 for c in checks))]:
             deadline_s, pause_s = None, _FIRST_PAUSE_S
             while active:
@@ -243,7 +265,7 @@ class Verification:
                     pause_s = min(1.5 * pause_s, _LONGEST_PAUSE_S)
 
     def _fill(self, check: _Check, shares: int) -> bool:
-        """Take the next suspects of a table. Returns whether it has any."""
+        """Start watching a table's next mismatched rows, up to its share of memory. Return whether there are any."""
         size = 0
         if check.report.differences < self._limits.differences:
             for identity in check.waiting:
@@ -256,6 +278,10 @@ class Verification:
         return bool(check.watched)
 
     def _look(self, check: _Check, is_last: bool) -> None:
+        """Look up the watched rows in both databases, and stop watching the rows that match.
+
+        Report a row that still differs if this is the last lookup, or if the row changes too often.
+        """
         copy, report, watched, check.watched = check.copy, check.report, check.watched, {}
         waiting, check.waiting = check.waiting, iter(())  # after an error, nothing more is looked up
         with self._reporting(report):
@@ -283,6 +309,7 @@ class Verification:
 
 
 def _key(copy: Copy, identity: Texts) -> dict[str, int | str | None]:
+    """Return a row's identity by column name for the report, with integers as numbers."""
     key: dict[str, int | str | None] = {}
     for name, value in zip(copy.columns, identity, strict=False):
         value = value and value.removeprefix("\0")

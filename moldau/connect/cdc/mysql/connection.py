@@ -81,7 +81,7 @@ class Connection:
             if code_of(error) in _USER_LIMITS:
                 raise ConfigError(
                     f"{address}: {error.args[1]}. Each connector needs up to {SESSIONS_MAX} connections; raise the"
-                    " limit with ALTER USER ... WITH MAX_USER_CONNECTIONS, or the one that the server names"
+                    " limit with ALTER USER ... WITH MAX_USER_CONNECTIONS, or raise the server's limit named above"
                 ) from None
             if code_of(error) == _TLS_MISSING:
                 raise no_tls from None

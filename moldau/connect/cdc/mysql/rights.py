@@ -106,9 +106,7 @@ class Rights:
         ]
 
     def _current(self, tables: Sequence[TableId]) -> _Readable | None:
-        """Return the captured databases, tables and columns that the user may read, or None for a global
-        SELECT right.
-        """
+        """Return which captured databases, tables and columns are readable, or None if everything is."""
         server = self._server
         if server.may_read(TableId(_ABSENT, _ABSENT)):
             return None
@@ -136,8 +134,8 @@ def require_readable(settings: BinlogSettings, server: Server, table: TableId, u
     if captured and _needs_rows(settings, table) and not server.may_read(table, ", ".join(map(quoted, captured))):
         whole_database = f"GRANT SELECT ON {quoted(table.namespace)}.* TO {server.account};"
         raise ConfigError(
-            f"{_denial(server, [table])} If the table is gone, run: {whole_database} The connector then reads the"
-            f" table by itself if its offset has {_READABLE}; otherwise also reset its offsets"
+            f"{_denial(server, [table])} If the table is gone, run: {whole_database} If the connector's offset"
+            f" lacks the field {_READABLE}, also reset its offsets"
         )
 
 

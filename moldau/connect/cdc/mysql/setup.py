@@ -108,7 +108,7 @@ def require_complete_binlog(server: Server, tables: Sequence[TableId], *, has_of
     """
     problem = _filtered_databases(server, tables) or _unlogged_replication(server)
     if problem and has_offset:
-        raise StoredStop(f"{problem}. Changes may be missing from the topics, so then {NEW_SNAPSHOT}")
+        raise StoredStop(f"{problem}. Changes may be missing from the topics. After the fix, {NEW_SNAPSHOT}")
     if problem:
         raise ConfigError(problem)
 

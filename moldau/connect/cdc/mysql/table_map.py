@@ -154,7 +154,9 @@ class TableMap:
         if kind in (_STRING, _VARCHAR, _COMPRESSED_VARCHAR, _BLOB, _COMPRESSED_BLOB):
             return self._string(kind, parameters, declared)
         if kind in _OLD_TIMES:
-            raise Unreadable(f"{self._id} has times in an old format; run ALTER TABLE {self._id} FORCE, and reset")
+            raise Unreadable(
+                f"{self._id} has times in an old format; run ALTER TABLE {self._id} FORCE, and reset the offsets"
+            )
         raise Unreadable(f"{self._id} has a column of the unknown type {kind}; add it to table.exclude.list")
 
     def _enumerated(self, kind: int, size: int) -> tuple[dict[str, Any], Reader]:

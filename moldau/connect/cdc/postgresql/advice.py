@@ -14,7 +14,7 @@ LOGICAL_LOG = (
     "rds.logical_replication = 1 (RDS, Aurora), cloudsql.logical_decoding = on (Cloud SQL), "
     "alloydb.logical_decoding = on (AlloyDB), wal_level = logical (Azure and others)"
 )
-FETCH_GENERATED = "To have it fetched, see that the table has a key and that moldau.generated.columns.fetch is true"
+FETCH_GENERATED = "To fetch it, make sure that the table has a key and that moldau.generated.columns.fetch is true"
 
 
 def server_setting(name: str, value: object) -> str:

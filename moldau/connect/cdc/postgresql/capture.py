@@ -288,7 +288,7 @@ class Capture:
         incremental = decoder.incremental
         for table, reason in stale:
             incremental.reread(table, reason)
-            if self._watch.generated(table):  # there may be a new one
+            if self._watch.generated(table):  # the table may have a new generated column
                 decoder.prepare_again(table)
         if queued := [table for table, _ in stale if incremental.is_queued(table)]:
             self._publication.require_readable(queued)

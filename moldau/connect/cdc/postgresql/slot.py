@@ -1,19 +1,6 @@
-"""The replication slot makes PostgreSQL keep its log until the changes are committed in Kafka.
+"""Creates the replication slot, checks that it still has the connector's changes, and measures its lag.
 
-While the captured tables are quiet, the slot follows the log within a second, so no heartbeats are needed. A task that
-starts ends the database sessions of its predecessor, such as those of a frozen worker.
-
-| Gauge in `moldau_connect_task_gauge` | Meaning |
-|---|---|
-| `slot_lag_bytes` | log that is not confirmed |
-| `slot_retained_bytes` | log that the server keeps for the slot, including open transactions |
-| `captured_tables`, `unpublished_tables` | selected tables that are in the publication, and that are not |
-| `snapshot_tables`, `incremental_snapshot_tables` | tables that wait for a snapshot |
-
-The alert `MoldauReplicationSlotLags` watches `slot_lag_bytes`, also while the connector is paused.
-
-Implementation:
-The replication slot: creates it, checks that it still has our changes, and measures its lag.
+The slot makes PostgreSQL keep its log until the changes are committed in Kafka.
 """
 
 from __future__ import annotations
@@ -56,7 +43,10 @@ class Slot(NamedTuple):
 
 
 def find_slot(connection: Connection, settings: PostgresSettings) -> Slot | None:
-    """Raises ConfigError if the slot is not one for this connector."""
+    """Return the state of the connector's slot, or None if it does not exist.
+
+    Raise ConfigError if the slot belongs to another plugin or database.
+    """
     row = connection.execute(_SLOT, [settings.slot]).fetchone()
     if row is None:
         return None
@@ -71,7 +61,7 @@ def find_slot(connection: Connection, settings: PostgresSettings) -> Slot | None
 
 
 def enable_failover(connection: Connection, replication: Connection, settings: PostgresSettings) -> None:
-    """Apply `slot.failover=true` to a slot that was created without it. No stream may have the slot."""
+    """Apply `slot.failover=true` to a slot that was created without it. The slot must not be in use."""
     query = """
     SELECT pg_is_in_recovery() FROM pg_replication_slots s
     WHERE slot_name = %s AND to_jsonb(s) ->> 'failover' IS DISTINCT FROM 'true'
@@ -85,7 +75,10 @@ def enable_failover(connection: Connection, replication: Connection, settings: P
 
 
 def why_lost(slot: Slot | None, lsn: int, *, is_ours: bool) -> str | None:
-    """Why the changes after `lsn` cannot be read. Debezium may have confirmed more than its offset says."""
+    """Return why the slot cannot deliver the changes after `lsn`, or None if it can.
+
+    `is_ours` is false for an offset of Debezium, which may have confirmed more than its offset says.
+    """
     if slot is None:
         return "does not exist any more: it was dropped, or this is another server"
     if slot.is_invalidated:
@@ -102,7 +95,7 @@ def why_lost(slot: Slot | None, lsn: int, *, is_ours: bool) -> str | None:
 def create_slot(connections: Connections, settings: PostgresSettings, *, temporary: bool) -> tuple[Connection, int]:
     """Create the connector's slot or a temporary one, once the running transactions have ended.
 
-    Returns an LSN, and a connection whose transaction sees exactly the commits before it.
+    Return a connection and an LSN. The connection's transaction sees exactly the commits before that LSN.
     """
     name = f"moldau_snapshot_{uuid.uuid4().hex}" if temporary else settings.slot
     reader = connections.open()
@@ -146,6 +139,7 @@ class SlotMonitor:
         self._thread.start()
 
     def _run(self) -> None:
+        """Send a status update and measure the slot's lag at regular intervals, until the monitor is stopped."""
         settings, connection = self._settings, None
         while True:
             try:

@@ -1,28 +1,14 @@
-"""`snapshot.mode` decides when the existing rows are read.
+"""Takes a blocking snapshot: reads tables as of one LSN, while the stream waits at that LSN.
 
-| Mode | The rows are read |
-|---|---|
-| `initial` | at the first start |
-| `when_needed` | at the first start, and if the offset cannot be resumed |
-| `always` | at each start of the task |
-| `initial_only` | at the first start; nothing is streamed, and no slot is created |
-| `no_data`, `never` | only on a signal |
+Invariant: the rows read so far, together with their streamed changes, are up to date at the stream's position.
 
-A snapshot that is interrupted or paused ends its transaction, and resumes after its last committed row. The remaining
-rows are read as they are then, so their changes in between are part of the `r` record. Resuming needs a second
-replication slot for a moment. A table without a key is sorted by a hash of its rows for this, which takes temporary
-disk space in the database. A snapshot also gives way to a migration that waits for its locks, except with
-`initial_only`, and counts `interrupted_snapshots`.
+A snapshot ends with its connection. After a crash or a pause, the remaining rows are read as of a later LSN:
 
-Implementation:
-The blocking snapshot: reads tables as of one LSN, while the stream waits there.
+1. Open a new snapshot at LSN L.
+2. Stream up to L, skipping the changes of rows that are not read yet.
+3. Continue reading after the cursor.
 
-Invariant: the rows that were read, with the changes streamed for them, are current at the stream's place. A snapshot
-dies with its connection, so after a crash the rest is read as of a later LSN:
-
-    open a snapshot at LSN L -> stream up to L, leaving out the rows not read yet -> read on after the cursor
-
-So no row is read twice, and each row's changes follow its read without a gap.
+In this way no row is read twice, and each row's changes follow its read without a gap.
 """
 
 from __future__ import annotations
@@ -64,11 +50,17 @@ JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = %s AND relname = %s 
 
 
 class SnapshotOutdated(Exception):
-    """A table was altered, dropped or renamed meanwhile, or a migration waits for it. A new snapshot continues."""
+    """The snapshot cannot continue, because a table was altered or a migration waits for its locks.
+
+    The caller opens a new snapshot for the remaining rows.
+    """
 
 
 class Snapshot:
-    """Reads `pending`, and updates that list with each batch. `connection` sees the commits before `lsn`."""
+    """Reads the `pending` tables through a connection that sees exactly the commits before `lsn`.
+
+    It records its progress by updating the `pending` list with each batch.
+    """
 
     def __init__(
         self,
@@ -79,7 +71,11 @@ class Snapshot:
         *,
         starts_again: bool = False,
     ) -> None:
-        """`starts_again`: the connector has given up a position, so readers have rows also of the new tables."""
+        """Prepare to read the pending tables from their cursors.
+
+        `starts_again` means that the connector has abandoned an earlier offset. Readers may then have rows even of
+        tables that are marked as new.
+        """
         self._starts_again = starts_again
         self._context = context
         self._settings = context.settings
@@ -92,21 +88,25 @@ class Snapshot:
         # Without a stream, only a single transaction gives consistent rows.
         timeout_ms = self._settings.yield_timeout_ms if context.watch.is_active else 0
         self._locks = LockWatch(context.connection, connection, timeout_ms)
-        self._cursors = {each.table: (each, self._resumed_order(each)) for each in pending if each.cursor}
+        self._cursors = {entry.table: (entry, self._resumed_order(entry)) for entry in pending if entry.cursor}
         self._unread: set[TableId] = set()
         self.note_pending()
         self._batches = self._read_all()
 
     def note_pending(self) -> None:
-        """Call it after adding tables. The user's own statement may not select the rows that change."""
+        """Update the set of tables whose changes are skipped until their rows are read. Call this after adding tables.
+
+        Tables with a custom SELECT are left out, because it may not select the rows that change.
+        """
         select = self._settings.snapshot_select
-        self._unread = {each.table for each in self._pending if each.is_new and select(each.table) is None}
+        self._unread = {entry.table for entry in self._pending if entry.is_new and select(entry.table) is None}
 
     def _stored(self, table: TableId) -> StoredTable | None:
         settings = self._settings
         return read_table(self._connection, table, settings.publication, with_generated=settings.snapshots_generated)
 
     def _resumed_order(self, pending: PendingTable) -> RowOrder | None:
+        """Return the order of a table's stored cursor. If the key has changed, reset the cursor and return None."""
         stored = self._stored(pending.table)
         order = RowOrder.resumed(stored, pending.cursor) if stored and pending.cursor else None
         if order is None:
@@ -115,7 +115,10 @@ class Snapshot:
         return order
 
     def will_read(self, table: CapturedTable, row: RawRow | None) -> bool:
-        """Whether this row is still to be read, so that its changes before `lsn` are left out. None: all rows."""
+        """Return whether the snapshot has yet to read this row, so that the stream must skip its change.
+
+        If `row` is None, return whether the whole table is still unread.
+        """
         if table.id not in self._unread:
             return False
         pending, order = self._cursors.get(table.id, (None, None))
@@ -129,7 +132,11 @@ class Snapshot:
         return order.is_after(self._context.connection, order.place(row, places), pending.cursor.after)
 
     def read(self) -> list[SourceRecord] | None:
-        """The next records, or None after a short wait. The end is reached when `pending` is empty."""
+        """Return the next records, or None if no batch is ready after a short wait.
+
+        The snapshot is finished when the list of pending tables is empty. Raise SnapshotOutdated if it must continue in
+        a new transaction.
+        """
         if self._locks.gives_way():
             self._settings.counts["interrupted_snapshots"] += 1
             logger.warning("%s interrupts its snapshot, because a migration waits for it", self._settings.name)
@@ -144,8 +151,10 @@ class Snapshot:
         self._connection.close()
 
     def _read_all(self) -> Generator[list[SourceRecord] | None]:
+        """Yield the record batches of all pending tables, and None while no batch is ready."""
         if self._context.watch.is_active:
-            # Below the default deadlock_timeout. A migration that holds the next table may go on to one that we hold.
+            # Give up before the default deadlock_timeout, because a migration that holds the next table may go on to
+            # wait for a table that the snapshot holds.
             self._connection.execute("SET LOCAL lock_timeout = '500ms'")
             unread = [pending.table for pending in self._pending if pending.is_new and pending.cursor is None]
             self._context.watch.adopt(unread, self._connection)
@@ -160,12 +169,16 @@ class Snapshot:
                 yield []
 
     def _selection(self, pending: PendingTable, stored: StoredTable) -> sql.Composable:
-        """The FROM and WHERE clauses."""
+        """Return the FROM and WHERE clauses that select a table's rows for the snapshot."""
         if select := self._settings.snapshot_select(pending.table):
             return sql.SQL("FROM ({}\n) t {}").format(sql.SQL(select), where(pending.condition))
         return sql.SQL("FROM {} {}").format(relation_sql(stored), where(stored.row_filter, pending.condition))
 
     def _read_table(self, pending: PendingTable, stored: StoredTable) -> Iterator[list[SourceRecord] | None]:
+        """Yield a table's rows as record batches, and advance its cursor. Yield None while no batch is ready.
+
+        Raise SnapshotOutdated if the table was altered or dropped after the snapshot began.
+        """
         table = CapturedTable(self._context, stored.relation, stored.facts)
         if not (table.row_key and self._settings.completes_changes):
             self._context.warn_of_generated(table.id, stored.unsent, FETCH_GENERATED)
@@ -181,7 +194,7 @@ class Snapshot:
         [(is_rewritten, size)] = self._connection.execute(_IS_REWRITTEN, {"oid": stored.relation.oid}).fetchall()
         if is_rewritten or self._is_altered(table.id):
             raise SnapshotOutdated
-        available = [name for name in table.names if not is_overridden or name in {each.name for each in described}]
+        available = [name for name in table.names if not is_overridden or name in {column.name for column in described}]
         order = self._cursors.get(pending.table, (None, None))[1] if pending.cursor else None
         order = order or RowOrder.of(
             stored, [name for name in available if not stored.facts.columns[name].is_generated]
@@ -202,7 +215,8 @@ class Snapshot:
         rows: list[RawRow] = []
         for arrived in self._copy(query):
             rows += arrived
-            # The last row is held back to be marked, and with it those that the cursor could not tell from it.
+            # Hold back the last row, which may need the "last" marker. Also hold back the rows with the same sort key,
+            # because a cursor cannot point between them.
             end = _last_run(order, rows, places) if is_ordered and arrived else 0
             if not end:
                 yield None
@@ -220,14 +234,17 @@ class Snapshot:
         yield records
 
     def _is_altered(self, table: TableId) -> bool:
-        """A query names the present table and columns, whatever the snapshot sees. New columns do no harm."""
+        """Return whether a table was replaced, or a column renamed or dropped, since the snapshot began.
+
+        A query resolves names in the current catalog, whatever its snapshot is. Added columns do no harm.
+        """
         then = self._connection.execute(_COLUMNS, table).fetchall()
         return then != self._context.connection.execute(_COLUMNS, table).fetchall()[: len(then)]
 
     def _begin(
         self, pending: PendingTable, stored: StoredTable, table: CapturedTable, source: Source
     ) -> list[SourceRecord]:
-        """Begin a batch of a table's rows, with the records that go before its first row."""
+        """Return a new batch for a table's rows. The first batch starts with the records that must precede all rows."""
         settings, records = self._settings, self._context.new_batch()
         self._context.watch.read(stored, self.lsn)
         if pending.cursor is None:
@@ -236,7 +253,8 @@ class Snapshot:
             records += self._context.finished(
                 settings.history.begin(table.events, source, is_new=is_new, is_filtered=is_filtered)
             )
-            # Readers have now lost all rows of a table without a key, so a restart must leave out the unread ones.
+            # These records empty the copies of a table without a key. After a restart, the changes of unread rows must
+            # therefore be skipped, as for a new table.
             pending.is_new |= bool(records)
         return records
 
@@ -246,7 +264,7 @@ class Snapshot:
         return query is not None and bool(self._connection.execute(query).rowcount)
 
     def _copy(self, query: sql.Composable) -> Iterator[list[RawRow]]:
-        """The rows as they arrive; none after a short wait."""
+        """Run a query with COPY, and yield its rows in batches. Yield an empty batch after each short wait."""
         connection = self._connection
         connection.pgconn.send_query(sql.SQL("COPY ({}) TO STDOUT").format(query).as_bytes(connection))
         while connection.pgconn.flush() or connection.pgconn.is_busy():
@@ -261,7 +279,10 @@ class Snapshot:
     def _records(
         self, stored: StoredTable, table: CapturedTable, rows: Sequence[RawRow], is_start: bool, last: str | None
     ) -> list[SourceRecord]:
-        """`last` marks the last row. It wins if that is also the first."""
+        """Return the snapshot records for some rows, with Debezium's markers on a table's first and last row.
+
+        `last` is the marker for the last row, or None if more rows follow. A table's only row gets the `last` marker.
+        """
         if not rows:
             return []
         fields = (table.names[field.at] for field in table.events.fields if table.row_key)
@@ -279,6 +300,6 @@ class Snapshot:
 
 
 def _last_run(order: RowOrder, rows: Sequence[RawRow], places: Sequence[int]) -> int:
-    """The index of the first row that has the same place as the last."""
+    """Return the index of the first row that has the same sort key as the last row."""
     last = order.place(rows[-1], places)
     return bisect_left(rows, True, key=lambda row: order.place(row, places) == last)

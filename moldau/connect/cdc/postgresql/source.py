@@ -1,4 +1,4 @@
-"""The PostgreSQL capture connector. The driver is imported when it starts, so settings are checked without it."""
+"""The PostgreSQL capture connector. It imports psycopg only when it starts, so checking settings needs no driver."""
 
 from __future__ import annotations
 

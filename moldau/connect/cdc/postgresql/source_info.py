@@ -1,4 +1,4 @@
-"""The `source` block of PostgreSQL's records."""
+"""Builds the `source` block of PostgreSQL's change events."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SOURCE = source_schema(
 
 
 class Provenance(NamedTuple):
-    """What the records of a transaction or snapshot share."""
+    """The fields of the `source` block that all records of a transaction or snapshot share."""
 
     time_us: int
     xid: int | None
@@ -32,10 +32,10 @@ class Provenance(NamedTuple):
 
 
 def source_info(settings: PostgresSettings, table: TableId, of: Provenance, lsn: int | None) -> dict[str, Any]:
-    previous, own = ("null" if each is None else f'"{each}"' for each in (of.previous_commit, lsn))
+    previous, current = ("null" if number is None else f'"{number}"' for number in (of.previous_commit, lsn))
     origin, origin_lsn = of.origin or (None, None)
     return source_block(settings, settings.database, of.time_us, of.snapshot) | {
-        "sequence": f"[{previous},{own}]",
+        "sequence": f"[{previous},{current}]",
         "schema": table.namespace,
         "table": table.name,
         "txId": of.xid,

@@ -1,11 +1,8 @@
-"""PostgreSQL does not send a large (TOAST) value that an update left unchanged.
+"""Turns the rows of a captured PostgreSQL table from text into records.
 
-The record has `unavailable.value.placeholder` instead. Compaction may remove the earlier record with the value before a
-sink reads it. The connector therefore warns unless the table of a compacted topic has `REPLICA IDENTITY FULL`. When a
-key changes, such values are read from the table, because no reader has them under the new key.
-
-Implementation:
-A captured table: turns the text of its rows into records.
+PostgreSQL does not send a large (TOAST) value that an update left unchanged. The record then has
+`unavailable.value.placeholder` instead. If the update changes the key, such values are read from the table, because no
+reader has them under the new key.
 """
 
 from __future__ import annotations
@@ -46,7 +43,7 @@ _UNFETCHED = "a large value that an update did not change could not be fetched"
 
 
 class TableContext:
-    """What all tables share."""
+    """The connection, settings, type mappings and encoders that all captured tables share."""
 
     def __init__(self, connection: Connection, settings: PostgresSettings, position: Position | None) -> None:
         [(money_scale,)] = connection.execute("SELECT scale(1::money::numeric)").fetchall()
@@ -63,7 +60,7 @@ class TableContext:
         self._built_in: dict[tuple[int, int], Type | None] = {}
 
     def read_type(self, oid: int, modifier: int) -> Type | None:
-        """A user's type is read each time, because an enum may have gained labels."""
+        """Return a type from the catalog. Only built-in types are cached, because a user's enum may gain labels."""
         if oid >= FIRST_USER_OID:
             return read_type(self.connection, oid, modifier)
         if (oid, modifier) not in self._built_in:
@@ -74,25 +71,25 @@ class TableContext:
         return [] if self.converters is None else EncodedRecords()
 
     def finished(self, records: list[SourceRecord]) -> list[SourceRecord]:
-        """Records of the plain path, in the form that a batch has."""
+        """Encode records with the converters if the fast JSON path is in use, because its batches hold only bytes."""
         if self.converters is None:
             return records
         keys, values = self.converters
         return [
             SourceRecord(
-                each.topic,
-                values.encode(each.value, each.value_schema),
-                keys.encode(each.key, each.key_schema),
+                record.topic,
+                values.encode(record.value, record.value_schema),
+                keys.encode(record.key, record.key_schema),
                 None,
-                (*each.headers, *bits_headers(each)),
-                each.value_schema,
-                each.key_schema,
+                (*record.headers, *bits_headers(record)),
+                record.value_schema,
+                record.key_schema,
             )
-            for each in records
+            for record in records
         ]
 
     def warn_of_generated(self, table: TableId, columns: Iterable[str], remedy: str) -> None:
-        """Report generated columns that a blocking snapshot has and changes lack."""
+        """Warn of generated columns that become outdated in copies, because only snapshots have them."""
         for name in filter(self.settings.columns.match, (f"{table}.{column}" for column in columns)):
             self._outdated.add(name)
             self.settings.gauges["outdated_generated_columns"] = len(self._outdated)
@@ -103,7 +100,10 @@ class TableContext:
             )
 
     def note_placeholder(self, events: TableEvents) -> None:
-        """Warn if compaction may remove the only record that has the value for which a placeholder stands."""
+        """Warn once if a table with placeholders for unchanged values has a compacted topic.
+
+        Compaction may remove the only record that has the real value.
+        """
         if events.table not in self._with_placeholders:
             self._with_placeholders.add(events.table)
             if self.settings.destinations.is_compacted(events.topic):
@@ -118,20 +118,24 @@ class TableContext:
 
 
 class CapturedTable:
-    """`relation` is the table as it was when the rows were written; `facts` may be newer."""
+    """Converts the rows of one definition of a table into records.
+
+    `relation` describes the table when the rows were written. `facts` come from the catalog, and may be newer.
+    """
 
     def __init__(self, context: TableContext, relation: Relation, facts: TableFacts) -> None:
+        """Map the table's columns to fields, and work out whether the log has its complete key."""
         self._context = context
         self._settings = context.settings
         self.relation = relation
         self.facts = facts
         self._awaited_xid = 0
         self.id = relation.table
-        self.names = [each.name for each in relation.columns]
+        self.names = [column.name for column in relation.columns]
         self.read_tuple = tuple_reader(len(self.names))
         self._types: dict[int, ColumnType] = {}
         self._columns = [self._column(at, facts) for at in range(len(self.names))]
-        identity = [each.name for each in relation.columns if each.in_identity]
+        identity = [column.name for column in relation.columns if column.in_identity]
         self._key = record_key(relation, facts)
         row_key = facts.row_key if relation.identity == "f" or {*identity} == {*facts.row_key} else identity
         self.row_key = self.places(row_key) or []
@@ -140,11 +144,12 @@ class CapturedTable:
         self._is_own_key = bool(key) and not self._settings.message_key(self.id, self.names, ())
         self.has_deferrable_key = facts.is_deferrable and {*key} == {*facts.key} and relation.identity != "i"
         self.logs_key_now = facts.logs_whole_rows or {*key} <= {*facts.row_key}
-        # The log then does not show that an update has changed the key.
+        # If this is true, the log does not show that an update has changed the key.
         self.hides_old_keys = self._is_own_key and relation.identity == "i" and not self.has_logged_key
         self.allows_runs = not (self.has_deferrable_key or self.hides_old_keys)  # see TableEncoder.run
 
     def _column(self, at: int, facts: TableFacts) -> Column:
+        """Register the parser of the column at index `at`, and return the column with its field schema."""
         name, type_oid, modifier, in_identity = self.relation.columns[at]
         # A type that was dropped since is most often an enum; its text loses nothing.
         stored = self._context.read_type(type_oid, modifier) or Type("text", -1)
@@ -165,29 +170,33 @@ class CapturedTable:
         return Column(name, schema, stored.declared_name, kind.length, kind.scale, zero)
 
     def _build(self) -> None:
+        """Build the table's record builder and JSON encoder from the current column schemas."""
         context = self._context
-        if omitted := [each.name for each in self._columns if each.schema is None and each.name in self._key]:
+        if omitted := [column.name for column in self._columns if column.schema is None and column.name in self._key]:
             raise ConfigError(
                 f"the key column {self.id}.{omitted[0]} has a type that Debezium's records lack; "
                 "set include.unknown.datatypes=true, or exclude the table"
             )
         self.events = TableEvents(self._settings, self.id, self._columns, self._key, SOURCE, context.transactions)
-        self.key_places = [each.at for each in self.events.key_fields]
+        self.key_places = [field.at for field in self.events.key_fields]
         self.has_logged_key = all(self.relation.columns[at].in_identity for at in self.key_places)
-        self._used = sorted({*self.key_places, *(each.at for each in self.events.fields)})
+        self._used = sorted({*self.key_places, *(field.at for field in self.events.fields)})
         self.encoder = context.converters and TableEncoder(
             self.events, len(self.names), self._types, context.converters
         )
 
     def places(self, names: Iterable[str]) -> list[int] | None:
-        """Where these columns are in a row; None if one is missing."""
+        """Return the index in a row of each named column, or None if a column is missing."""
         try:
             return [self.names.index(name) for name in names]
         except ValueError:
             return None
 
     def has_outdated_key(self, row: RawRow) -> bool:
-        """Whether a row has NULL in a key that does not allow it any more. Raises ConfigError if the key still does."""
+        """Return whether a row has NULL in a key column that has since become NOT NULL or was dropped.
+
+        If the column still allows NULL, raise ConfigError or warn, as `event.processing.failure.handling.mode` says.
+        """
         for at in self.key_places if self._is_own_key else ():
             if row[at] is not None:
                 continue
@@ -205,7 +214,11 @@ class CapturedTable:
         return False
 
     def values(self, raw: RawRow, *, is_partial: bool = False) -> Row:
-        """May replace `events`. `is_partial`: NULL also stands for the columns outside the replica identity."""
+        """Parse a row's texts into Debezium's values.
+
+        If a required field gets a null, the field becomes optional, and `self.events` is replaced. With `is_partial`, a
+        NULL does not have this effect, because an old row has NULL in all columns outside the replica identity.
+        """
         row: list[Any] = [None] * len(raw)
         texts: dict[int, str] = {}
         for at in self._used:
@@ -217,13 +230,13 @@ class CapturedTable:
                     texts[at] = text.decode()
                     if at in self.key_places:
                         self._context.warn_once(
-                            f"a key cannot hold some values of {self.id}.{self.names[at]}, so a copy has others "
+                            f"a key cannot hold some values of {self.id}.{self.names[at]}, so a copy has substitutes "
                             "instead. Choose other columns with message.key.columns"
                         )
             schema = self._columns[at].schema
             assert schema is not None
             if row[at] is None and not schema.optional and not (is_partial and text is None):
-                # The column became NOT NULL after this change, or its value has no form. A zero would be a lie.
+                # The column became NOT NULL after this change, or its value cannot be converted. A zero would be wrong.
                 self._widen(at, optional(schema))
             elif schema.items and not schema.items.optional and None in (row[at] or ()):
                 self._widen(at, structs.replace(schema, items=optional(schema.items)))
@@ -234,6 +247,10 @@ class CapturedTable:
         self._build()
 
     def _value(self, at: int, text: bytes) -> Any:
+        """Parse one cell, or return the placeholder for an unchanged value.
+
+        A value that cannot be converted becomes None or raises ConfigError, depending on the failure mode.
+        """
         kind = self._types[at]
         try:
             if text is not UNCHANGED:
@@ -252,10 +269,10 @@ class CapturedTable:
         return placeholder
 
     def fetch_unchanged(self, row: RawRow, xid: int, *, moves: bool) -> None:
-        """Fill in the current values of unchanged columns, where a placeholder would lose them.
+        """Read a row's unchanged large values from the table, in cases where a placeholder would lose them.
 
-        That is so if the row `moves` to a new key, under which no reader has them, or if their type has no placeholder.
-        `xid` is the transaction of the change, which the stream has a moment before queries do.
+        There are two cases: the row `moves` to a new key, under which no reader has the values, or the column's type
+        has no placeholder. The query first waits for the change's transaction, `xid`, to become visible.
         """
         placeholder = self._context.types.placeholder
         lacking = [at for at in self._used if row[at] is UNCHANGED and (moves or placeholder(self._types[at]) is None)]
@@ -266,14 +283,14 @@ class CapturedTable:
         self._awaited_xid = xid
         [query] = self.lookups(self.present_names(lacking), self.row_key, [tuple(row[at] for at in self.row_key)])
         try:
-            for found in list(raw_rows(self._context.connection, query)):
-                for at, text in zip(lacking, found, strict=True):
+            for fetched in list(raw_rows(self._context.connection, query)):
+                for at, text in zip(lacking, fetched, strict=True):
                     row[at] = text
         except (psycopg.ProgrammingError, psycopg.DataError):  # it was altered since, or may not be read
             self._context.watch.doubt(self.id, _UNFETCHED)
 
     def lookups(self, columns: sql.Composable, places: Sequence[int], keys: Sequence[Key]) -> Iterator[sql.Composed]:
-        """The queries for `columns` of the rows that now have one of `keys` in the columns at `places`."""
+        """Yield queries that select `columns` from the rows with these keys. `places` are the key columns' indexes."""
         for start in range(0, len(keys), _KEYS_PER_QUERY):
             listed = sql.SQL(", ").join(
                 sql.SQL("({})").format(sql.SQL(", ").join(None if text is None else text.decode() for text in key))
@@ -284,12 +301,12 @@ class CapturedTable:
             )
 
     def present_names(self, places: Iterable[int]) -> sql.Composed:
-        """The columns at these places of a row, under the names that they have now."""
+        """Return the current names of the columns at these indexes, as a SQL list."""
         columns, names = self.facts.columns, (self.names[at] for at in places)
         return identifiers(columns[name].name if name in columns else name for name in names)
 
     def read_records(self, rows: Sequence[RawRow], of: Provenance, lsn: int | None) -> list[SourceRecord]:
-        """The records of a snapshot."""
+        """Return the records for rows of a snapshot, using the fast JSON path if possible."""
         if (encoder := self.encoder) and lsn is not None:
             first, second, third = self._context.sources.parts(of.time_us, of.xid, None, of.snapshot.encode())
             tail = b"%b%d%b%b%b%d%b%b" % (first, lsn, second, encoder.names, third, lsn, ending(b"r"), encoder.end)

@@ -1,7 +1,8 @@
-"""Ends the sessions that an earlier instance of this connector has left, such as those of a frozen worker.
+"""Terminates the sessions that an earlier task of this connector has left, for example on a frozen worker.
 
-They hold the slot, and in a snapshot also locks. Two clusters may have connectors of the same name, so a session is
-recognized by a random id as well, which is stored in the offset and ends the session's application_name.
+Such sessions hold the slot, and during a snapshot also table locks. They are recognized by their application_name. Two
+clusters may have connectors of the same name, so the application_name also depends on a random id that is stored in the
+offset.
 """
 
 from __future__ import annotations
@@ -30,16 +31,20 @@ WHERE application_name = %s AND datname = current_database() AND pid <> pg_backe
 def take_over(
     connections: Connections, settings: PostgresSettings, position: Position | None
 ) -> tuple[Connection, Position]:
-    """Name the sessions, and open the first. Returns it, and the fields that each offset must have."""
+    """Open the task's first connection, and terminate the sessions of the connector's previous task.
+
+    Return the connection, and the offset entry by which the next task finds this task's sessions.
+    """
     if settings.previewing:  # the connector may be running
         return connections.open(), {}
     owner = str((position or {}).get(_FIELD) or uuid.uuid4().hex[:16])
-    # With the name, because offsets may be copied to another connector.
+    # Include the connector's name, because offsets may be copied to another connector.
     digest = hashlib.sha256(f"{owner} {settings.name} {settings.slot}".encode()).hexdigest()[:12]
     printable = "".join(letter if " " <= letter <= "~" else "?" for letter in settings.name[:_NAME_CHARACTERS])
     connections.application_name = f"moldau {printable} {digest}"
     connection = connections.open()
-    with suppress(psycopg.errors.InsufficientPrivilege):  # of another user; the slot's error then names the session
+    # Another user's session; the error about the busy slot will name it.
+    with suppress(psycopg.errors.InsufficientPrivilege):
         if ended := connection.execute(_END_OTHERS, [connections.application_name]).rowcount:
             logger.info("%s has ended %d database sessions of its previous task", settings.name, ended)
     return connection, {_FIELD: owner}

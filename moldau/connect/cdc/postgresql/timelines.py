@@ -1,4 +1,4 @@
-"""Which log a server has: its cluster's identifier, and the timelines that led to its current one."""
+"""Identifies a PostgreSQL server's log by its system identifier and its timeline history."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from moldau.connect.cdc.postgresql.pgoutput import parse_lsn
 
 
 class Timeline(NamedTuple):
-    """Two recoveries from one backup get the same number, so the LSN at which it began is part of its name."""
+    """A timeline's number and start LSN. Both are needed, because two recoveries of a backup get the same number."""
 
     number: int
     start: int
@@ -24,20 +24,21 @@ class ServerLog(NamedTuple):
     timelines: list[Timeline]  # the oldest first; empty if the server does not tell them
 
     def left_at(self, timeline: Timeline) -> int | None:
-        """The LSN up to which this log follows `timeline`: None if it still does, and 0 if it never did."""
+        """Return the LSN at which this log left `timeline`. Return None if it is still on it, and 0 if it never was."""
         if not self.timelines or timeline == self.timelines[-1]:
             return None
         return self.timelines[self.timelines.index(timeline) + 1].start if timeline in self.timelines else 0
 
 
 def identify(replication: Connection) -> ServerLog:
-    """Ask a replication connection that does not stream yet. Raises psycopg.Error."""
+    """Read the server's identifier, log end and timelines through a replication connection that is not streaming."""
     [(is_standby,)] = replication.execute("SELECT pg_is_in_recovery()").fetchall()
     [(system, current, end, _)] = replication.execute("IDENTIFY_SYSTEM").fetchall()
     return ServerLog(system, parse_lsn(end), is_standby, _timelines(replication, int(current)))
 
 
 def _timelines(replication: Connection, current: int) -> list[Timeline]:
+    """Return the timelines that led to the current one, oldest first, or an empty list if they are not available."""
     timelines, start = [], 0
     if current > 1:
         result = replication.pgconn.exec_(b"TIMELINE_HISTORY %d" % current)

@@ -110,9 +110,7 @@ class _Look(NamedTuple):
 
 
 class TableWatch:
-    """Stores the catalog state and record layout of each captured table, and detects migrations from changes
-    in them.
-    """
+    """Detects migrations by tracking the catalog state and record layout of each captured table."""
 
     def __init__(self, connection: Connection, settings: PostgresSettings, position: Position | None) -> None:
         """Restore the tables' states from the stored position."""

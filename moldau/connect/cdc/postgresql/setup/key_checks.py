@@ -1,15 +1,7 @@
-"""PostgreSQL's log has a row's old key only if the table's replica identity includes the key columns.
+"""Finds the tables whose changes would lack a part of their key, and the statements that fix this.
 
-- If a replica identity index lacks the key, the table is read again after updates, with pauses of
-  `moldau.reread.interval.ms`. A delete stops the connector. `REPLICA IDENTITY DEFAULT` or `FULL` ends both.
-- A delete that lacks the columns of `message.key.columns` stops the connector until the table has
-  `REPLICA IDENTITY FULL`. Debezium writes a wrong key. Until then, an update of those columns leaves the old key in a
-  copy; each start logs this as an error.
-- Without a primary key, a unique index is the key, as in Debezium. A row with NULL in it stops the connector, unless
-  `event.processing.failure.handling.mode` is `warn`.
-
-Implementation:
-Finds the tables whose changes would have only a part of the key, and the statements that fix that.
+PostgreSQL logs a row's old key only if the replica identity includes the key columns. A key column is missing
+altogether if it is generated and not published, or if the publication's column list leaves it out.
 """
 
 from __future__ import annotations
@@ -32,7 +24,11 @@ WHERE pg_relation_size(oid) > 0
 
 
 class KeyChecks:
-    """For a publication that `has_updates` or deletes, and that `has_generated` columns, or not."""
+    """Checks that the stream will have the complete keys of the captured tables.
+
+    `has_updates` means that the publication has updates or deletes. `has_generated` means that it has generated
+    columns.
+    """
 
     def __init__(
         self, connection: Connection, settings: PostgresSettings, *, has_updates: bool, has_generated: bool
@@ -46,11 +42,11 @@ class KeyChecks:
     def steps(
         self, captured: Sequence[Table], published: Mapping[TableId, Sequence[str] | None], *, is_resumed: bool
     ) -> tuple[list[str], list[str]]:
-        """Return the statements that are required, and those that are advised.
+        """Return the statements that make the tables' keys complete in the stream: the required and the advised.
 
         Args:
             captured: The tables to check.
-            published: The columns that the publication has of each; None before PostgreSQL 15.
+            published: The published columns of each table; None before PostgreSQL 15.
             is_resumed: Whether a stored offset is resumed.
         """
         settings = self._settings
@@ -79,16 +75,19 @@ class KeyChecks:
             elif unsent and (self._has_updates or len(unsent) < len(key)):
                 required.append(self._listing(table, [*sent, *unsent], unsent))
             elif has_old_keys and (fix := _unlogged_key_fix(table, facts, key)):
-                # A key of the user's choice is often one that never changes, in a table without deletes.
-                # Until a copy has rows, there is time to fix it. The stream stops at a delete in any case.
+                # The fix is only advised for a key that the user has chosen, because such a key often never changes,
+                # and its table has no deletes. It is also only advised for an empty table, because there is still time.
+                # In any case, the stream stops at a delete.
                 is_required = key == facts.key and settings.failure_mode == "fail" and not is_resumed
                 (required if is_required and self._has_pages(table) else advised).append(fix)
         return required, advised
 
     def _has_pages(self, table: Table) -> bool:
+        """Return whether a table or any of its partitions has data pages."""
         return bool(self._connection.execute(_PAGES, [table.oid, table.oid]).rowcount)
 
     def _listing(self, table: Table, columns: Sequence[str], unsent: Sequence[str]) -> str:
+        """Return the statements that publish a table with a new column list, which adds the `unsent` key columns."""
         names = sql.SQL(", ").join(map(sql.Identifier, columns)).as_string(self._connection)
         alter = f"ALTER PUBLICATION {self._name}"
         return (
@@ -98,9 +97,9 @@ class KeyChecks:
 
 
 def _unsent_key_fix(table: Table, facts: TableFacts, key: Sequence[str], sent: Collection[str]) -> str | None:
-    """The statement for a key with a generated column that the changes lack.
+    """Return the fix for a key that has a generated column which the stream lacks, or None if it has none.
 
-    Such a column is a function of others, so these tell the rows apart as well.
+    The fix puts the inputs of the generated column into the key instead, because they also distinguish the rows.
     """
     unsent = [name for name in key if name not in sent and facts.columns[name].is_generated]
     if not unsent:
@@ -114,7 +113,7 @@ def _unsent_key_fix(table: Table, facts: TableFacts, key: Sequence[str], sent: C
 
 
 def _unlogged_key_fix(table: Table, facts: TableFacts, key: Sequence[str]) -> str | None:
-    """The statement for a key that updates and deletes do not log, so that its old value is unknown."""
+    """Return the statement that makes the replica identity cover the key, or None if no change is needed."""
     unlogged = [name for name in key if name not in facts.row_key]
     if table.identity == "f" or not table.has_identity or not unlogged:
         return None

@@ -1,18 +1,12 @@
-"""`publication.autocreate.mode` decides for which tables a missing publication is created.
+"""Creates and maintains the publication, or says which statements an administrator has to run.
 
-- `all_tables` includes later tables, which need no snapshot unless their owner has changed. It acts as `filtered` if a
-  table would reject writes, or if the user is not a superuser.
-- `filtered` lists the captured tables. A table that matches later is added within `table.poll.interval.ms`, and its
-  earlier changes arrive only as a snapshot.
-- `no_tables` creates an empty publication, to which you add the tables.
-- `disabled` leaves it to you to create the publication.
+PostgreSQL rejects UPDATE and DELETE on a published table without a usable replica identity. A table is therefore
+published only after a check.
 
-Implementation:
-Prepares the database for capture, or says which statements an administrator has to run.
+A table may fail that check later. If a connector has created the publication, a captured table then gets REPLICA
+IDENTITY FULL, and any other table is removed from the publication.
 
-PostgreSQL rejects UPDATE and DELETE on a published table without a usable replica identity. So a table is published
-only after a check. If it fails the check later, in a publication that a connector has created, a captured table gets
-REPLICA IDENTITY FULL, and any other is taken out.
+Many methods return *steps*: SQL statements that the connector could not run, and that are left to the administrator.
 """
 
 from __future__ import annotations
@@ -72,6 +66,8 @@ _Published = Mapping[TableId, Sequence[str] | None]  # with their columns, from 
 
 
 class _Existing(NamedTuple):
+    """The options and the comment of a publication that exists."""
+
     has_all_tables: bool
     via_root: bool
     needs_identity: bool
@@ -84,12 +80,12 @@ class _Existing(NamedTuple):
 
     @property
     def replaces_all(self) -> bool:
-        """Whether it was FOR ALL TABLES, so that the user expects it to have each selected table."""
+        """Whether this publication replaced one FOR ALL TABLES, so that it should have every selected table."""
         return REPLACES_ALL in (self.comment or "")
 
 
 class Publication:
-    """The publication, and the captured tables in it."""
+    """Creates, repairs and extends the connector's publication, and lists the captured tables in it."""
 
     def __init__(self, connection: Connection, settings: PostgresSettings) -> None:
         self._connection = connection
@@ -102,7 +98,7 @@ class Publication:
         [row] = connection.execute(_SERVER).fetchall()
         self._wal_level, self._slots, self._senders, self._is_superuser, self._user, self._replicates = row
         self._known: set[TableId] | None = None  # the tables that were published after the last `prepare`
-        self.has_all_tables = False  # or it had, until the last `prepare` replaced it
+        self.has_all_tables = False  # also true if the last `prepare` has just replaced FOR ALL TABLES
         if self._version < _OLDEST_SERVER:
             raise ConfigError("change data capture needs PostgreSQL 13 or later")
 
@@ -114,25 +110,28 @@ class Publication:
         return None if row is None else _Existing(*row)
 
     def _wanted(self, tables: Sequence[Table], via_root: bool) -> list[Table]:
-        """The selected tables among those that changes are reported under."""
+        """Return the tables to publish: the captured tables and the signal table.
+
+        For a partitioned table, the root counts if `via_root` is true. Otherwise its partitions count.
+        """
         settings = self._settings
         return [
-            each
-            for each in tables
-            if (each.oid == each.root if via_root else not each.is_partitioned)
-            and (settings.captures(each.id) or settings.is_signal_table(each.id))
+            table
+            for table in tables
+            if (table.oid == table.root if via_root else not table.is_partitioned)
+            and (settings.captures(table.id) or settings.is_signal_table(table.id))
         ]
 
     def readable_tables(self) -> list[TableId]:
-        """The captured tables, for a snapshot without a stream. Raises ConfigError."""
+        """Return the captured tables for a snapshot without a stream. Raise ConfigError if they are not readable."""
         tables = list_tables(self._connection)
         wanted = self._wanted(tables, self._settings.via_root)
         self._require(self._read_rights(wanted))
         self._require_hidden_in_partitions(wanted, tables)
-        return [each.id for each in wanted if self._settings.captures(each.id)]
+        return [table.id for table in wanted if self._settings.captures(table.id)]
 
     def require_readable(self, tables: Collection[TableId]) -> None:
-        """Raises ConfigError with the statements that let a snapshot read all rows of these tables."""
+        """Raise ConfigError, with the statements to run, if the user cannot read all rows of these tables."""
         read = [table for table in list_tables(self._connection) if table.id in tables]
         self._require(read_rights(read, self._settings, self._user))
 
@@ -142,11 +141,11 @@ class Publication:
         Args:
             earlier: The oids of the tables that were captured so far.
             strict: Whether a selected table that cannot be captured raises ConfigError. Otherwise it is logged.
-            is_resumed: Whether a stored offset is resumed, so that what has not harmed the job yet is only logged.
+            is_resumed: Whether a stored offset is resumed. Problems that have done no harm yet are then only logged.
 
         Raises:
-            ConfigError: Also if not `strict`, for a key that all records would have only a part of, and for a captured
-                table that had to be taken out.
+            ConfigError: The setup is incomplete. Even without `strict`, this is raised if records would lack a part of
+                their key, or if a captured table had to be removed from the publication.
         """
         settings, existing = self._settings, self._existing()
         is_new, is_resumed = existing is None, is_resumed or not strict
@@ -214,6 +213,7 @@ class Publication:
         return [table.id for table in captured]
 
     def _require_hidden_in_partitions(self, captured: Sequence[Table], tables: Sequence[Table]) -> None:
+        """Raise ConfigError if a mask or exclusion matches a column of a root table, but not of its partitions."""
         settings, roots = self._settings, {table.oid: table.id for table in tables if table.is_partitioned}
         for table in captured if settings.masks or settings.columns.exclude else ():
             for column in table.columns if table.root in roots else ():
@@ -224,14 +224,14 @@ class Publication:
                     )
 
     def _is_ours(self, existing: _Existing) -> bool:
-        """Whether tables may be added to it."""
+        """Return whether the connector may add tables to this publication."""
         is_filtered = self._settings.publication_mode == "filtered" and not existing.has_all_tables
         return is_filtered or (existing.comment or "").startswith(MANAGED)
 
     def _give_identities(
         self, existing: _Existing, wanted: Sequence[Table], tables: Sequence[Table], published: _Published
     ) -> bool:
-        """Keep the captured tables without a key both published and writable. Return whether there are any."""
+        """Give REPLICA IDENTITY FULL to captured tables without a key, and return whether there were any."""
         if not existing.is_created_by_connector or not existing.needs_identity:
             return False
         members = [table for table in wanted if table.id in published or existing.replaces_all]
@@ -242,15 +242,18 @@ class Publication:
         return bool(keyless)
 
     def _prepare_for_full(self, table: Table, existing: _Existing) -> list[str]:
-        """With FULL, the identity has the generated columns, so the publication needs them."""
+        """Publish generated columns if a table needs that for REPLICA IDENTITY FULL, which includes these columns.
+
+        Return the statements that are left to the administrator.
+        """
         as_full = table._replace(generated_in_identity=table.generated)
         is_needed = self._is_ours(existing) and not existing.has_generated and self._needs_generated([as_full])
         return self._runner.run(adding_generated(self._name)) if is_needed else []
 
     def _repair(self, wanted: Sequence[Table], tables: Sequence[Table], published: _Published) -> list[str]:
-        """Take the tables that reject writes out of a publication that a connector has created.
+        """Remove the tables that reject writes from the publication, if a connector has created it.
 
-        Returns the statements that are left to do.
+        Return the statements that are left to the administrator.
         """
         settings, existing = self._settings, self._existing()
         if existing is None or not existing.is_created_by_connector:
@@ -286,20 +289,22 @@ class Publication:
     def _for_lost_tables(
         self, missing: Sequence[Table], tables: Sequence[Table], earlier: Collection[int]
     ) -> list[str]:
-        """The statements for the selected tables that `_repair` has taken out, now or in an earlier run."""
+        """Return the statements that fix the captured tables which had to be removed from the publication."""
         existing = self._existing() if missing else None
         if existing is None or not existing.is_created_by_connector or not existing.needs_identity:
             return []
         lost = [table for table in missing if table.oid in earlier or existing.replaces_all]
         leaves = _with_partitions(lost, tables)
-        if existing.replaces_all:  # the next poll tries those again that were in use
+        if existing.replaces_all:  # leave out the tables that were only in use; the next poll tries them again
             leaves = [table for table in leaves if not self._identities.may_set_full(table)]
         return self._identity_fixes(leaves)
 
     def _replace(self, members: Sequence[Table]) -> list[str]:
+        """Replace the publication FOR ALL TABLES by one that lists `members`. If that fails, return the SQL for it."""
         statement = " ".join(repairs.replacement(self._connection, self._settings, self._name, members))
         lock = repairs.writers_lock(members)
-        # After a table was just dropped, the next refresh tries again. Thousands may exceed the server's lock table.
+        # If a table was just dropped, the next refresh tries again. Locking thousands of tables may exceed the server's
+        # lock table.
         with suppress(psycopg.errors.UndefinedTable, psycopg.errors.OutOfMemory):
             if self._runner.run_exclusive(lock, before=statement) == []:
                 return []
@@ -314,17 +319,18 @@ class Publication:
             )
 
     def _report(self, steps: list[str]) -> None:
+        """Log the statements that the administrator should run, if they differ from the last report."""
         if steps and steps != self._reported:
             logger.error("%s: %s", self._settings.name, advice.instructions(self._settings, steps))
         self._reported = steps
 
     def _check_partitions(self, tables: Sequence[Table], wanted: Sequence[Table]) -> None:
-        """A partitioned table that is selected without its partitions would give no record at all."""
-        roots = {each.root for each in tables if not each.is_partitioned} - {each.root for each in wanted}
-        for each in tables:
-            if each.is_partitioned and each.oid in roots and self._settings.tables.include.match(str(each.id)):
+        """Raise ConfigError if a partitioned table is selected without its partitions, and so would give no records."""
+        roots = {table.root for table in tables if not table.is_partitioned} - {table.root for table in wanted}
+        for table in tables:
+            if table.is_partitioned and table.oid in roots and self._settings.tables.include.match(str(table.id)):
                 raise ConfigError(
-                    f"the changes of {each.id} are published under the names of its partitions. Add these to "
+                    f"the changes of {table.id} are published under the names of its partitions. Add these to "
                     "table.include.list, or set publish.via.partition.root=true and run:\n"
                     f"  ALTER PUBLICATION {self._name} SET (publish_via_partition_root = true);"
                 )
@@ -334,6 +340,7 @@ class Publication:
         return {TableId(schema, name): columns for schema, name, columns in rows}
 
     def _server_steps(self) -> list[str]:
+        """Return the statements that the server and the user still need for logical replication."""
         steps = [] if self._wal_level == "logical" else [advice.LOGICAL_LOG]
         for name, value in (("max_replication_slots", self._slots), ("max_wal_senders", self._senders)):
             if not value:
@@ -351,12 +358,16 @@ class Publication:
         return [fix for table in tables if (fix := identity_fix(table, self._version))]
 
     def _needs_generated(self, tables: Sequence[Table]) -> bool:
-        """Whether one of these rejects UPDATE and DELETE in a publication without generated columns."""
+        """Return whether any of these tables rejects UPDATE and DELETE if generated columns are not published."""
         return self._version >= GENERATED_SINCE and any(STORED in table.generated_in_identity for table in tables)
 
     def _create(self, members: Sequence[Table], tables: Sequence[Table], *, may_run: bool) -> list[str]:
+        """Create the publication as `publication.autocreate.mode` says.
+
+        Return the statements left to the administrator.
+        """
         settings, mode = self._settings, self._settings.publication_mode
-        if self._connection.execute(_RESTORES).rowcount:  # it has dropped the publication, and creates it last
+        if self._connection.execute(_RESTORES).rowcount:  # pg_restore drops the publication first, and creates it last
             raise ConnectionError(f"pg_restore is running in {settings.database}; the task continues when it has ended")
         fixes = self._identity_fixes(_with_partitions(members, tables))
         wants_generated = self._version >= GENERATED_SINCE and settings.snapshots_generated
@@ -385,7 +396,10 @@ class Publication:
     def _extend(
         self, existing: _Existing, missing: Sequence[Table], tables: Sequence[Table], *, may_run: bool
     ) -> list[str]:
-        """Add those of the missing tables that stay writable."""
+        """Add missing tables to the publication, except for tables that would then reject writes.
+
+        Return the statements that are left to the administrator.
+        """
         if not missing:
             return []
         leaves = _with_partitions(missing, tables) if existing.needs_identity else []
@@ -394,12 +408,12 @@ class Publication:
         affected = {oid for table in unsafe for oid in (table.oid, table.root)}
         if added := [table for table in missing if table.oid not in affected or not may_run]:
             statement = f"ALTER PUBLICATION {self._name} ADD TABLE {listed(added)};"
-            with suppress(psycopg.errors.UndefinedTable):  # one was just dropped; the next refresh adds the others
+            with suppress(psycopg.errors.UndefinedTable):  # a table was just dropped; the next refresh adds the others
                 steps += self._runner.run(statement, may_run=may_run)
         return steps
 
     def _unwritable(self, existing: _Existing, tables: Sequence[Table], published: _Published) -> list[Table]:
-        """The published tables that reject writes now, because they or the publication were changed."""
+        """Return the published tables that currently reject UPDATE and DELETE."""
         if not existing.needs_identity:
             return []
 
@@ -411,7 +425,7 @@ class Publication:
         return [table for table in members if identity_fix(table, self._version) or lacks_generated(table)]
 
     def _rejecting(self, existing: _Existing, tables: Sequence[Table], published: _Published) -> list[str]:
-        """The statements that make the published tables accept writes again."""
+        """Return the statements that make the published tables accept writes again."""
         unwritable = self._unwritable(existing, tables, published)
         steps = self._identity_fixes(unwritable)
         if not existing.has_generated and self._needs_generated(unwritable):
@@ -420,6 +434,7 @@ class Publication:
         return steps
 
     def _set_identities(self, tables: Sequence[Table], existing: _Existing | None) -> list[str]:
+        """Apply `replica.identity.autoset.values`, and return the statements that are left to the administrator."""
         steps = []
         for table in tables:
             wanted = self._settings.wanted_identity(table.id)
@@ -430,11 +445,12 @@ class Publication:
         return steps
 
     def _require(self, steps: Sequence[str]) -> None:
+        """Raise ConfigError with these setup statements, if there are any."""
         if steps:
             raise ConfigError(advice.instructions(self._settings, list(dict.fromkeys(steps))))
 
 
 def _with_partitions(members: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
-    """The tables that hold the rows of these."""
+    """Return the tables that store the rows of `members`: each partitioned table is replaced by its partitions."""
     oids = {table.oid for table in members}
     return [table for table in tables if not table.is_partitioned and (table.oid in oids or table.root in oids)]

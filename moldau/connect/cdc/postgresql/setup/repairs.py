@@ -1,27 +1,7 @@
-"""A published table rejects UPDATE and DELETE if it is created without a key, or loses its key.
+"""Builds the statements that remove tables from a publication which makes them reject UPDATE and DELETE.
 
-On PostgreSQL 18, so does a table with `REPLICA IDENTITY FULL` and a virtual generated column.
-
-A connector that has created a publication `FOR ALL TABLES` prevents this with the event trigger
-`moldau_replica_identity`, whose function is in the schema `moldau_capture`. When a statement creates or alters a table
-and leaves it without a key, the trigger gives it `REPLICA IDENTITY FULL`, even if it is not captured. That identity
-stays when the table gets a key. The trigger skips tables that another publication lists, and on PostgreSQL 18 tables
-with generated columns. It does nothing once the publication is gone. `moldau.replica.identity.full.enabled=false`
-removes it.
-
-A running connector that has created the publication repairs the other cases within `table.poll.interval.ms`. Otherwise
-it logs the statements.
-
-- A captured table gets `REPLICA IDENTITY FULL`, which counts as `identity_repairs`. If that is impossible or turned
-  off, the table leaves the publication, and the task stops with the statement to run.
-- Any other table leaves the publication, which counts as `publication_repairs`.
-
-To take a table out, the connector replaces `FOR ALL TABLES` by a list, as `filtered` has; no change is lost. The list
-keeps the tables that are not captured if the database has other slots. PostgreSQL rejects `SET UNLOGGED`, and
-`SET EXPRESSION` of a virtual column, on a listed table.
-
-Implementation:
-The statements that take tables out of a publication, once it makes them reject UPDATE and DELETE.
+This happens to a published table that is created without a key, or loses its key. No table can be removed from a
+publication FOR ALL TABLES, so such a publication is replaced by one with a list. No change is lost by that.
 """
 
 from __future__ import annotations
@@ -46,12 +26,15 @@ _OTHER_SLOTS = "SELECT FROM pg_replication_slots WHERE database = current_databa
 
 
 def may_be_shared(connection: Connection, settings: PostgresSettings) -> bool:
-    """Return whether another program may read the publication. The server does not record who does."""
+    """Return whether the database has other slots, whose readers may use the same publication.
+
+    The server does not record which publications a slot reads.
+    """
     return bool(connection.execute(_OTHER_SLOTS, [settings.slot]).rowcount)
 
 
 def listed_members(connection: Connection, settings: PostgresSettings, tables: Sequence[Table]) -> list[Table]:
-    """Return those of `tables` that the publication names itself, rather than their schema or parent."""
+    """Return the tables that the publication lists directly, rather than through their schema or parent."""
     oids = {oid for (oid,) in connection.execute(_MEMBERS, [settings.publication])}
     return [table for table in tables if table.oid in oids]
 
@@ -59,7 +42,7 @@ def listed_members(connection: Connection, settings: PostgresSettings, tables: S
 def replacement(
     connection: Connection, settings: PostgresSettings, quoted_name: str, members: Sequence[Table]
 ) -> list[str]:
-    """Return the statements that replace a publication FOR ALL TABLES by one of `members`, with the same options.
+    """Return the statements that replace a publication FOR ALL TABLES by a list of `members`, with the same options.
 
     They must be one transaction, so that the stream finds a publication of this name at each change. The comment
     tells `table_state` that the members were published without a gap.
@@ -77,8 +60,9 @@ def replacement(
 
 
 def writers_lock(members: Sequence[Table]) -> str:
-    """Return the statement that keeps a transaction that writes to `members` from spanning a replacement.
+    """Return the LOCK statement that keeps writing transactions from spanning the replacement of a publication.
 
-    The server would look for its earlier changes in the new publication, which had no tables then, and skip them.
+    The server would skip the earlier changes of such a transaction, because the new publication had no tables when they
+    were made.
     """
     return f"LOCK {listed(members)} IN SHARE MODE;" if members else ""

@@ -20,23 +20,33 @@ _EXCLUSIVE_PAUSE_S = 0.25
 
 
 class SetupRunner:
-    """Each method returns the statement if somebody else has to run it, and otherwise nothing."""
+    """Runs setup statements with short lock timeouts.
+
+    Each method returns a list of the statements that an administrator has to run instead. It is empty on success.
+    """
 
     def __init__(self, connection: Connection, settings: PostgresSettings) -> None:
         self._connection = connection
         self._settings = settings
 
     def run(self, statement: str, *, may_run: bool = True) -> list[str]:
-        """Run a statement whose locks do not hold up reads and writes. Raises LockNotAvailable."""
+        """Run a statement whose locks do not block reads and writes.
+
+        Return an empty list on success, or the statement if the connector may not run it. Raise LockNotAvailable on a
+        lock timeout.
+        """
         return self._execute(statement, statement) if may_run else [statement]
 
     def run_exclusive(self, statement: str, *, before: str = "", trial: str = "") -> list[str] | None:
-        """Run a statement whose locks writers queue behind. Return None if these stay taken.
+        """Run a statement whose locks block writers, in a few short attempts.
 
         Args:
-            statement: It waits only `moldau.table.lock.timeout.ms` for each lock.
-            before: Statements as for `run`, which come first in its transaction.
-            trial: Statements that come last in it, and undo it if they raise.
+            statement: The statement. It waits at most `moldau.table.lock.timeout.ms` for each lock.
+            before: Statements to run first in the same transaction, with the normal lock timeout.
+            trial: Statements to run last. If they fail, the transaction is rolled back.
+
+        Returns:
+            An empty list on success, the SQL to run if the connector may not run it, or None if it got no lock.
         """
         request = f"{before} SET LOCAL lock_timeout = {self._settings.lock_wait_ms}; {statement} {trial}"
         for _ in range(_EXCLUSIVE_ATTEMPTS):
@@ -47,6 +57,7 @@ class SetupRunner:
         return None
 
     def _execute(self, request: str, statement: str) -> list[str]:
+        """Run `request`. If the connector lacks the right or the server is read-only, return `statement` to show."""
         try:
             # One request is one transaction, so a worker that freezes holds no lock.
             self._connection.execute(f"SET LOCAL lock_timeout = {_PUBLISH_WAIT_MS}; {request}".encode())

@@ -1,9 +1,7 @@
-"""The task stops, with the statements to run, for a table that it cannot capture whole and without harm.
+"""Lists PostgreSQL's tables, and builds the statements that a table needs before it can be captured.
 
-- The table has no primary key or replica identity. PostgreSQL would reject UPDATE and DELETE once it is published.
-- A missing right or row-level security would hide rows from a snapshot.
-- Changes would lack a key column, because that is generated, or is missing from the publication's column list or from
-  the replica identity index.
+A table needs a primary key or a replica identity, or PostgreSQL rejects UPDATE and DELETE once it is published. The
+connector's user must also be able to read all its rows.
 """
 
 from __future__ import annotations
@@ -56,18 +54,18 @@ class Table(NamedTuple):
 
 
 def list_tables(connection: Connection) -> list[Table]:
-    """All tables that can be published."""
+    """Return all tables that can be published."""
     return [Table(TableId(schema, name), *facts) for schema, name, *facts in connection.execute(_TABLES)]
 
 
 def listed(tables: Sequence[Table]) -> str:
-    """The tables as a statement names them, without those that inherit from them."""
+    """Return the tables as a comma-separated SQL list. ONLY leaves out the tables that inherit from them."""
     return ", ".join(table.quoted if table.is_partitioned else f"ONLY {table.quoted}" for table in tables)
 
 
 def identity_fix(table: Table, version: int) -> str | None:
-    """The statement for a table that would reject UPDATE and DELETE in any publication that has them."""
-    effect = "published as it is, it rejects UPDATE and DELETE"
+    """Return the statement that a table needs to accept UPDATE and DELETE while it is published, or None."""
+    effect = "without this change, the published table rejects UPDATE and DELETE"
     if table.is_partitioned:
         return None
     if version >= GENERATED_SINCE and VIRTUAL in table.generated:
@@ -83,18 +81,18 @@ def identity_fix(table: Table, version: int) -> str | None:
 
 
 def read_rights(tables: Sequence[Table], settings: PostgresSettings, quoted_user: str) -> list[str]:
-    """The statements that let a snapshot read all rows and columns."""
+    """Return the statements that the user still needs to read all rows and columns of these tables."""
 
     def is_readable(table: Table) -> bool:
         needed = len(table.columns) if settings.snapshot_select(table.id) is None else 1
         return table.may_use_schema and table.readable_columns >= needed
 
     steps = []
-    if closed := [table for table in tables if not is_readable(table)]:
-        schemas = ", ".join(sorted({table.quoted_schema for table in closed}))
+    if denied := [table for table in tables if not is_readable(table)]:
+        schemas = ", ".join(sorted({table.quoted_schema for table in denied}))
         steps.append(f"GRANT USAGE ON SCHEMA {schemas} TO {quoted_user};")
-        steps.append(f"GRANT SELECT ON {', '.join(table.quoted for table in closed)} TO {quoted_user};")
-    # A statement of the user's may read a view instead.
+        steps.append(f"GRANT SELECT ON {', '.join(table.quoted for table in denied)} TO {quoted_user};")
+    # Skip tables with a custom SELECT, which may read a view instead.
     if hidden := [table.quoted for table in tables if table.hides_rows and settings.snapshot_select(table.id) is None]:
         steps.append(
             f"ALTER ROLE {quoted_user} BYPASSRLS;  -- or exclude {', '.join(hidden)}: "
@@ -104,5 +102,5 @@ def read_rights(tables: Sequence[Table], settings: PostgresSettings, quoted_user
 
 
 def adding_generated(quoted_publication: str) -> str:
-    """The statement that publishes stored generated columns."""
+    """Return the statement that adds stored generated columns to a publication."""
     return f"ALTER PUBLICATION {quoted_publication} SET ({WITH_GENERATED});"

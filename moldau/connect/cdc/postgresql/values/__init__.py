@@ -1,1 +1,1 @@
-"""The values of PostgreSQL's column types: their schemas in records, and the parsers of their text."""
+"""Maps PostgreSQL's column types to record schemas, and parses the text of their values."""

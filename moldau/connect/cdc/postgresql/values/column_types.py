@@ -1,11 +1,10 @@
-"""Each of PostgreSQL's types becomes the type that Debezium gives it.
+"""Maps each PostgreSQL type to Debezium's field schema, and to a parser for its text.
 
-- As in Debezium, NaN and the infinities in a `precise` decimal and arrays of several dimensions follow
-  `event.converting.failure.handling.mode`, and an interval becomes microseconds. A SQL sink for PostgreSQL gets the
-  exact values from `moldau.texts`.
-- Where Debezium 3.7 changes a value, Moldau does not: negative scales of `numeric`, the type `name` in the stream,
-  dates that are BC or infinite in a snapshot, and an unchanged `bytea` in `base64`, which is the placeholder, not null.
-- The types of PostGIS and pgvector are mapped as Debezium documents them, but are not tested against a server.
+Debezium 3.7 changes some values that Moldau keeps on purpose: `numeric` with a negative scale, the type `name` in the
+stream, and dates that are BC or infinite in a snapshot. An unchanged `bytea` in `base64` mode is the placeholder, not
+null.
+
+The types of PostGIS and pgvector follow Debezium's documentation, and are not tested against a server.
 """
 
 from __future__ import annotations
@@ -43,16 +42,20 @@ _FUNCTION_CALL = re.compile(r"\(*[\w.]+\(.*|CURRENT_(DATE|TIME).*|LOCALTIME.*", 
 
 
 class ColumnType(NamedTuple):
-    """`form` names the texts that the JSON encoder translates without parsing them."""
+    """The field schema and text parser of a PostgreSQL type.
+
+    `form` selects a shortcut by which the fast JSON encoder translates the text. It is empty if there is none.
+    """
 
     schema: Schema
     parse: Parser
     form: str = ""
-    zero: bytes | None = None  # the text of the default that stands for a function call, such as nextval()
+    # The text of the field's default if the column's default is a function call, such as nextval().
+    zero: bytes | None = None
     length: int | None = _INT32_MAX
     scale: int | None = 0
-    placeholder: Any = None  # for an unchanged value, if it is not the one of the schema's type
-    exact_prefix: bytes = b""  # a text that starts otherwise has more in it than its value
+    placeholder: Any = None  # stands for an unchanged value; None means the usual placeholder for the schema
+    exact_prefix: bytes = b""  # a text without this prefix loses information when it is parsed
 
 
 def _text(schema: Schema, zero: bytes | None = None) -> ColumnType:
@@ -109,20 +112,24 @@ _FIXED = {
 
 
 class ColumnTypes:
-    """The mapping under a connector's settings. `money_scale` is that of the server's currency."""
+    """Maps PostgreSQL's types to fields, as the connector's settings say.
+
+    `money_scale` is the number of fraction digits of the server's currency.
+    """
 
     def __init__(self, settings: PostgresSettings, money_scale: int) -> None:
         self._settings = settings
         self._money_scale = money_scale
 
     def of(self, kind: Type) -> ColumnType | None:
-        """None if columns of this type are left out."""
-        found = self._known(kind)
-        if found is None and self._settings.includes_unknown:
+        """Return the mapping of a type, or None if columns of this type are left out of the records."""
+        mapping = self._known(kind)
+        if mapping is None and self._settings.includes_unknown:
             return ColumnType(*schemas.binary(self._settings.binary_mode))
-        return found
+        return mapping
 
     def _known(self, kind: Type) -> ColumnType | None:
+        """Return the mapping of a type that Debezium supports, including enums and arrays, or else None."""
         if kind.labels is not None:
             return _text(schemas.enum(kind.labels))
         if kind.element is not None:
@@ -131,12 +138,14 @@ class ColumnTypes:
                 return None
             items = schemas.optional(element.schema) if kind.element.labels is None else element.schema
             parse = partial(literals.array, parse=element.parse)
-            exact = b"{" if self._settings.sends_types_header else b""  # else its first index is not 1
+            # An array whose first index is not 1 starts with its bounds.
+            exact = b"{" if self._settings.sends_types_header else b""
             schema = Schema("array", items=items)
             return ColumnType(schema, parse, length=element.length, scale=element.scale, exact_prefix=exact)
         return _FIXED.get(kind.name) or self._configurable(kind.name, kind.modifier)
 
     def _configurable(self, name: str, modifier: int) -> ColumnType | None:
+        """Return the mapping of a type that depends on its modifier or on the settings, or None for an unknown type."""
         settings = self._settings
         digits = 6 if modifier < 0 else modifier
         match name:
@@ -174,8 +183,8 @@ class ColumnTypes:
             case "time":
                 return _time(settings.time_mode, digits)._replace(zero=b"00:00:00", length=15, scale=digits)
             case "timestamp":
-                found = _timestamp(settings.time_mode, digits)
-                return found._replace(zero=b"1970-01-01 00:00:00", length=29, scale=digits)
+                mapping = _timestamp(settings.time_mode, digits)
+                return mapping._replace(zero=b"1970-01-01 00:00:00", length=29, scale=digits)
             case "timestamptz":
                 return ColumnType(
                     schemas.ZONED_TIMESTAMP, partial(_zoned, digits), "zoned", b"1970-01-01 00:00:00+00", 35, digits
@@ -212,10 +221,11 @@ class ColumnTypes:
         return ColumnType(schema, parse)
 
     def placeholder(self, kind: ColumnType) -> Any:
-        """What stands for an unchanged value that was not sent; None if the type has no such value."""
+        """Return the placeholder for an unchanged value that PostgreSQL did not send, or None if the type has none."""
         return kind.placeholder or self._placeholder(kind.schema)
 
     def _placeholder(self, schema: Schema) -> Any:
+        """Express `unavailable.value.placeholder` as a value of this schema. Return None if that is not possible."""
         content = self._settings.placeholder_bytes
         text = content.decode(errors="replace")
         if schema.type in ("string", "bytes", "map"):
@@ -230,7 +240,10 @@ class ColumnTypes:
 
 
 def default_value(kind: ColumnType, expression: str | None) -> Any:
-    """The default in a column's schema. As in Debezium, a function call counts as the type's zero."""
+    """Convert a column's default expression to its field's default, or return None.
+
+    As in Debezium, a function call gives the type's zero.
+    """
     if expression is None or kind.schema.type in ("array", "struct", "map"):
         return None
     text = literals.constant(expression)
@@ -249,12 +262,14 @@ def _int64(number: int) -> int:
 
 
 def _zoned(digits: int, text: bytes) -> str:
+    """Convert the text of a timestamptz to ISO 8601 in UTC. The infinities stay as they are."""
     if text in _INFINITE_TIMESTAMPS:
         return text.decode()
     return temporal.iso_timestamp(temporal.timestamp_micros(text), digits)
 
 
 def _date(mode: str) -> ColumnType:
+    """Return the mapping of the type `date` for a `time.precision.mode`."""
     if mode == "connect":
         return ColumnType(
             Schema("date"), lambda text: _INFINITE_DATES.get(text) or temporal.as_date(temporal.days(text))
@@ -268,6 +283,7 @@ def _date(mode: str) -> ColumnType:
 
 
 def _time(mode: str, digits: int) -> ColumnType:
+    """Return the mapping of the type `time` for a `time.precision.mode`."""
     micros = temporal.time_micros
     if mode == "connect":
         return ColumnType(Schema("time"), lambda text: temporal.as_time(micros(text) // 1000))
@@ -281,6 +297,7 @@ def _time(mode: str, digits: int) -> ColumnType:
 
 
 def _timestamp(mode: str, digits: int) -> ColumnType:
+    """Return the mapping of the type `timestamp` for a `time.precision.mode`."""
     micros, infinite = temporal.timestamp_micros, _INFINITE_TIMESTAMPS
     if mode == "connect":
         return ColumnType(

@@ -1,4 +1,4 @@
-"""Parses PostgreSQL's geometric types and those of PostGIS into Debezium's structs. WKB: well-known binary."""
+"""Parses the geometric types of PostgreSQL and PostGIS into Debezium's structs, which use well-known binary (WKB)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _POINT, _LINE_STRING, _POLYGON = 1, 2, 3
 
 
 def _numbers(text: bytes) -> list[float]:
-    return [float(each) for each in text.translate(None, b"()[]{}<>").split(b",")]
+    return [float(number) for number in text.translate(None, b"()[]{}<>").split(b",")]
 
 
 def _point(x: float, y: float) -> dict[str, Any]:
@@ -19,6 +19,7 @@ def _point(x: float, y: float) -> dict[str, Any]:
 
 
 def _shape(kind: int, coordinates: Sequence[float], **extensions: str) -> dict[str, Any]:
+    """Return Debezium's Geometry struct for a line string or a polygon with these coordinates."""
     rings = struct.pack("<I", 1) if kind == _POLYGON else b""
     points = struct.pack(f"<I{len(coordinates)}d", len(coordinates) // 2, *coordinates)
     return {"wkb": struct.pack("<BI", 1, kind) + rings + points, "srid": None, "extensions": extensions}
@@ -56,7 +57,7 @@ def polygon(text: bytes) -> dict[str, Any]:
 
 
 def geography(text: bytes) -> dict[str, Any]:
-    """From PostGIS's extended WKB, in hexadecimal."""
+    """Parse PostGIS's hexadecimal extended WKB into its bytes and its SRID."""
     content = bytes.fromhex(text.decode())
     order = "<" if content[0] else ">"
     has_srid = struct.unpack_from(f"{order}I", content, 1)[0] & _HAS_SRID

@@ -1,4 +1,4 @@
-"""Parses the text of PostgreSQL's structured values. All functions raise ValueError."""
+"""Parses the text of PostgreSQL's arrays, hstores, bit strings and vectors. Invalid text raises ValueError."""
 
 from __future__ import annotations
 
@@ -25,53 +25,53 @@ def _unquoted(text: bytes) -> bytes:
 
 
 def array(text: bytes, parse: Callable[[bytes], Any]) -> list[Any]:
-    """The elements of an array with one dimension."""
+    """Parse a one-dimensional array, and apply `parse` to each element that is not NULL."""
     content = text[text.index(b"{") + 1 : -1]  # bounds may come first
     if content.startswith(b"{"):
         raise ValueError("its field holds arrays of one dimension")
     return [
-        parse(_unquoted(found[1])) if found[2] is None else None if found[2] == b"NULL" else parse(found[2])
-        for found in _ELEMENT.finditer(content)
+        parse(_unquoted(match[1])) if match[2] is None else None if match[2] == b"NULL" else parse(match[2])
+        for match in _ELEMENT.finditer(content)
     ]
 
 
 def hstore(text: bytes) -> dict[str, str | None]:
     return {
-        _unquoted(found[1]).decode(): None if found[2] is None else _unquoted(found[2]).decode()
-        for found in _PAIR.finditer(text)
+        _unquoted(match[1]).decode(): None if match[2] is None else _unquoted(match[2]).decode()
+        for match in _PAIR.finditer(text)
     }
 
 
 def hstore_json(text: bytes) -> str:
-    """With the keys in the order of Java's HashMap, so that the text is Debezium's."""
+    """Convert an hstore to JSON text. The keys are in the order of Java's HashMap, as Debezium writes them."""
     pairs = hstore(text)
     return msgspec.json.encode({key: pairs[key] for key in java_order(pairs, string_hash, 16)}).decode()
 
 
 def bits(text: bytes) -> bytes:
-    """As a little-endian number."""
+    """Convert a bit string to the bytes of a little-endian number."""
     number = int(text or b"0", 2)
     return number.to_bytes((number.bit_length() + 7) // 8, "little")
 
 
 def varying_bits(text: bytes) -> BitString:
-    """With their number, because the bytes do not show leading zeros."""
+    """Convert a bit string to bytes together with its length, because the bytes lose leading zeros."""
     return BitString(bits(text), len(text))
 
 
 def vector(text: bytes) -> list[float]:
-    return [float(each) for each in text[1:-1].split(b",") if each]
+    return [float(number) for number in text[1:-1].split(b",") if number]
 
 
 def sparse_vector(text: bytes) -> dict[str, Any]:
     pairs, _, dimensions = text.rpartition(b"/")
-    elements = (each.split(b":") for each in pairs[1:-1].split(b",") if each)
+    elements = (pair.split(b":") for pair in pairs[1:-1].split(b",") if pair)
     return {"dimensions": int(dimensions), "vector": {int(index): float(value) for index, value in elements}}
 
 
 def constant(expression: str) -> bytes | None:
-    """The text of a column default's value; None unless it is a constant."""
-    found = _CONSTANT.fullmatch(expression)
-    if found is None:
+    """Return the value of a column's default expression as text, or None if the expression is not a constant."""
+    match = _CONSTANT.fullmatch(expression)
+    if match is None:
         return None
-    return (found[2] or found[1].replace("''", "'")).encode()
+    return (match[2] or match[1].replace("''", "'")).encode()

@@ -1,4 +1,4 @@
-"""Parses dates, times and intervals. Their range is wider than that of Python's types."""
+"""Parses PostgreSQL's dates, times and intervals, including values outside the range of Python's types."""
 
 from __future__ import annotations
 
@@ -18,25 +18,25 @@ _MONTH_US = 2_629_800_000_000  # 365.25 days / 12
 
 
 def days(text: bytes) -> int:
-    """Since 1970, of a date or of the date in a timestamp. Raises ValueError."""
+    """Parse a date, or the date part of a timestamp, into days since 1970. Raise ValueError if it is invalid."""
     year, month, day = map(int, text.partition(b" ")[0].split(b"-"))
     cycles, year = divmod((1 - year if text.endswith(b"BC") else year) - 1, 400)
     return date(year + 1, month, day).toordinal() - EPOCH_DAY + cycles * CYCLE_DAYS
 
 
 def time_micros(text: bytes) -> int:
-    """Since midnight, in UTC if the text has an offset."""
-    found = _TIME.search(text)
-    if found is None:
+    """Parse a time into microseconds since midnight. A time with an offset is converted to UTC."""
+    match = _TIME.search(text)
+    if match is None:
         raise ValueError("it is not a time")
-    hours, minutes, seconds, fraction, sign, *offset = found.groups(b"0")
+    hours, minutes, seconds, fraction, sign, *offset = match.groups(b"0")
     offset_s = int(offset[0]) * 3600 + int(offset[1]) * 60 + int(offset[2])
     total_s = int(hours) * 3600 + int(minutes) * 60 + int(seconds) + (offset_s if sign == b"-" else -offset_s)
     return total_s * 1_000_000 + int(fraction.ljust(6, b"0"))
 
 
 def timestamp_micros(text: bytes) -> int:
-    """Since 1970."""
+    """Parse a timestamp into microseconds since 1970."""
     try:
         return (datetime.fromisoformat(text.decode()) - _EPOCH) // _MICROSECOND
     except (ValueError, TypeError):  # before the year 1, after 9999, or with an offset
@@ -71,15 +71,15 @@ def as_datetime(millis: int) -> datetime | int:
 
 
 def _interval_parts(text: bytes) -> tuple[int, int, int, int, int, Decimal]:
-    found = _INTERVAL.fullmatch(text)
-    if found is None:
+    match = _INTERVAL.fullmatch(text)
+    if match is None:
         raise ValueError("it is not a finite interval")
-    years, months, day_count, hours, minutes, seconds = found.groups(b"0")
+    years, months, day_count, hours, minutes, seconds = match.groups(b"0")
     return int(years), int(months), int(day_count), int(hours), int(minutes), Decimal(seconds.decode())
 
 
 def interval_micros(text: bytes) -> int:
-    """With months of average length."""
+    """Parse an ISO 8601 interval into microseconds, counting each month with the average length."""
     years, months, day_count, hours, minutes, seconds = _interval_parts(text)
     clock_us = (hours * 60 + minutes) * 60_000_000 + int(seconds.scaleb(6))
     return (years * 12 + months) * _MONTH_US + day_count * DAY_US + clock_us
