@@ -1,4 +1,7 @@
-"""SQLite: one file, one writer, and a type for each value rather than for each column."""
+"""The SQLite dialect of the SQL connectors.
+
+SQLite allows one writer at a time, and gives each value its own type, whatever its column declares.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from moldau.connect.sql.fields import fixed_sqlite_field, sqlite_field
 from moldau.connect.sql.values import ColumnKind, ValueChanged, text_of
 
 _BUSY_MS, _BUSY_STEP_MS = 30_000, 250
-_EXACT_DIGITS = 15  # of a number in a column for numbers
+_EXACT_DIGITS = 15  # the decimal digits that a numeric column keeps
 
 
 class SQLite(Database):
@@ -32,8 +35,8 @@ class SQLite(Database):
 
     def __init__(self, address: SQLiteAddress, *, writes: bool) -> None:
         def connect() -> sqlite3.Connection:
-            # Driver autocommit: SQLAlchemy begins the transactions, so that they include DDL. Only a sink creates the
-            # file: for a source, a missing file means a wrong path.
+            # The driver autocommits and SQLAlchemy begins the transactions, so that they include DDL. Only a sink
+            # creates the file, because for a source a missing file means a wrong path.
             path = Path(address.path).absolute().as_uri() + ("" if writes else "?mode=rw")
             driver = sqlite3.connect(path, timeout=_BUSY_MS / 1000, isolation_level=None, uri=True)
             driver.execute("PRAGMA fullfsync = ON")  # without it, a commit is not durable on macOS
@@ -53,9 +56,10 @@ class SQLite(Database):
     has_late_rows = False  # there is one writer at a time
 
     def _begin_writing(self) -> None:
-        """Take the write lock at once: a transaction that reads first fails if another one writes in between.
+        """Begin a transaction and take the write lock at once.
 
-        SQLite's own wait for a lock cannot be interrupted, so this waits in steps.
+        A transaction that reads first would fail if another one wrote in between. SQLite's own wait for a lock cannot
+        be interrupted, so this method waits in short steps.
         """
         self._driver.execute(f"PRAGMA busy_timeout = {_BUSY_STEP_MS}")
         try:
@@ -102,6 +106,7 @@ class SQLite(Database):
         return {"protocol": "1", "table": str(name)}
 
     def shape(self, name: TableName) -> object:
+        """Return the database's schema version, which changes whenever any table is altered."""
         del name
         return self.driver.execute("PRAGMA schema_version").fetchone()[0]
 
@@ -116,16 +121,19 @@ class SQLite(Database):
         return fixed_sqlite_field(column, values)
 
     def is_indexed(self, name: TableName, column: str) -> bool:
-        asked = f"EXPLAIN QUERY PLAN SELECT 1 FROM {self.quote(name)} WHERE {self.quote(column)} > 0"
-        return any(row[-1].startswith("SEARCH") for row in self.driver.execute(asked))
+        explain = f"EXPLAIN QUERY PLAN SELECT 1 FROM {self.quote(name)} WHERE {self.quote(column)} > 0"
+        return any(row[-1].startswith("SEARCH") for row in self.driver.execute(explain))
 
     def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
+        """Convert an instant to the form of the time column: its latest text up to `at`, or milliseconds."""
         del column
         # Text is compared literally, so use the column's own spelling of the last time that was read.
         text = _utc(at)
         is_read = sa.and_(sa.func.typeof(time) == "text", sa.func.julianday(time) <= sa.func.julianday(text))
-        found = self.connection.scalar(sa.select(sa.func.max(time)).select_from(self.clause(table.name)).where(is_read))
-        return round(at.timestamp() * 1000) if found is None else found  # the JDBC driver stores milliseconds
+        latest = self.connection.scalar(
+            sa.select(sa.func.max(time)).select_from(self.clause(table.name)).where(is_read)
+        )
+        return round(at.timestamp() * 1000) if latest is None else latest  # the JDBC driver stores milliseconds
 
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> str:
         del table, time, column
@@ -137,7 +145,8 @@ class SQLite(Database):
         return value
 
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
-        # CURRENT_TIMESTAMP has whole seconds: the present one may get more rows. Numbers can be of any unit.
+        """Return the SQL condition that a row's time is before `now`. Numeric times always pass."""
+        # CURRENT_TIMESTAMP has whole seconds, so the current second may get more rows. A number's unit is unknown.
         return sa.or_(sa.func.typeof(column) != "text", sa.func.strftime("%Y-%m-%d %H:%M:%f", column) < now)
 
     def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
@@ -177,7 +186,7 @@ class SQLite(Database):
     def lookup(
         self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], key: Sequence[Any]
     ) -> Sequence[Any] | None:
-        where = " AND ".join(f"{self.quote(each)} = ?" for each in keys)
+        where = " AND ".join(f"{self.quote(name)} = ?" for name in keys)
         select = f"SELECT {', '.join(map(self.quote, columns))} FROM {self.quote(table.name)} WHERE {where} LIMIT 1"
         return next(iter(self.driver.execute(select, _stored(table, keys, [key])[0]).fetchall()), None)
 
@@ -208,7 +217,7 @@ class SQLite(Database):
 
 
 def require_sqlite_keeps(kind: ColumnKind, values: Sequence[Any]) -> None:
-    """Raises ValueError for a converted value that SQLite would store as another."""
+    """Raise ValueError if SQLite would change one of the values, such as a NaN or a long decimal."""
     if kind in (ColumnKind.FLOAT, ColumnKind.ANY) and any(map(ne, values, values)):
         raise ValueError("SQLite would store NaN as NULL: use a TEXT column")
     if kind is ColumnKind.DECIMAL:
@@ -217,18 +226,22 @@ def require_sqlite_keeps(kind: ColumnKind, values: Sequence[Any]) -> None:
 
 
 def _stored(table: SqlTable, columns: Sequence[str], rows: Rows) -> Rows:
+    """Convert the rows' decimals, dates and times to the numbers and text that SQLite stores."""
     stored = [_STORED.get(table.kinds[column]) for column in columns]
     if not any(stored):
         return rows
     values = [
-        each if to is None else [None if value is None else to(value) for value in each]
-        for each, to in zip(zip(*rows, strict=True), stored, strict=True)
+        of_column if to is None else [None if value is None else to(value) for value in of_column]
+        for of_column, to in zip(zip(*rows, strict=True), stored, strict=True)
     ]
     return list(zip(*values, strict=True))
 
 
 def _number(value: Decimal | int) -> str | int | float:
-    """A column for numbers has integers of 64 bits and floats."""
+    """Convert a decimal to a 64-bit integer or a float. Raise ValueChanged if digits would be lost.
+
+    NaN and the infinities become text.
+    """
     number = Decimal(value)
     if not number.is_finite():
         return str(number)

@@ -1,20 +1,8 @@
-"""Each value is converted to its column's type if that loses nothing, and is rejected otherwise.
+"""Converts record values for database columns, and chooses the types of new columns.
 
-- A missing field leaves its column unchanged; a `null` field sets it to `NULL`. A field also matches a column whose
-  name differs only in case.
-- The types of new columns come from the record schemas, or else from the values in the first batch. Lists and objects
-  become `jsonb`. A batch of integers creates a `bigint` column, which rejects a later `10.5`: create such columns
-  yourself. For log records, the column is widened.
-- A string is converted if nothing is lost: `"12"`, `"NaN"`, `"Infinity"` and `"-Infinity"` to a number,
-  `"2026-03-01T12:00:00Z"` to a timestamp, JSON to `json`. PostgreSQL parses strings for `uuid`, enums, arrays and all
-  other types.
-- A string for a JSON column is JSON text, as database sources write it, so `"123"` is a number. To store strings, name
-  their fields in the header `moldau.json.strings`, such as `["doc"]`; SQL views do so. A path names nested strings:
-  `/docs` the items of a list for a `jsonb[]` column, and `/order/doc` a field that a transform moves to the top level.
-  Views mark whole JSON values, not the strings that a transform takes out of one. Only JSON columns and arrays of JSON
-  are affected. `moldau.types.header=false` ignores this header.
-- A number means milliseconds for a timestamp and days for a date. With schemas, Debezium's types are read in their own
-  units.
+A value is converted only if nothing is lost, and is rejected otherwise. A number means milliseconds for a timestamp,
+and days for a date. A string for a JSON column is read as JSON text, so `"123"` is a number. Values for other types,
+such as `uuid`, are sent as text for the database to parse.
 """
 
 from __future__ import annotations
@@ -40,7 +28,7 @@ _WHOLE = re.compile(r"-?(0|[1-9][0-9]*)")
 _NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?|NaN|-?Infinity")
 _NANOSECONDS = re.compile(r"[.,][0-9]{6}0*[1-9]")
 _AFTER_MICROSECONDS = re.compile(r"(?<=[.,][0-9]{6})[0-9]+")
-# PostgreSQL's own text for what Python has no value for: the database reads it.
+# PostgreSQL's text for dates and times that Python cannot represent. It is passed on unchanged.
 _FAR_DATE = re.compile(r"-?infinity|[0-9]{5,7}-[0-9-]{5}|[0-9-]{10} BC")
 _FAR_TIMESTAMP = re.compile(r"(?:[0-9]{5,6}|9999|0001|[0-9]{4}(?=.* BC))-[0-9-]{5} [0-9:.]{8,15}([-+][0-9:]+)?( BC)?")
 _END_OF_DAY = re.compile(r"24:00:00([-+][0-9:]+)?")
@@ -67,11 +55,11 @@ class ColumnKind(Enum):
     TIMESTAMP = "a timestamp"
     JSON = "JSON"
     ANY = "a value"  # a column of SQLite without a type
-    OTHER = "a value that only the database knows"  # uuid, arrays, enumerations: given as text, which it reads
+    OTHER = "a value that only the database knows"  # uuid, arrays, enums: sent as text for the database to parse
 
 
 def kind_of(column: TypeEngine[Any]) -> ColumnKind:
-    """The kind of a column's type, as SQLAlchemy found it."""
+    """Classify a SQLAlchemy type by the conversion that its values need."""
     if isinstance(column, sa.DateTime):
         return ColumnKind.TIMESTAMP if column.timezone else ColumnKind.LOCAL_TIMESTAMP
     if isinstance(column, sa.Enum):
@@ -93,7 +81,7 @@ _KINDS: tuple[tuple[type[TypeEngine[Any]], ColumnKind], ...] = (
 
 
 def convert(kind: ColumnKind, values: Sequence[Any]) -> Sequence[Any]:
-    """The values of a column. Raises ValueError where one does not fit."""
+    """Convert values for a column of this kind. Raise ValueError if one cannot be converted without loss."""
     if kind in _AS_IS and set(map(type, values)) <= _AS_IS[kind]:
         return values
     to = _CONVERSIONS[kind]
@@ -101,7 +89,7 @@ def convert(kind: ColumnKind, values: Sequence[Any]) -> Sequence[Any]:
 
 
 def convert_inexactly(kind: ColumnKind, value: Any) -> Any:
-    """`convert` for a value that may lose the digits which its kind cannot hold. Raises ValueError."""
+    """Convert a value, dropping the precision that this kind of column lacks. Raise ValueError if it fails."""
     if kind is ColumnKind.FLOAT:
         return float(_decimal(value, kind))
     if kind is ColumnKind.DATE and isinstance(value, datetime):
@@ -112,7 +100,10 @@ def convert_inexactly(kind: ColumnKind, value: Any) -> Any:
 
 
 def in_zone(kind: ColumnKind, values: Sequence[Any], zone: tzinfo) -> Sequence[Any]:
-    """Timestamps for a database whose times without a zone are in `zone`. `convert` rejects what is left unchanged."""
+    """Convert timestamps for a database whose times without a zone are in `zone`.
+
+    Invalid values are left unchanged, so that `convert` rejects them later.
+    """
 
     def local(value: Any) -> Any:
         try:
@@ -143,7 +134,7 @@ _AS_IS: dict[ColumnKind, set[type]] = {
 
 
 def abbreviate_value(value: Any) -> str:
-    """A value for a message."""
+    """Format a value for an error message, in at most 80 characters."""
     shown = str(value) if isinstance(value, Decimal | date | time) else repr(value)
     return shown if len(shown) < 80 else shown[:77] + "..."
 
@@ -164,7 +155,7 @@ def _integer(value: Any) -> int:
     if isinstance(value, int):
         return int(value)
     if isinstance(value, float | Decimal):
-        number = Decimal(str(value))  # the digits as they were written: 1e18 need not be that float exactly
+        number = Decimal(str(value))  # use the printed digits, because a large float is not exact
         if number.is_finite() and number.adjusted() < _INTEGER_DIGITS and number == int(number):
             return int(number)
     # A string such as 007 is not a number: its zeros matter.
@@ -174,7 +165,7 @@ def _integer(value: Any) -> int:
 
 
 def is_nearest(stored: float, number: Decimal) -> bool:
-    """Whether a float gives back all digits of `number`, as it does for 0.1 and for 0.10000000000000001."""
+    """Return whether the float reproduces all digits of `number`, as 0.1 does for 0.10000000000000001."""
     if not math.isfinite(stored):
         return False
     if Decimal(repr(stored)) == number:
@@ -199,12 +190,12 @@ def _decimal(value: Any, kind: ColumnKind = ColumnKind.DECIMAL) -> Decimal:
         try:
             return Decimal(str(value))
         except ArithmeticError:
-            pass  # an exponent of 19 digits
+            pass  # the exponent is too large
     raise _not_convertible(kind, value)
 
 
 def text_of(value: Any) -> str:
-    """Any value as text: what has no text of its own as JSON."""
+    """Return any value as text. Booleans, lists and objects become JSON."""
     if isinstance(value, str):
         return value
     if isinstance(value, Decimal | date | time):
@@ -231,6 +222,10 @@ def _bytes(value: Any) -> bytes:
 
 
 def _date(value: Any) -> date | str:
+    """Convert ISO text, days since 1970 or a midnight timestamp to a date, or raise ValueError.
+
+    PostgreSQL's text for a date that Python cannot represent stays text.
+    """
     if isinstance(value, str) and _FAR_DATE.fullmatch(value):
         return value
     try:
@@ -273,7 +268,10 @@ def _time(value: Any) -> time | str:
 
 
 def _timestamp(value: Any) -> datetime | str:
-    """A text or number without time zone is in UTC."""
+    """Convert a value to a timestamp with a zone, or raise ValueError. A value without a zone is in UTC.
+
+    A timestamp that Python cannot represent stays text.
+    """
     if isinstance(value, str):
         if value in ("infinity", "-infinity"):
             return value
@@ -292,6 +290,7 @@ def _timestamp(value: Any) -> datetime | str:
 
 
 def _local_timestamp(value: Any) -> datetime | str:
+    """Convert a value to a UTC timestamp without a zone, or raise ValueError."""
     at = _timestamp(value)
     try:
         if isinstance(at, str):
@@ -305,7 +304,7 @@ def _local_timestamp(value: Any) -> datetime | str:
 
 
 def _json(value: Any) -> str:
-    """A text is JSON already, as for every column whose text the database reads."""
+    """Return a value as JSON text. A string must already be valid JSON, and is returned unchanged."""
     if not isinstance(value, str):
         return _json_text(value)
     try:
@@ -316,12 +315,14 @@ def _json(value: Any) -> str:
 
 
 def _any(value: Any) -> Any:
+    """Convert a value for a SQLite column without a type: to a number or bytes if exact, or else to text."""
     if isinstance(value, Decimal) and value.is_finite() and is_nearest(float(value), value):
         return float(value)
     return value if isinstance(value, int | float | bytes) else text_of(value)
 
 
 def _other(value: Any) -> Any:
+    """Convert a value to text for the database to parse. A list stays a list, for an array column."""
     return value if isinstance(value, list) else text_of(value)
 
 
@@ -343,24 +344,24 @@ _CONVERSIONS: dict[ColumnKind, Callable[[Any], Any]] = {
 
 
 def column_type(schema: Schema | None, values: Sequence[Any]) -> TypeEngine[Any] | None:
-    """The type of a new column; None if there is no schema and all values are None."""
+    """Return the type for a new column, from the schema or else the values. Only nulls give None."""
     if schema is not None:
         return _BY_SCHEMA[schema.type]
-    present = [each for each in values if each is not None]
-    found = set(map(type, present))
-    if not found:
+    present = [value for value in values if value is not None]
+    types = set(map(type, present))
+    if not types:
         return None
-    if found == {int}:
-        return sa.BigInteger() if all(-(2**63) <= each < 2**63 for each in present) else sa.Numeric()
-    if found != {str} and all(type(each) in (int, float, Decimal) or _is_non_finite(each) for each in present):
+    if types == {int}:
+        return sa.BigInteger() if all(-(2**63) <= number < 2**63 for number in present) else sa.Numeric()
+    if types != {str} and all(type(value) in (int, float, Decimal) or _is_non_finite(value) for value in present):
         try:
             convert(ColumnKind.FLOAT, present)
         except ValueError:
             return sa.Numeric()
         return sa.Double()
-    if len(found) > 1:
+    if len(types) > 1:
         return sa.Text()
-    return next((column for type_, column in _BY_VALUE if issubclass(next(iter(found)), type_)), sa.Text())
+    return next((column for type_, column in _BY_VALUE if issubclass(next(iter(types)), type_)), sa.Text())
 
 
 def _is_non_finite(value: Any) -> bool:

@@ -1,28 +1,14 @@
-"""The HTTP, OTLP and Elasticsearch sinks retry, split or fail a request according to its response.
+"""The base of the HTTP, OTLP and Elasticsearch sinks, which queues records and sends them in requests.
 
-- **Retried:** no response, 408, 420, 423, 425, 429, 444, 460, 499 and 5xx. The sink obeys `Retry-After`, for up to an
-  hour. The task stays `RUNNING`, reads no further, and shows the reason as its `trace`. A request that repeatedly gets
-  no response is halved. With `--once`, the task fails after 60 seconds.
-- **Fatal, whatever `errors.tolerance` is:** 3xx, 401 to 407, 410, 411, 414, 415, 417, 421, 426, 428, 431, 440, 494 to
-  498, an untrusted certificate, and a proxy's own 400. With `${key}` in the URL, 414 means a bad record instead.
-- **413:** the sink halves the request, and keeps later requests below that size. A single record is a bad record.
-- **Any other 4xx:** the sink halves the request until it finds the bad records. Ten bad records in a row cause a
-  warning with the server's reason.
+The response decides what happens to a failed request:
 
-In the last two cases, a response with `Retry-After` is retried instead. A 400 is a proxy's own if it names a wrong
-scheme, client certificate, host or header size as the common web servers do. For Elasticsearch and OTLP, so is any 400
-with an HTML page.
+- A timeout, a rate limit or a server error is retried.
+- An error about the request as a whole, such as 401 or 404, fails the task and skips no record.
+- After any other 4xx, the request is halved until the bad records are found. 413 also lowers the size limit.
 
-The records before a failure are committed first, so a restart does not repeat them. A task holds about one request and
-one poll (`consumer.override.max.poll.records`, 5000) in memory. The metrics are `requests`, `retried_requests` and
-`queued_records`.
-
-Implementation:
-What the HTTP sinks share: a queue of encoded records, requests of bounded size, retries, and splitting.
-
-One request is in flight, which keeps the order. It runs in a thread of its own, so the task converts the next records
-meanwhile and is never blocked by a silent server. A record leaves the queue only when it is accepted or skipped, and
-`flush` returns the offsets before what is left.
+Only one request is in flight, which keeps the order. It runs in its own thread, so the task can convert the next
+records, and is never blocked by a silent server. A record leaves the queue only when it is accepted or skipped. Before
+the task fails, the accepted records are committed, so that a restart does not repeat them.
 """
 
 from __future__ import annotations
@@ -80,26 +66,26 @@ class Invalid(Exception):
 
 
 class Item(msgspec.Struct, gc=False):
-    """An encoded record. `route` is the sink's own: where it goes."""
+    """An encoded record in the queue. `route` is its destination, in a form that the subclass defines."""
 
     payload: bytes
     route: Any
     record: SinkRecord
-    index: int  # in its `put`
+    index: int  # the record's position in its call of `put`
     reject: Reject
-    error: str | None = None  # it is rejected and may not be skipped: the task fails when it is the next
+    error: str | None = None  # why it was rejected; the task fails when such an item is first in the queue
 
 
 class Limits(NamedTuple):
-    """Of one request."""
+    """The maximum size of one request."""
 
     records: int
     bytes: int
 
 
 def json_line(value: Any, schema: Schema | None) -> bytes:
-    """Raises ConversionFailed."""
-    return to_json(value, True, schema).replace(b"\n", b" ")  # only JSON that came encoded has line breaks
+    """Encode a value as one line of JSON, or raise ConversionFailed."""
+    return to_json(value, True, schema).replace(b"\n", b" ")  # only pre-encoded JSON can have line breaks
 
 
 def is_web_page(response: HttpResponse) -> bool:
@@ -107,13 +93,13 @@ def is_web_page(response: HttpResponse) -> bool:
 
 
 def _is_deferral(response: HttpResponse) -> bool:
-    """A 4xx with Retry-After, as gateways send for an exhausted quota: the server will take the same request later."""
+    """Return whether the response is a 4xx with Retry-After, as gateways send for an exhausted quota."""
     status = response.status
     return status // 100 == 4 and status not in _ADVICE and retry_after_s(response) is not None
 
 
 class WebSink(ConnectionSettings, BatchingSink, ABC):
-    """A subclass encodes records, sends a request, and reads a successful response."""
+    """A sink that sends batches over HTTP. Subclasses encode records, send requests and read responses."""
 
     linger_ms = Setting(
         "linger.ms", int, 0, least=0, doc="How long a batch that is not full waits for more records, to within 250 ms."
@@ -141,41 +127,45 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     # 420 is a rate limit. With 444, 460 and 499, a proxy reports a connection that was closed.
     retryable: ClassVar[frozenset[int]] = frozenset({408, 420, 423, 425, 429, 444, 460, 499, *range(500, 600)})
     mixes_routes: ClassVar[bool] = True  # whether one request may have items of several routes
-    sends_web_pages: ClassVar[bool] = False  # whether the target itself may reject a record with one
+    sends_web_pages: ClassVar[bool] = False  # whether the target itself may reject a record with an HTML page
     endpoint: Endpoint
-    has_topic_urls = False  # whether a status may hold for one topic only
+    has_topic_urls = False  # whether topics have their own URLs, which can fail separately
     _fatal: ConnectorTaskFailed | TopicUnavailable | None
     _is_started = False
 
     @abstractmethod
     def connect(self) -> tuple[Endpoint, Limits]:
-        """Called by `start`. It sends nothing."""
+        """Create the endpoint and the request limits when the task starts, without sending anything."""
 
     @abstractmethod
     def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Any] | None:
-        """The payload and route; None for a record to leave out. Raises Invalid, ConversionFailed.
+        """Return a record's payload and destination, or None to leave the record out.
 
-        `part` counts the records that transforms made of one message.
+        `part` numbers the records that transforms made from one message. Raise Invalid or ConversionFailed for a bad
+        record.
         """
 
     @abstractmethod
     def send(self, items: Sequence[Item]) -> HttpResponse:
-        """Runs in the request's thread. Raises TargetUnavailable, ConnectorTaskFailed."""
+        """Send the items in one request, or raise TargetUnavailable or ConnectorTaskFailed.
+
+        This method runs in the request's own thread.
+        """
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        """Read a 2xx response. Returns the items that stay queued, and why, if they need a wait."""
+        """Process a 2xx response. Return the items to keep queued, and a reason if their retry must wait."""
         del items, response
         return [], None
 
     def skips(self, item: Item, why: str, *, was_sent: bool) -> bool:
-        """Skip a bad record if the settings allow it."""
+        """Skip a bad record if the settings allow that, and return whether it was skipped."""
         del was_sent
         if self.skips_bad_records:
             item.reject(item.index, why)
         return self.skips_bad_records
 
     def blames_records(self, response: HttpResponse) -> bool:
-        """Whether a response rejects some record of the request, and not the request as such."""
+        """Return whether the response rejects some record in the request, rather than the request itself."""
         status = response.status
         if self._is_from_proxy(response):
             return False
@@ -196,6 +186,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             self._queued_bytes += len(item.payload)
 
     def tick(self) -> bool:
+        """Send the requests that are due. Return True to ask for a commit before the task fails."""
         self._fail_if_committed()
         self._pump(_TICK_S, draining=False)
         self.gauges["queued_records"] = len(self._queue) + len(self._sent)
@@ -205,6 +196,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         return False
 
     def flush(self, written: Offsets) -> Offsets:
+        """Return the offsets that are safe to commit. When the task is draining, first try to send the queue."""
         self._fail_if_committed()
         if self.draining:
             self._pump(min(self.flush_ms / 1000, _DRAIN_MAX_S), draining=True)
@@ -234,14 +226,14 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             self._disconnect()
 
     def leftover(self, item: Item, why: str, *, was_sent: bool = True) -> list[Item]:
-        """What stays queued of a bad record: nothing if it is skipped."""
+        """Skip a bad record and return no items, or return its item with the error that will fail the task."""
         if self.skips(item, why, was_sent=was_sent):
             return []
         item.error = why
         return [item]
 
     def split(self, items: Sequence[Item]) -> None:
-        """Send these items again in two requests. They must stay queued."""
+        """Arrange for these items to be sent again in two halves. The caller must keep them queued."""
         self._sizes += [len(items) - len(items) // 2, len(items) // 2]
 
     def fail_after_commit(self, why: str) -> None:
@@ -253,7 +245,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._sizes.append(1)
 
     def require_success(self, response: HttpResponse) -> None:
-        """Raises TargetUnavailable if a retry may help, and otherwise ConnectorTaskFailed."""
+        """Check for a 2xx status. Raise TargetUnavailable if a retry may help, or else ConnectorTaskFailed."""
         if response.status // 100 == 2:
             return
         why = self.endpoint.describe(response)
@@ -264,6 +256,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         raise ConnectorTaskFailed(f"{why}; {_ADVICE.get(response.status, advice)}. No record was skipped")
 
     def _is_from_proxy(self, response: HttpResponse) -> bool:
+        """Return whether a 400 response comes from a proxy or web server, rather than from the target."""
         if response.status != HTTPStatus.BAD_REQUEST or "json" in response.headers.get("Content-Type", ""):
             return False
         return _PROXY_ERROR.search(response.body, 0, 512) is not None or (
@@ -272,22 +265,23 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
 
     def _disconnect(self) -> None:
         self.endpoint.close()
-        if self._response is not None:  # it is abandoned, and its records are read again
+        if self._response is not None:  # the running request is abandoned, and its records are read again
             self._response.add_done_callback(lambda _: self.endpoint.close())
 
     def _reset(self) -> None:
         self._queue: deque[Item] = deque()
         self._queued_bytes = 0
         self._linger_until_s = 0.0
-        self._sizes: list[int] = []  # of the next requests, the first one last: the parts of one that was split
+        self._sizes: list[int] = []  # a stack with the sizes of the next requests, after a split or for a retry
         self._sent: list[Item] = []
         self._response: Future[HttpResponse] | None = None
         self._retries = RetryPolicy(max(self.backoff_ms, 1), self.backoff_max_ms, self.max_retries)
         self._rejections = 0  # of single records, since a request succeeded
         self._fatal = None
-        self._is_committed = False  # all before the failure
+        self._is_committed = False  # whether everything before a failure has been committed
 
     def _items(self, records: Sequence[SinkRecord]) -> Iterator[Item]:
+        """Encode the records and yield their queue items. A bad record is skipped or yielded with its error."""
         part, last = 0, None
         for index, record in enumerate(records):
             is_same = last is not None and record.offset == last.offset and record.origin == last.origin
@@ -305,9 +299,11 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         return len(self._queue) >= self._limits.records or self._queued_bytes >= self._limits.bytes
 
     def _is_failing(self) -> bool:
+        """Return whether the task must fail, because of a fatal error or a bad record at the head of the queue."""
         return self._fatal is not None or (not self._sent and bool(self._queue) and self._queue[0].error is not None)
 
     def _fail_if_committed(self) -> None:
+        """Raise the pending failure once all records before it have been committed."""
         if self._is_committed:
             if self._fatal is not None:
                 raise self._fatal
@@ -315,14 +311,17 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             item.reject(item.index, item.error or "")
 
     def _report_waiting(self, has_backlog: bool) -> None:
-        """Keep the worker from reading more. Raises TargetUnavailable."""
+        """Raise TargetUnavailable during a retry or a backlog, so that the worker reads no more records."""
         if self._retries.error:
             raise TargetUnavailable(str(self._retries.error), max(self._retries.left_s, _SLICE_S))
         if has_backlog:
             raise TargetUnavailable(f"{self.endpoint.name} takes records more slowly than they come", 0)
 
     def _pump(self, longest_s: float, *, draining: bool) -> None:
-        """Send what is due, until a request fails. Wait for a response only if another request is ready."""
+        """Send due requests and process their responses, for up to `longest_s` seconds or until one fails.
+
+        Wait for a response only if the sink is draining or another request is ready.
+        """
         deadline = time.monotonic() + longest_s
         if draining:
             self._retries.due_s = self._retries.allowed_s  # a stop skips the backoff, but not the server's Retry-After
@@ -341,11 +340,13 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
                 return
 
     def _await(self, response: Future[HttpResponse], deadline: float) -> bool:
+        """Wait for the response until the deadline or an interrupt, and return whether it has arrived."""
         while not response.done() and (left_s := deadline - time.monotonic()) > 0 and not self._interrupted.is_set():
             wait([response], min(left_s, _SLICE_S))
         return response.done()
 
     def _begin(self) -> None:
+        """Take as many items from the queue as fit in one request, and send them in a new thread."""
         most = self._sizes.pop() if self._sizes else self._limits.records
         queue, route = self._queue, self._queue[0].route
         items: list[Item] = []
@@ -369,6 +370,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         threading.Thread(target=run, name=f"{self.name}-request", daemon=True).start()
 
     def _finish(self, future: Future[HttpResponse]) -> None:
+        """Process a finished request, and put the items that need another attempt back at the front of the queue."""
         items = left = self._sent
         self.counts["requests"] += 1
         try:
@@ -381,7 +383,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             if isinstance(error, NoResponse) and self._retries.error and len(items) > 1:
                 self.split(items)
             else:
-                self._sizes.append(len(items))  # the same request, which a server can recognize
+                self._sizes.append(len(items))  # repeat the same request, so that a server can deduplicate it
             self._wait(error, is_partial=self.has_topic_urls and future.exception() is None)
         except ConnectorTaskFailed as error:
             self._fatal = error
@@ -392,6 +394,10 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             self._sizes.clear()
 
     def _read(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
+        """Interpret a response. Return the items to keep queued, and a reason if their retry must wait.
+
+        If the server rejected some record, the next requests are made smaller to find it.
+        """
         if not self.blames_records(response):
             self.require_success(response)
             self._rejections = 0
@@ -410,7 +416,10 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         return items, None
 
     def _wait(self, error: TargetUnavailable, *, is_partial: bool) -> None:
-        """Schedule a retry. `is_partial`: the target responds, and may take the records of other topics."""
+        """Schedule a retry, or prepare to fail if the retries are used up.
+
+        `is_partial` says that the target responds, so it may still accept the records of other topics.
+        """
         may_hold = is_partial and self.has_several_topics and self.max_retries is None and not error.retry_after_s
         if may_hold and self._retries.tries >= _TOPIC_RETRIES:
             self._fatal = TopicUnavailable(str(error))

@@ -1,4 +1,7 @@
-"""The servers of a sink. Messages name a server by scheme, host and port, because a path or query may be a secret."""
+"""Sends a sink's HTTP requests, and fails over between its servers.
+
+Messages name a server only by scheme, host and port, because a path or query may be a secret.
+"""
 
 from __future__ import annotations
 
@@ -22,11 +25,11 @@ _RETRY_AFTER_MAX_S = 3600.0
 
 
 class NoResponse(TargetUnavailable):
-    """The request was sent. The server may be slow, or may close the connection on a body that is too large."""
+    """A request was sent but got no response. The server may be slow, or the body may be too large."""
 
 
 def parse_url(url: str, setting: str) -> BaseUrl:
-    """Raises BadSettings, which does not show the URL."""
+    """Parse a server's URL. If it is invalid, raise BadSettings without showing the URL."""
     try:
         return parse_base_url(url, "it")
     except ConfigError:
@@ -34,7 +37,7 @@ def parse_url(url: str, setting: str) -> BaseUrl:
 
 
 def retry_after_s(response: HttpResponse) -> float | None:
-    """The header Retry-After: seconds, or a date."""
+    """Return the seconds to wait according to the Retry-After header, at most an hour, or None."""
     text = response.headers.get("Retry-After", "").strip()
     try:
         if text.isdecimal():
@@ -46,7 +49,7 @@ def retry_after_s(response: HttpResponse) -> float | None:
 
 
 class Endpoint:
-    """Uses one server until it fails, and then the next."""
+    """An HTTP client that uses one server until it fails, and then the next."""
 
     def __init__(
         self,
@@ -59,8 +62,9 @@ class Endpoint:
         idle_ms: int = 60_000,
         secrets: Sequence[str] = (),
     ) -> None:
+        """Create a client for each URL, and collect the secrets that messages must hide."""
         context = tls() if any(url.is_https for url in urls) else None
-        connect_s, read_s = (each / 1000 if each > 0 else 86_400.0 for each in timeouts_ms)
+        connect_s, read_s = (timeout_ms / 1000 if timeout_ms > 0 else 86_400.0 for timeout_ms in timeouts_ms)
         self._urls = urls
         self._clients = [
             HttpClient(
@@ -91,9 +95,12 @@ class Endpoint:
     def request(
         self, method: str, path: str, body: bytes | None = None, kind: str = "application/json"
     ) -> HttpResponse:
-        """`path` follows that of the URL. Raises TargetUnavailable, ConnectorTaskFailed."""
+        """Send a request, trying each server until one can be reached. `path` is appended to the server's URL.
+
+        Raise TargetUnavailable if there is no response, and ConnectorTaskFailed for an untrusted certificate.
+        """
         if 0 < self._idle_s < time.monotonic() - self._used_s:
-            self.close()  # a firewall may have dropped the connection without a word
+            self.close()  # a firewall may have silently dropped the idle connection
         headers = {"User-Agent": "moldau-connect"}
         if body is not None:
             headers["Content-Type"] = kind
@@ -127,8 +134,8 @@ class Endpoint:
         return f"{self.name} responds with status {response.status}" + (f": {text}" if text else "")
 
     def excerpt(self, text: str) -> str:
-        """A server's text on one line, without the credentials that it may echo."""
-        shown = "".join(each if each.isprintable() else " " for each in self._redactor.without_known(text))
+        """Shorten a server's text to one line for a message, and hide any credentials that it echoes."""
+        shown = "".join(char if char.isprintable() else " " for char in self._redactor.without_known(text))
         return " ".join(shown.split())[:_EXCERPT]
 
     def close(self) -> None:

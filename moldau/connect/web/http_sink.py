@@ -1,12 +1,6 @@
-"""`HttpSink` sends batches of values to a URL.
+"""The `HttpSink` connector, which sends batches of values to a URL, and its base class `UrlSink`.
 
-A 2xx response acknowledges its request, but a login page fails the task. For any other web page, the sink warns and
-counts `web_page_responses`.
-
-A 207 (multi-status) has results in a form that only its server defines, so the sink warns and counts
-`multi_status_responses`. Use `batch.max.size=1` with such a server.
-
-Settings are named as in Confluent's HTTP sink, where it has them. Its reporter topics are not supported.
+Settings have the same names as in Confluent's HTTP sink, where that sink has them.
 """
 
 from __future__ import annotations
@@ -26,7 +20,7 @@ from moldau.connect.web.settings import header_value, secret_text
 
 _URL = re.compile(r"(https?://[^/?#]+)([^#]*)", re.IGNORECASE)
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
-_DOCUMENT = re.compile(rb"<(?:!doctype\s+html|html|form)\b", re.IGNORECASE)  # many servers call a plain "ok" HTML
+_DOCUMENT = re.compile(rb"<(?:!doctype\s+html|html|form)\b", re.IGNORECASE)  # many servers label a plain "ok" as HTML
 _PASSWORD_INPUT = re.compile(rb"""\btype\s*=\s*["']?password\b""", re.IGNORECASE)
 _CONTENT_TYPES = {"json": "application/json", "ndjson": "application/x-ndjson", "string": "text/plain; charset=utf-8"}
 
@@ -67,12 +61,12 @@ class UrlSink(WebSink):
     target: str  # the path and query
 
     def use_url(self, url: str, setting: str) -> None:
-        """For `check`. Raises BadSettings."""
-        found = _URL.fullmatch(url.strip())
-        if found is None or "$" in found[1].rpartition("@")[2]:
+        """Set `server` and `target` from the URL. Raise BadSettings if the URL or the credentials are invalid."""
+        match = _URL.fullmatch(url.strip())
+        if match is None or "$" in match[1].rpartition("@")[2]:
             raise BadSettings({setting: "it is not http://HOST[:PORT][/PATH] or https://HOST[:PORT][/PATH]"})
-        self.server = parse_url(found[1], setting)
-        self.target = quote(found[2] if found[2].startswith("/") else f"/{found[2]}", "/?&=%:@!$'()*+,;[]{}")
+        self.server = parse_url(match[1], setting)
+        self.target = quote(match[2] if match[2].startswith("/") else f"/{match[2]}", "/?&=%:@!$'()*+,;[]{}")
         if self.token and self.user:
             raise BadSettings({"bearer.token": "set either it or connection.user"})
         if self.password and not self.user:
@@ -92,12 +86,12 @@ class UrlSink(WebSink):
             self.tls_context,
             compresses=self.compression == "gzip",
             timeouts_ms=(self.connect_ms, self.request_ms),
-            secrets=[secret_text(self.password), path, *(each.partition("=")[2] for each in query.split("&"))],
+            secrets=[secret_text(self.password), path, *(pair.partition("=")[2] for pair in query.split("&"))],
         )
         return endpoint, Limits(self.batch_size, self.batch_bytes)
 
     def leaves_out(self, record: SinkRecord) -> bool:
-        """Whether it is a tombstone to ignore. Raises Invalid."""
+        """Return whether the record is a tombstone to ignore. Raise Invalid if tombstones are not allowed."""
         if record.value is not None:
             return False
         if self.nulls == "fail":
@@ -144,9 +138,9 @@ class HttpSink(UrlSink):
         self.has_topic_urls = "topic" in self._variables
         if not self._variables <= {"topic", "key"}:
             raise BadSettings({"http.api.url": "the only variables are ${topic} and ${key}"})
-        given = "BEARER" if self.token else "BASIC" if self.user or self.server.authorization else "NONE"
-        if self.auth not in (None, given):
-            raise BadSettings({"auth.type": f"connection.user and bearer.token make it {given}"})
+        implied = "BEARER" if self.token else "BASIC" if self.user or self.server.authorization else "NONE"
+        if self.auth not in (None, implied):
+            raise BadSettings({"auth.type": f"connection.user and bearer.token make it {implied}"})
         if not self.as_array and self.form != "json":
             raise BadSettings({"batch.json.as.array": "it applies only to request.body.format=json"})
 
@@ -160,7 +154,7 @@ class HttpSink(UrlSink):
             return None
         value, target = record.value, self.target
         if self._variables:
-            target = _VARIABLE.sub(lambda found: _url_part(getattr(record, found[1])), target)
+            target = _VARIABLE.sub(lambda match: _url_part(getattr(record, match[1])), target)
         if isinstance(value, str | bytes) and self.form == "string":
             return value.encode() if isinstance(value, str) else value, target
         return json_line(value, record.value_schema), target
@@ -178,9 +172,10 @@ class HttpSink(UrlSink):
         return is_long_key or super().blames_records(response)
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        """A multi-status has a result for each record, but in a form that only its server defines.
+        """Treat a 2xx response as success, but warn about a web page or a 207, and fail for a login page.
 
-        A web page may come from a proxy that has not passed the records on. A login page certainly does.
+        A web page may come from a proxy that has not passed the records on. A 207 (multi-status) has a result for each
+        record, but in a format that only its server defines.
         """
         if is_web_page(response) and _DOCUMENT.search(response.body):
             if _PASSWORD_INPUT.search(response.body):

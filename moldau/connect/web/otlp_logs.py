@@ -1,18 +1,8 @@
-"""A value's fields become the parts of an OTLP log record, in protobuf or in OTLP's JSON.
+"""Encodes records as OTLP log records, in protobuf or in OTLP's JSON.
 
-- `timestamp`, in milliseconds or ISO 8601, is the time. `time_unix_nano` replaces it if it is within the same
-  millisecond. The Kafka record's timestamp is the observed time, and also the time if there is no `timestamp`.
-- `severity`, `severity_number` and `severity_text` give the severity.
-- `message`, or a value that is not an object, is the body. The OTLP listener's `otlp_body` restores the body's original
-  type.
-- A value that `otlp_bytes` lists becomes bytes, if it is still base64.
-- `trace_id`, `span_id`, `trace_flags` and `event_name` become the fields of these names.
-- `resource.NAME` is an attribute of the resource. `scope.name`, `scope.version` and `scope.NAME` give the
-  instrumentation scope and its attributes.
-- Any other field is an attribute. So is one of these fields if it has another type, or if `otlp_attributes` lists it.
-  Decimals, times and integers beyond 64 bits become text.
+Known fields, such as `timestamp`, `severity`, `message` and `resource.NAME`, become the matching parts of the log
+record. All other fields become attributes.
 
-Implementation:
 Each record is encoded once. A request is assembled from those bytes, so a retry or a split encodes nothing again.
 """
 
@@ -57,14 +47,14 @@ class Group(NamedTuple):
 
 
 class Rejection(NamedTuple):
-    """A response's partial success."""
+    """The number of records that a receiver has rejected in a partial success, and its reason."""
 
     records: int = 0
     message: str = ""
 
 
 class LogEncoding(ABC):
-    """Builds messages as dicts. Protobuf's constructors take them with other names than JSON has."""
+    """Builds OTLP messages as dicts, which subclasses serialize as protobuf or JSON."""
 
     content_type: str
     has_camel_case = False  # in the names of fields
@@ -75,27 +65,28 @@ class LogEncoding(ABC):
         self._names = {name: _camel_case(name) if self.has_camel_case else name for name in _NAMES}
 
     def scalar(self, value: float | bytes, *, is_id: bool = False) -> Any:
-        """A 64-bit number, or bytes. Protobuf takes them as they are."""
+        """Return a 64-bit number or bytes in the form that this encoding needs. Protobuf needs no change."""
         del is_id
         return value
 
     @abstractmethod
     def message(self, kind: str, fields: dict[str, Any]) -> bytes:
-        """A LogRecord, Resource or InstrumentationScope."""
+        """Serialize the fields as a message. `kind` is "LogRecord", "Resource" or "Scope"."""
 
     @abstractmethod
     def request(self, groups: Iterable[tuple[Group, list[bytes]]]) -> bytes:
-        """An ExportLogsServiceRequest."""
+        """Assemble an ExportLogsServiceRequest from groups of encoded log records."""
 
     @abstractmethod
     def rejection(self, body: bytes) -> Rejection:
-        """Reads an ExportLogsServiceResponse. Anything else in a 2xx response is a full success."""
+        """Return what an ExportLogsServiceResponse rejects. Any other body counts as a full success."""
 
     def body(self, records: Iterable[tuple[bytes, Group]]) -> bytes:
-        return self.request((group, [each for each, _ in same]) for group, same in groupby(records, itemgetter(1)))
+        """Return a request body, grouping consecutive records that have the same resource and scope."""
+        return self.request((group, [log for log, _ in same]) for group, same in groupby(records, itemgetter(1)))
 
     def encode(self, record: SinkRecord) -> tuple[bytes, Group]:
-        """Raises Invalid."""
+        """Return a record as an encoded OTLP log record, with its resource and scope, or raise Invalid."""
         names = self._names
         rest = dict(record.value) if isinstance(record.value, dict) else {"message": record.value}
         try:
@@ -109,7 +100,7 @@ class LogEncoding(ABC):
         if record.timestamp in range(10**13):
             log[names["observed_time_unix_nano"]] = self.scalar(record.timestamp * 1_000_000)
         severity, number = _take(rest, "severity", str), _take(rest, "severity_number", int)
-        if severity == "debug" and number in range(1, 5):  # log records have no severity below debug
+        if severity == "debug" and number in range(1, 5):  # Moldau's log records show trace as debug
             severity = "trace"
         if text := _take(rest, "severity_text", str) or (severity != "plain" and severity):
             log[names["severity_text"]] = text
@@ -130,7 +121,8 @@ class LogEncoding(ABC):
         return self.message("LogRecord", log), group
 
     def _group(self, resource: Mapping[str, Any], scope: dict[str, Any], of_scope: Mapping[str, Any]) -> Group:
-        key = repr((resource, scope, of_scope))  # not ==, for which 1 is True
+        """Encode a resource and a scope, reusing the previous result if they are unchanged."""
+        key = repr((resource, scope, of_scope))  # compared as text, because 1 == True
         if self._last is None or self._last[0] != key:
             scope = {**scope, "attributes": self._pairs(of_scope, 0)}
             attributes = self._pairs({**self._resource, **resource}, 0)
@@ -142,6 +134,7 @@ class LogEncoding(ABC):
         return [{"key": str(name), "value": self._any(value, depth)} for name, value in fields.items()]
 
     def _any(self, value: Any, depth: int) -> dict[str, Any]:
+        """Convert a value to an OTLP AnyValue. Raise Invalid if it is unsupported or nested too deeply."""
         names = self._names
         if isinstance(value, str):
             return {names["string_value"]: value}
@@ -160,7 +153,7 @@ class LogEncoding(ABC):
         if isinstance(value, dict):
             return {names["kvlist_value"]: {"values": self._pairs(value, depth + 1)}}
         if isinstance(value, list | tuple):
-            return {names["array_value"]: {"values": [self._any(each, depth + 1) for each in value]}}
+            return {names["array_value"]: {"values": [self._any(item, depth + 1) for item in value]}}
         if isinstance(value, msgspec.Raw):
             return self._any(msgspec.json.decode(value), depth)
         raise Invalid(f"OTLP has no type for a {type(value).__name__}")
@@ -173,49 +166,54 @@ _NAMES = (
 
 
 def _camel_case(name: str) -> str:
-    return re.sub(r"_(.)", lambda found: found[1].upper(), name)
+    return re.sub(r"_(.)", lambda match: match[1].upper(), name)
 
 
 def _take(fields: dict[str, Any], name: str, kind: type[Any]) -> Any:
-    """A field of another type stays, and becomes an attribute."""
+    """Remove and return the field if it has the type `kind`. Otherwise keep it and return None."""
     return fields.pop(name) if type(fields.get(name)) is kind else None
 
 
 def _take_time(fields: dict[str, Any]) -> int | None:
-    found = fields.get("timestamp")
-    if isinstance(found, str):
+    """Remove the field `timestamp` and return it in ms. If it is not a valid time, keep it and return None."""
+    timestamp = fields.get("timestamp")
+    if isinstance(timestamp, str):
         with suppress(ValueError):
-            found = datetime.fromisoformat(found)
-    if isinstance(found, datetime) and found.tzinfo is not None:
-        found = millis_of(found)
-    if type(found) is not int or found not in _MILLIS:
+            timestamp = datetime.fromisoformat(timestamp)
+    if isinstance(timestamp, datetime) and timestamp.tzinfo is not None:
+        timestamp = millis_of(timestamp)
+    if type(timestamp) is not int or timestamp not in _MILLIS:
         return None
     del fields["timestamp"]
-    return found
+    return timestamp
 
 
 def _take_nanoseconds(fields: dict[str, Any], millis: int) -> int:
-    """The precise time counts only while it agrees with `timestamp`, which a parser or a transform may replace."""
+    """Return the record's time in nanoseconds, taking the precise time out of `fields` if it matches `millis`.
+
+    The two can differ, because a parser or a transform may replace `timestamp`.
+    """
     precise = fields.get(PRECISE_TIME)
     return int(fields.pop(PRECISE_TIME)) if type(precise) is int and precise // 10**6 == millis else millis * 10**6
 
 
 def _with_body(fields: dict[str, Any]) -> dict[str, Any]:
-    """Give the message the type that the body had."""
+    """Restore `message` to the type that the original OTLP body had, such as an object or bytes."""
     if BODY_FORMAT not in fields or "message" not in fields:
         return fields
-    take_record_attributes(own := dict(fields))  # one of them may have that name
-    if own.get(BODY_FORMAT) == "json":
+    take_record_attributes(without_attributes := dict(fields))  # an attribute may be named like BODY_FORMAT
+    if without_attributes.get(BODY_FORMAT) == "json":
         del fields[BODY_FORMAT]
         with suppress(TypeError, ValueError, RecursionError):  # a parser or a transform has replaced it
             fields["message"] = msgspec.json.decode(fields["message"])
-    elif (body := body_as_bytes(fields["message"], own.get(BODY_FORMAT))) is not None:
+    elif (body := body_as_bytes(fields["message"], without_attributes.get(BODY_FORMAT))) is not None:
         del fields[BODY_FORMAT]
         fields["message"] = body
     return fields
 
 
 def _take_under(fields: dict[Any, Any], prefix: str) -> dict[str, Any]:
+    """Remove the fields whose names start with `prefix`, and return them without the prefix."""
     names = [name for name in fields if type(name) is str and name.startswith(prefix)]
     return {name.removeprefix(prefix): fields.pop(name) for name in names}
 
@@ -248,7 +246,7 @@ class JsonLogs(LogEncoding):
 
 
 class ProtobufLogs(LogEncoding):
-    """Raises ImportError without the extra `otel`."""
+    """Encodes OTLP logs as protobuf. The constructor raises ImportError without the extra `otel`."""
 
     content_type = "application/x-protobuf"
 
@@ -273,10 +271,13 @@ class ProtobufLogs(LogEncoding):
             raise Invalid(f"it cannot be written as protobuf: {error}") from None
 
     def request(self, groups: Iterable[tuple[Group, list[bytes]]]) -> bytes:
-        """The request's field 1 is ResourceLogs {1: resource, 2: ScopeLogs {1: scope, 2: log records}}."""
+        """Assemble an ExportLogsServiceRequest from groups of encoded log records.
+
+        The request's field 1 is ResourceLogs {1: resource, 2: ScopeLogs {1: scope, 2: log records}}.
+        """
         parts = []
         for group, logs in groups:
-            scope_logs = _field(1, group.scope) + b"".join([_field(2, each) for each in logs])
+            scope_logs = _field(1, group.scope) + b"".join([_field(2, log) for log in logs])
             parts.append(_field(1, _field(1, group.resource) + _field(2, scope_logs)))
         return b"".join(parts)
 
@@ -289,5 +290,5 @@ class ProtobufLogs(LogEncoding):
 
 
 def _field(number: int, content: bytes) -> bytes:
-    """A length-delimited field."""
+    """Encode a length-delimited protobuf field."""
     return BYTES[number << 3 | 2] + uvarint(len(content)) + content

@@ -1,16 +1,7 @@
-"""`OtlpSink` exports records as OpenTelemetry logs over HTTP.
+"""The `OtlpSink` connector, which exports records as OpenTelemetry logs over HTTP.
 
-As the OTLP specification requires, 429, 502, 503 and 504 are retried, and other 5xx statuses fail the task. An HTML
-response, such as a proxy's login page, fails the task even with status 200.
-
-A partial success says how many records the receiver rejected, but not which. They are counted as
-`rejected_log_records`. The receiver keeps the others, so the request is never sent again.
-
-- With `errors.tolerance=none`, the sink commits the request and fails with the request's offsets. A restart continues
-  after them. With `batch.max.size=1`, the task stays at the rejected record.
-- With `errors.tolerance=all`, the sink warns. A dead letter topic gets all records of the request, including those that
-  the receiver kept.
-- If the receiver rejects all records of a request, they are ordinary bad records.
+As the OTLP specification requires, only 429, 502, 503 and 504 are retried. A partial success says how many records the
+receiver rejected, but not which. The receiver keeps the other records, so such a request is never sent again.
 """
 
 from __future__ import annotations
@@ -47,13 +38,13 @@ class OtlpSink(UrlSink):
         doc="Attributes of the resource, as NAME=VALUE. A record's own attributes take precedence.",
     )
 
-    retryable = frozenset({429, 502, 503, 504})  # the specification's
+    retryable = frozenset({429, 502, 503, 504})  # as in the OTLP specification
 
     def check(self) -> None:
         self.use_url(self.url, "otlp.endpoint")
         if self.target.partition("?")[0] == "/":
             self.target = f"/v1/logs{self.target[1:]}"
-        pairs = [each.partition("=") for each in self.resource]
+        pairs = [entry.partition("=") for entry in self.resource]
         if not all(name and equals for name, equals, _ in pairs):
             raise BadSettings({"otlp.resource.attributes": "it is not a list of NAME=VALUE"})
         kind = JsonLogs if self.wire_format == "http/json" else ProtobufLogs
@@ -65,7 +56,7 @@ class OtlpSink(UrlSink):
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         if self.counts[_REJECTED] and not self.skips_bad_records:
-            # A restart may begin at a rejected record. Among good ones, it would be part of a partial success.
+            # A restart may begin at a rejected record. Sent with good ones, it would be lost in a partial success.
             self.send_next_alone()
         return super().open(partitions)
 
@@ -78,7 +69,11 @@ class OtlpSink(UrlSink):
         return self.endpoint.request("POST", self.target, body, self._encoding.content_type)
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        """A partial success does not say which records it rejects, and the receiver keeps the others."""
+        """Process a 2xx response, and report the records that the receiver has rejected.
+
+        A partial success does not say which records it rejects. The request is not sent again, because the receiver has
+        kept the other records.
+        """
         if is_web_page(response):
             why = self.endpoint.describe(response)  # such as a proxy's login page, or the receiver's user interface
             raise ConnectorTaskFailed(f"{why}; that is a web page: check otlp.endpoint. No record was skipped")
@@ -110,4 +105,4 @@ def _offset_ranges(items: Sequence[Item]) -> str:
     offsets: dict[TopicPartition, list[int]] = {}
     for item in items:
         offsets.setdefault(item.record.origin, []).append(item.record.offset)
-    return ", ".join(f"{topic}-{number} offsets {own[0]} to {own[-1]}" for (topic, number), own in offsets.items())
+    return ", ".join(f"{topic}-{number} offsets {sent[0]} to {sent[-1]}" for (topic, number), sent in offsets.items())

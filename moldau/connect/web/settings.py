@@ -1,8 +1,6 @@
-"""The HTTP, OTLP and Elasticsearch sinks share their settings for headers, TLS and retries.
+"""The settings for headers and TLS that the HTTP, OTLP and Elasticsearch sinks share.
 
-The `ssl.` settings may have Confluent's prefix: `https.`, or `elastic.https.` for Elasticsearch. PKCS12 files and JKS
-keys need the extra `security`. Redirects are not followed. Messages never show a URL's path or query, which may be a
-secret.
+The `ssl.` settings may also have Confluent's prefix: `https.`, or `elastic.https.` for Elasticsearch.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ def secret_text(secret: Secret | None) -> str:
 
 
 def header_value(setting: str, value: str) -> str:
-    """Raises BadSettings, which does not show the value."""
+    """Return the value if it is valid in an HTTP header. Otherwise raise BadSettings, without showing it."""
     if not (value.isascii() and value.isprintable()):
         raise BadSettings({setting: "a header takes only printable ASCII characters"})
     return value
@@ -74,30 +72,31 @@ class ConnectionSettings(Connector):
     )
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
+        """Parse the settings, accepting Confluent's prefix for TLS. Raise BadSettings with all problems at once."""
         problems = {
-            each: f"Moldau does not support it; {instead}"
-            for each, value in settings.items()
+            key: f"Moldau does not support it; {instead}"
+            for key, value in settings.items()
             for start, instead in self.unsupported.items()
-            if each.startswith(start) and value.strip()
+            if key.startswith(start) and value.strip()
         }
-        given = {  # the name as given, by ours
-            each.removeprefix(self.tls_prefix) if each.startswith(f"{self.tls_prefix}ssl.") else each: each
-            for each in settings
-            if not each.startswith(tuple(self.unsupported))
+        spellings = {  # maps each declared name to the name that the user wrote
+            key.removeprefix(self.tls_prefix) if key.startswith(f"{self.tls_prefix}ssl.") else key: key
+            for key in settings
+            if not key.startswith(tuple(self.unsupported))
         }
         try:
-            super().__init__(name, {ours: settings[theirs] for ours, theirs in given.items()})
+            super().__init__(name, {ours: settings[theirs] for ours, theirs in spellings.items()})
             self.headers()
         except BadSettings as error:
-            problems |= {given.get(each, each): why for each, why in error.problems.items()}
+            problems |= {spellings.get(key, key): why for key, why in error.problems.items()}
         if problems:
             raise BadSettings(problems)
 
     def headers(self) -> dict[str, str]:
-        """The user's headers. Raises BadSettings."""
+        """Parse the setting `headers` into a dict. Raise BadSettings if a header is invalid."""
         if not self.header_separator:
             raise BadSettings({"header.separator": "it is empty"})
-        found = {}
+        headers = {}
         for number, header in enumerate(secret_text(self.header_text).split(self.header_separator), 1):
             name, colon, value = (part.strip() for part in header.partition(":"))
             if not header.strip():
@@ -106,14 +105,15 @@ class ConnectionSettings(Connector):
                 raise BadSettings({"headers": f"header {number} is not NAME:VALUE"})
             if name.lower() in _OWN_HEADERS:
                 raise BadSettings({"headers": f"the sink sets {name} itself; remove it"})
-            found[name] = header_value("headers", value)
-        return found
+            headers[name] = header_value("headers", value)
+        return headers
 
     def tls_context(self) -> ssl.SSLContext:
-        """A context that reads the stores again when they change. Raises BadSettings."""
+        """Return a TLS context that reloads the trust and key stores when they change, or raise BadSettings."""
         return ReloadingContext(filter(None, (self.truststore, self.keystore)), self._read_stores)
 
     def _read_stores(self) -> ssl.SSLContext:
+        """Build a TLS context from the trust and key stores. Raise BadSettings if one cannot be read."""
         setting, path = "ssl.truststore.location", self.truststore
         try:
             trusted = trusted_certificates(path, secret_text(self.truststore_password)) if path else None
@@ -126,7 +126,7 @@ class ConnectionSettings(Connector):
         except (OSError, ValueError) as error:
             raise BadSettings({setting: f"{path}: {getattr(error, 'strerror', None) or error}"}) from None
         context.check_hostname = bool(self.identification)
-        versions = [_VERSIONS[each] for each in self.protocols or _VERSIONS]
+        versions = [_VERSIONS[name] for name in self.protocols or _VERSIONS]
         context.minimum_version = min(versions)
         context.maximum_version = min(max(versions), _VERSIONS.get(self.protocol, max(versions)))
         return context

@@ -1,4 +1,4 @@
-"""Reads the trust stores and key stores that connector files name: PEM, PKCS12 or JKS, recognized by their content."""
+"""Reads TLS trust stores and key stores in the formats PEM, PKCS12 and JKS, which it detects by content."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ _PEM = b"-----BEGIN "
 
 
 class _Store(NamedTuple):
-    """In DER. With a key, the certificates are its chain."""
+    """The contents of a store, in DER. If it has a key, the certificates are that key's chain."""
 
     key: bytes | None
     certificates: list[bytes]
 
 
 def trusted_certificates(path: str, password: str) -> str:
-    """The certificates of a store as PEM. Raises OSError, ValueError."""
+    """Return the certificates of a trust store as PEM text. Raise OSError or ValueError if that fails."""
     content = Path(path).read_bytes()
     if _PEM in content:
         return content.decode(errors="ignore")
@@ -38,7 +38,7 @@ def trusted_certificates(path: str, password: str) -> str:
 
 
 def load_key(context: ssl.SSLContext, path: str, password: str, key_password: str) -> None:
-    """Make the key of a store the client's. Raises OSError, ValueError."""
+    """Load a key store's key and certificate chain into the TLS context, or raise OSError or ValueError."""
     content = Path(path).read_bytes()
     if _PEM in content:
         context.load_cert_chain(path, password=key_password or password)
@@ -50,14 +50,16 @@ def load_key(context: ssl.SSLContext, path: str, password: str, key_password: st
     from cryptography.hazmat.primitives import serialization
 
     # OpenSSL reads a key only from a file, so it is written encrypted with a password that stays in memory.
-    once = secrets.token_hex().encode()
+    file_password = secrets.token_hex().encode()
     key = serialization.load_der_private_key(store.key, None).private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.BestAvailableEncryption(once)
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.PKCS8,
+        serialization.BestAvailableEncryption(file_password),
     )
     with tempfile.NamedTemporaryFile() as file:
         file.write(key + "".join(map(ssl.DER_cert_to_PEM_cert, store.certificates)).encode())
         file.flush()
-        context.load_cert_chain(file.name, password=once)
+        context.load_cert_chain(file.name, password=file_password)
 
 
 def _require_cryptography() -> None:
@@ -72,19 +74,20 @@ def _pkcs12(content: bytes, password: str) -> _Store:
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 
     try:
-        key, own, others = pkcs12.load_key_and_certificates(content, password.encode() or None)
+        key, leaf, others = pkcs12.load_key_and_certificates(content, password.encode() or None)
     except ValueError:
         raise ValueError("the password is wrong, or it is not a PEM, PKCS12 or JKS file") from None
     return _Store(
         key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()) if key else None,
-        [each.public_bytes(Encoding.DER) for each in (own, *others) if each is not None],
+        [certificate.public_bytes(Encoding.DER) for certificate in (leaf, *others) if certificate is not None],
     )
 
 
 def _jks(content: bytes, key_password: str | None) -> _Store:
-    """With a password, the first key and its chain; without, all certificates.
+    """Parse a JKS store. Return its first key and chain if a password is given, or else its certificates.
 
-    header: magic, version, entries    entry: tag, alias, time, then a key with its chain or one certificate
+    The header has a magic number, a version and the number of entries. Each entry has a tag, an alias and a time,
+    followed by either a key with its chain or one certificate.
     """
     file = io.BytesIO(content)
 
@@ -95,29 +98,34 @@ def _jks(content: bytes, key_password: str | None) -> _Store:
         file.read(number(">H"))  # its type
         return file.read(number(">I"))
 
-    found: list[bytes] = []
+    certificates: list[bytes] = []
     try:
         file.seek(8)
         for _ in range(number(">I")):
             tag = number(">I")
             file.read(number(">H") + 8)
             if tag != _JKS_KEY_ENTRY:
-                found.append(certificate())
+                certificates.append(certificate())
                 continue
             key = file.read(number(">I"))
             chain = [certificate() for _ in range(number(">I"))]
             if key_password is not None:
                 return _Store(_jks_key(key, key_password), chain)
-            found += chain[:1]
+            certificates += chain[:1]
     except (struct.error, IndexError):
         raise ValueError("the JKS file is truncated") from None
-    return _Store(None, found)
+    return _Store(None, certificates)
 
 
 def _jks_key(info: bytes, password: str) -> bytes:
-    """`info` is SEQUENCE {algorithm, OCTET STRING}: a salt, the key XOR a chain of SHA-1 digests, and a checksum."""
+    """Decrypt a private key from a JKS store. Raise ValueError if the password is wrong.
+
+    `info` is the DER SEQUENCE {algorithm, OCTET STRING}. The string holds a salt, the key XORed with a chain of SHA-1
+    digests, and a checksum.
+    """
 
     def span(at: int) -> tuple[int, int]:
+        """Return the start and the end of the content of the DER element at this position."""
         extra = info[at + 1] & 0x7F if info[at + 1] & 0x80 else 0
         start = at + 2 + extra
         return start, start + (int.from_bytes(info[at + 2 : start]) if extra else info[at + 1])
@@ -128,7 +136,7 @@ def _jks_key(info: bytes, password: str) -> bytes:
     while len(stream) < len(hidden):
         digest = hashlib.sha1(secret + digest, usedforsecurity=False).digest()
         stream += digest
-    key = bytes(one ^ other for one, other in zip(hidden, stream, strict=False))
+    key = bytes(byte ^ mask for byte, mask in zip(hidden, stream, strict=False))
     if hashlib.sha1(secret + key, usedforsecurity=False).digest() != info[end - _SHA1_BYTES : end]:
         raise ValueError("the key's password is wrong")
     return key

@@ -1,20 +1,11 @@
-"""The source waits for transactions that may still commit a row before its offset, also across restarts.
+"""The pollers of the SQL source, which read a table in bulk, by an incrementing column, or by time.
 
-**Incrementing columns.** Transactions do not commit in id order. The source tracks each gap in the ids until all
-transactions that could fill it have ended. This needs a connection to the primary server.
+Each batch carries the poller's position, from which a new poller can resume. Transactions do not commit in the order of
+their ids or times, so a row can appear before that position. The pollers therefore wait for the transactions that may
+still commit such a row, also across restarts:
 
-Ids need not be unique. A new row with the highest id already read is found; if the source was stopped meanwhile, all
-rows with that id are delivered again. A row inserted later with a lower id is not found.
-
-**Timestamp columns.** All rows with the same time are read together. In PostgreSQL, a row is read once the transactions
-that were then writing to its table have ended. That includes partitions, child tables and a view's base tables. Other
-transactions delay rows by at most 2 seconds. Because `now()` is a transaction's start time, the source also remembers
-when older transactions started, and reads the rows with those times when they end.
-
-Implementation:
-The pollers of the SQL source, one per mode: bulk, incrementing and timestamp.
-
-Each batch carries the poller's position, from which a new poller can resume.
+- The incrementing poller tracks each gap in the ids until all transactions that could fill it have ended.
+- The timestamp poller reads up to a time only after the transactions that were then writing to the table have ended.
 """
 
 from __future__ import annotations
@@ -42,7 +33,7 @@ from moldau.connect.sql.values import ColumnKind
 _NANOS = "timestamp_nanos"
 _SKIPPED = "skipped"
 _SCHEMAS_MAX = 1000
-_PARAMETER = re.compile(r"(?<![:\w\\]):(?=\w+(?![:\w]))")  # what SQLAlchemy would take for one in a text
+_PARAMETER = re.compile(r"(?<![:\w\\]):(?=\w+(?![:\w]))")  # a colon that SQLAlchemy would read as a parameter
 
 
 class PollerSettings(NamedTuple):
@@ -67,10 +58,10 @@ class PollerSettings(NamedTuple):
 
 
 class TablePoller(ABC):
-    """Polls one table. `stays`: it must be read to its end before another table."""
+    """Polls one table or query. If `stays` is true, it must be read to its end before any other table."""
 
     stays = False
-    is_waiting = False  # for other transactions, which may soon be over
+    is_waiting = False  # whether rows are held back until other transactions end
 
     def __init__(self, database: Database, table: SqlTable, topic: str, asked: PollerSettings) -> None:
         self._db = database
@@ -78,10 +69,11 @@ class TablePoller(ABC):
         self._topic = topic
         self._asked = asked
         self._schemas: dict[tuple[str, ...], Schema] = {}
-        self.inexact: Counter[tuple[str, str]] = Counter()  # times, by counter and column; the source reports them
+        self.inexact: Counter[tuple[str, str]] = Counter()  # counts of inexact times, by metric and column
         self._read_columns_of(table)
 
     def _read_columns_of(self, table: SqlTable) -> None:
+        """Adopt a table's description, and build the SELECT for its columns."""
         self._table = table
         self._names = list(table.columns)
         self._key = [self._column_name(name) for name in self._asked.key]
@@ -97,6 +89,7 @@ class TablePoller(ABC):
             self._read_columns_of(self._from.table)
 
     def _require_not_null(self, names: Sequence[str]) -> None:
+        """Raise ValueError if `validate.non.null` is on and all of these columns can be NULL."""
         if self._asked.validates and self._db.nullable(self._table.name) >= set(names):
             raise ValueError(
                 f"the column {names[0]} of {self._table.name} can be NULL, and such rows would not be read: "
@@ -105,36 +98,43 @@ class TablePoller(ABC):
 
     @abstractmethod
     def read(self) -> SourceBatch | None:
-        """The next rows, or None if there are none yet."""
+        """Return the next batch of rows, or None if there are none yet."""
 
     def _column_name(self, name: str) -> str:
-        found = self._table.column(name) or self._table.column(name.rpartition(".")[2].strip('"`'))  # as in a query
-        if found is None:
+        """Return the column for a name from the settings, which may be qualified or quoted, or raise ValueError."""
+        column = self._table.column(name) or self._table.column(name.rpartition(".")[2].strip('"`'))
+        if column is None:
             raise ValueError(f"the table {self._table.name} has no column {name}")
-        return found
+        return column
 
     def _batch(self, rows: Sequence[Sequence[Any]], position: Position | None) -> SourceBatch:
         """Build records from rows, ignoring extra trailing columns."""
         fields = [self._field(name, values) for name, values in zip(self._names, zip(*rows, strict=True), strict=False)]
-        columns = [each for each, _ in fields]
+        columns = [schema for schema, _ in fields]
         schemas: Iterable[Schema]
-        if any(isinstance(each, list) for each in columns):
-            of_rows = zip(*(each if isinstance(each, list) else [each] * len(rows) for each in columns), strict=True)
+        if any(isinstance(schema, list) for schema in columns):
+            of_rows = zip(
+                *(schema if isinstance(schema, list) else [schema] * len(rows) for schema in columns), strict=True
+            )
             known: dict[tuple[int, ...], Schema] = {}
             schemas = [
                 known.get(ids := tuple(map(id, row))) or known.setdefault(ids, self._struct(row)) for row in of_rows
             ]
         else:
-            schemas = repeat(self._struct([each for each in columns if isinstance(each, Schema)]))
-        values = [dict(zip(self._names, row, strict=True)) for row in zip(*(each for _, each in fields), strict=True)]
+            schemas = repeat(self._struct([schema for schema in columns if isinstance(schema, Schema)]))
+        values = [
+            dict(zip(self._names, row, strict=True)) for row in zip(*(column for _, column in fields), strict=True)
+        ]
         records = [
-            SourceRecord(self._topic, value, value_schema=each) for value, each in zip(values, schemas, strict=False)
+            SourceRecord(self._topic, value, value_schema=schema)
+            for value, schema in zip(values, schemas, strict=False)
         ]
         if self._key:
             records = [self._with_key(record) for record in records]
         return SourceBatch(records, self._from.partition, position)
 
     def _field(self, name: str, values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+        """Return a column's schema and values, with the settings for decimals, zones and granularity applied."""
         field = self._db.fixed_field if self._asked.fixed_schemas else self._db.field
         schema, values = field(self._table.columns[name], values)
         if self._asked.numeric_mapping != NONE and self._table.kinds[name] is ColumnKind.DECIMAL:
@@ -150,7 +150,7 @@ class TablePoller(ABC):
         return schema, values
 
     def _struct(self, columns: Sequence[Schema]) -> Schema:
-        """Returns the same object for the same schema, because converters cache by identity."""
+        """Return the row schema for these column schemas, reusing objects because converters cache by identity."""
         key = (*self._names, *map(repr, columns))
         if key not in self._schemas:
             if len(self._schemas) >= _SCHEMAS_MAX:
@@ -191,7 +191,7 @@ class BulkPoller(TablePoller):
             self._refresh_columns()
             name, streamed = self._table.name, {"stream_results": True}
             if isinstance(name, QueryText) and all(
-                isinstance(each, sa.ColumnClause) for each in self._select.selected_columns
+                isinstance(column, sa.ColumnClause) for column in self._select.selected_columns
             ):
                 # Not as a subquery, whose ORDER BY some databases ignore.
                 verbatim = streamed | {"no_parameters": True}
@@ -205,13 +205,14 @@ class BulkPoller(TablePoller):
 class IncrementingPoller(TablePoller):
     """Reads rows by an incrementing column, and tracks gaps for rows that commit late.
 
-    Rows with the same number come in one batch. If the column is not unique, the position also has the `count` of the
-    rows with the last number, which shows when more of them arrive.
+    Rows with the same number are delivered in one batch. If the column is not unique, the position also stores how many
+    rows have the last number, so that further rows with that number are noticed.
     """
 
     def __init__(
         self, database: Database, table: SqlTable, topic: str, asked: PollerSettings, stored: Position | None
     ) -> None:
+        """Resume at the `stored` position. Raise ValueError if the table has no suitable incrementing column."""
         column = asked.counting or database.incrementing_key(table.name)
         super().__init__(database, table, topic, asked)
         name = self._name = self._column_name(column)
@@ -241,7 +242,10 @@ class IncrementingPoller(TablePoller):
         return self._repeated() or self._next()
 
     def _repeated(self) -> SourceBatch | None:
-        """Rows that got the last number after it was read. After a restart all its rows come again."""
+        """Return new rows that have the same number as the last row read, or None.
+
+        If such rows appeared while the source was stopped, all rows with that number are delivered again.
+        """
         if self._is_unique or self._last is None or self._ahead:
             return None
         with self._db.snapshot():
@@ -260,7 +264,7 @@ class IncrementingPoller(TablePoller):
         return self._batch(new, self._position())
 
     def _whole(self, select: Selected, rows: Sequence[Any], limit: int) -> Sequence[Any]:
-        """The rows of a query with a limit, and the others that have the number of the last one."""
+        """Complete a result that its limit may have cut, so that it has all rows with its last number."""
         if self._is_unique or len(rows) < limit:
             return rows
         end = rows[-1][-1]
@@ -268,6 +272,10 @@ class IncrementingPoller(TablePoller):
         return [*(row for row in rows if row[-1] != end), *rest]
 
     def _next(self) -> SourceBatch | None:
+        """Return the next batch: late rows that fill gaps, and then new rows. Return None if there are none.
+
+        Gaps are dropped once no transaction can fill them. While there are too many gaps, no new rows are read.
+        """
         if self._ahead and len(self._gaps) < self._asked.gaps:
             return self._advance((), self._ahead.take(self._asked.rows))
         self._ahead.clear()
@@ -302,6 +310,7 @@ class IncrementingPoller(TablePoller):
         return self._advance(late, self._ahead.take(limit - len(late)) if len(late) < limit else ())
 
     def _advance(self, late: Sequence[Any], new: Sequence[Any]) -> SourceBatch | None:
+        """Move the position past the `new` rows and note their gaps. Return a batch of all rows, or None."""
         numbers = [int(row[-1]) for row in new]
         if self._table.kinds[self._name] is ColumnKind.DECIMAL and numbers != [row[-1] for row in new]:
             raise ValueError(f"the column {self._name} of {self._table.name} cannot be incrementing: it has fractions")
@@ -326,20 +335,22 @@ class IncrementingPoller(TablePoller):
         return position
 
     def _top(self) -> int | None:
-        """The column's maximum."""
+        """Return the highest value of the incrementing column, or None if there is none."""
         highest = sa.select(sa.func.max(self._column)).select_from(self._db.clause(self._table.name))
         with self._db.transaction():
-            found = self._db.connection.scalar(highest)
-        return None if found is None else int(found)
+            maximum = self._db.connection.scalar(highest)
+        return None if maximum is None else int(maximum)
 
     def _begin_to_settle(self, top: int | None) -> None:
-        seen = [number for number in (top, self._last) if number is not None]  # the rows up to there may be deleted
+        """Start waiting for the transactions that could still commit a row up to the highest known number."""
+        # The last rows read may be deleted by now.
+        seen = [number for number in (top, self._last) if number is not None]
         if seen:
-            writers = self._from.writers(self._name)  # after the highest number was seen
+            writers = self._from.writers(self._name)  # must be read after the highest number
             self._settling = WriterBarrier(max(seen), writers, time.monotonic())
 
     def _is_settled(self) -> bool:
-        """Whether the next snapshot has every row up to an earlier maximum."""
+        """Return whether the awaited transactions have ended, so all rows up to the awaited number are visible."""
         if self._settling is None:
             return False
         writers = self._from.writers(self._name)
@@ -353,14 +364,15 @@ def _digest(row: Sequence[Any]) -> int:
 class TimestampPoller(TablePoller):
     """Reads rows by their modification time, with an optional incrementing column to break ties.
 
-    now() is the start of a transaction, which may first write to the table much later. Waiting for all transactions
-    would let other tables hold this one back. So only their start times are skipped, kept in the position, and read
-    when the transactions have ended.
+    In PostgreSQL, now() is the start time of a transaction, which may write to the table much later. Waiting for every
+    transaction would let work on other tables delay this one. Instead, the poller skips the start times of running
+    transactions, stores them in the position, and reads their rows after the transactions end.
     """
 
     def __init__(
         self, database: Database, table: SqlTable, topic: str, asked: PollerSettings, stored: Position | None
     ) -> None:
+        """Resume at the `stored` position. Raise ValueError if the table's columns do not suit the mode."""
         counting = None if asked.mode == "timestamp" else asked.counting or database.incrementing_key(table.name)
         super().__init__(database, table, topic, asked)
         names = [self._column_name(name) for name in asked.timestamps]
@@ -370,7 +382,7 @@ class TimestampPoller(TablePoller):
         self._type = table.columns[names[0]]
         is_local = table.kinds[names[0]] is ColumnKind.LOCAL_TIMESTAMP and asked.zone is not UTC
         self._zone = asked.zone if is_local else None
-        # The database's times are then requested as instants, and converted here.
+        # For a column in local time, the database's clock is read as an instant, and converted here.
         self._clock_type = self._type.adapt(type(self._type), timezone=True) if is_local else self._type
         self._time = database.time_column(table, names)
         self._number = None if counting is None else database.column(self._column_name(counting))
@@ -392,11 +404,12 @@ class TimestampPoller(TablePoller):
         self._ahead = ReadAheadBuffer(asked.rows, together=self._together)
 
     def _as_stored(self, at: datetime) -> Any:
-        """An instant as the column would have it."""
+        """Convert an instant to the form in which the time column stores it."""
         return self._db.jdbc_time(self._table, self._time, self._type, at.astimezone(self._zone or UTC))
 
     def read(self) -> SourceBatch | None:
-        if self._begins_now:  # store it at once, or a restart would begin at a later present
+        """Return the next batch of changed rows, or None. Rows of previously skipped times come first."""
+        if self._begins_now:  # store the position at once, or a restart would begin later
             self._begins_now = False
             return SourceBatch([], self._from.partition, self._position())
         if self._ahead:
@@ -419,7 +432,7 @@ class TimestampPoller(TablePoller):
             rows = self._db.connection.execute(new.limit(self._ahead.limit)).all()
             is_full = len(rows) == self._ahead.limit
             if self._together and is_full:
-                # Rows of one time and number come together: the position could not say how many of them were read.
+                # Keep rows with the same time and number together, because the position cannot point between them.
                 end = tuple(rows[-1][-len(order) :])
                 same = [self._time == self._db.time_operand(end[0], self._type)]
                 if self._number is not None:
@@ -433,10 +446,10 @@ class TimestampPoller(TablePoller):
         return self._advance(self._ahead.take(self._asked.rows)) if rows else None
 
     def _late(self, start: datetime, order: Sequence[Column]) -> Sequence[Any]:
-        """The next rows with a skipped time, whose transaction has ended."""
+        """Return the next rows with the time `start`, which was skipped until its transaction ended."""
         after = self._skipped.pop(start)
         if not self._has_passed(start):
-            return ()  # they are read in their order
+            return ()  # the normal query will read them
         with self._db.snapshot():
             self._refresh_columns()
             select = self._select.add_columns(*order).order_by(*order)
@@ -449,12 +462,14 @@ class TimestampPoller(TablePoller):
         return rows
 
     def _has_passed(self, start: datetime) -> bool:
+        """Return whether the poller has already read up to this time."""
         if self._last is None:
             return False
         last = self._last if isinstance(self._last, datetime) else datetime.fromisoformat(str(self._last))
         return start.replace(tzinfo=start.tzinfo or UTC) <= last.replace(tzinfo=last.tzinfo or UTC)
 
     def _advance(self, rows: Sequence[Any]) -> SourceBatch:
+        """Move the position to the last of these rows, and return them as a batch."""
         if self._number is not None:
             self._last_number = int(rows[-1][-1])
         self._last = rows[-1][-1 if self._number is None else -2]
@@ -468,6 +483,7 @@ class TimestampPoller(TablePoller):
         return position
 
     def _after(self) -> list[sa.ColumnElement[bool]]:
+        """Return the SQL conditions for the rows that come after the current position."""
         places = [self._time] if self._number is None else [self._time, self._number]
         known: list[sa.ColumnElement[bool]] = [place.is_not(None) for place in places]
         if self._last is None:
@@ -477,7 +493,7 @@ class TimestampPoller(TablePoller):
             return [self._time > last]
         if not self._db.compares_rows:
             return [self._time >= last, sa.or_(self._time > last, self._number > self._last_number), *known]
-        # As a pair, which an index of both columns looks up: many rows may have the same time.
+        # Compare as a pair, which can use an index on both columns even if many rows have the same time.
         return [sa.tuple_(*places) > sa.tuple_(last, sa.literal(self._last_number)), *known]
 
     def _advance_time_limit(self) -> None:
@@ -490,10 +506,10 @@ class TimestampPoller(TablePoller):
             if self._zone is not None:
                 until = local_limit(until, self._zone)
             self._settling = WriterBarrier(until, self._from.writers(), 0.0)
-        # Before the writers: a transaction that is prepared has no session any more, but it is still a writer.
+        # Read the start times before the writers, because a prepared transaction has no session but still writes.
         starts = self._db.open_starts(self._clock_type)
         if self._zone is not None:
-            starts = frozenset(each.astimezone(self._zone).replace(tzinfo=None) for each in starts)
+            starts = frozenset(start.astimezone(self._zone).replace(tzinfo=None) for start in starts)
         self.is_waiting = not self._settling.is_over(self._from.writers(), 0.0, 0.0)
         if not self.is_waiting:
             self._until, self._settling, self._open = self._settling.number, None, starts
@@ -503,17 +519,21 @@ class TimestampPoller(TablePoller):
 
 
 def _skipped_text(skipped: Mapping[datetime, int | None]) -> str:
-    """`TIME,TIME/NUMBER`: with a number, the rows of that time have been read up to it."""
+    """Format skipped times as `TIME,TIME/NUMBER`. A number says how far the rows of that time were read."""
     return ",".join(start.isoformat() + ("" if after is None else f"/{after}") for start, after in skipped.items())
 
 
 def _parse_skipped(text: str) -> dict[datetime, int | None]:
-    parts = (each.partition("/") for each in text.split(",") if each)
+    """Parse the skipped times of a stored position, which have the form `TIME,TIME/NUMBER`."""
+    parts = (entry.partition("/") for entry in text.split(",") if entry)
     return {datetime.fromisoformat(start): int(after) if after else None for start, _, after in parts}
 
 
 def _jdbc_time(stored: Position) -> datetime:
-    """Confluent's source stores milliseconds since 1970, and the whole fraction of the second again in nanoseconds."""
+    """Return the time in an offset of Confluent's JDBC source.
+
+    That offset has milliseconds since 1970, and repeats the whole fraction of the second in nanoseconds.
+    """
     seconds, millis = divmod(int(stored["timestamp"] or 0), 1000)
     nanos = int(stored.get(_NANOS) or millis * 1_000_000)
     return EPOCH + timedelta(seconds=seconds, microseconds=nanos // 1000)
@@ -522,7 +542,7 @@ def _jdbc_time(stored: Position) -> datetime:
 def poller(
     database: Database, table: SqlTable, topic: str, asked: PollerSettings, stored: Position | None
 ) -> TablePoller:
-    """The poller for the mode. Raises ValueError if the table does not suit it."""
+    """Create the poller for the configured mode. Raise ValueError if the table does not suit the mode."""
     if asked.mode == "bulk":
         return BulkPoller(database, table, topic, asked)
     kind = IncrementingPoller if asked.mode == "incrementing" else TimestampPoller

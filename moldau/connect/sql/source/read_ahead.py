@@ -1,10 +1,7 @@
-"""Without an index on the polled columns, the source fetches up to 32 MB of rows at a time.
+"""A read-ahead buffer for polling by a column without an index.
 
-Implementation:
-A read-ahead buffer for polling by a column without an index.
-
-Each such query scans and sorts the whole table, however few rows it requests. So each next query requests several times
-as many, up to a memory limit.
+Such a query scans and sorts the whole table, however few rows it requests. Each query therefore requests several times
+as many rows as the last one, up to a memory limit.
 """
 
 from __future__ import annotations
@@ -21,9 +18,9 @@ Rows = Sequence[Sequence[Any]]
 
 
 class ReadAheadBuffer:
-    """Buffered rows. `batch`: the batch size.
+    """Holds the rows of a query and hands them out in batches. `batch` is the smallest query limit.
 
-    `together`: rows whose last `together` values are equal are never split across batches.
+    Rows whose last `together` values are equal are never split across batches.
     """
 
     def __init__(self, batch: int, *, together: int = 0) -> None:
@@ -48,7 +45,7 @@ class ReadAheadBuffer:
         self.limit = max(self._batch, min(_TIMES_MORE * self.limit, _BYTES * len(sample) // size))
 
     def take(self, most: int) -> Rows:
-        """The next rows."""
+        """Remove and return up to `most` rows, or more if that many rows must stay together."""
         rows, first = self._rows, self._taken
         end = min(first + most, len(rows))
         if self._together and end < len(rows):

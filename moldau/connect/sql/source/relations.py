@@ -1,10 +1,6 @@
-"""A `query` runs as a subquery in one task, in any mode.
+"""Gives pollers one interface for a table and for the user's query, and finds a query's column types.
 
-Its column names must be distinct, and must include the incrementing and timestamp columns. Rows that commit late are
-found if those columns come unchanged from a table.
-
-Implementation:
-What a poller reads from: a table, or the result of the user's query, which it treats as a table without a key.
+A query runs as a subquery, and is treated as a table without a key.
 """
 
 from __future__ import annotations
@@ -35,13 +31,13 @@ Columns = list[tuple[str, TypeEngine[Any]]]
 
 
 class QueryResult(SqlTable):
-    """The columns of a query. `sources`: the tables whose writers can add rows to it."""
+    """The columns of a query's result. `sources` lists the tables that the query reads."""
 
     sources: tuple[TableName, ...] = ()
 
 
 class Relation:
-    """A table."""
+    """The table that a poller reads."""
 
     def __init__(self, database: Database, table: SqlTable) -> None:
         self._db = database
@@ -52,7 +48,7 @@ class Relation:
         return self._db.partition(self.table.name)
 
     def refresh(self) -> bool:
-        """Describe it again if it was altered, and return whether it was. In a transaction."""
+        """Reload the table's description if it was altered, and return whether it was. This needs a transaction."""
         if self._db.shape(self.table.name) == self.table.shape:
             return False
         table = self._db.find(self.table.name)
@@ -65,7 +61,7 @@ class Relation:
         return self._db.is_unique(self.table, column)
 
     def is_indexed(self, column: str) -> bool | None:
-        """None if that is not known."""
+        """Return whether the column has an index, or None if that is unknown."""
         return self._db.is_indexed(self.table.name, column)
 
     def writers(self, counting: str | None = None) -> frozenset[str]:
@@ -73,6 +69,8 @@ class Relation:
 
 
 class _Query(Relation):
+    """The user's query, which a poller reads like a table."""
+
     table: QueryResult
 
     @property
@@ -80,6 +78,7 @@ class _Query(Relation):
         return QUERY_PARTITION
 
     def refresh(self) -> bool:
+        """Describe the query again, and return whether its columns have changed."""
         if isinstance(self._db, GenericDatabase):  # its types come from a sample, which would vary
             return False
         before, self.table = self.table, describe(self._db, QueryText(None, self.table.name.table), {})
@@ -101,7 +100,10 @@ def relation(database: Database, table: SqlTable) -> Relation:
 
 
 def describe(database: Database, query: QueryText, expected: Mapping[str, TypeEngine[Any]]) -> QueryResult:
-    """The result of a query. `expected`: types by lower-case name, where the database gives none. In a transaction."""
+    """Return the columns of a query's result. Call this in a transaction.
+
+    `expected` maps lower-case column names to the types to use if the database reveals none.
+    """
     sources: tuple[TableName, ...] = (query,)
     select: sa.Select[Any] = sa.select(sa.literal_column("*")).select_from(database.clause(query))
     dialect = database.connection.dialect.name
@@ -125,21 +127,24 @@ def describe(database: Database, query: QueryText, expected: Mapping[str, TypeEn
 
 
 def _sampled(database: Database, select: sa.Select[Any], expected: Mapping[str, TypeEngine[Any]]) -> Columns:
-    """The DB-API has no portable types, so they come from the first rows."""
+    """Infer a query's column types from its first rows, because the DB-API has no portable types."""
     result = database.connection.execute(select.limit(_SAMPLE_ROWS))
     names, rows = list(map(str, result.keys())), result.all()
     columns: Columns = []
     for place, name in enumerate(names):
         values = [row[place] for row in rows if row[place] is not None]
-        found = column_type(None, values) or expected.get(name.lower()) or sa.types.NullType()
-        if isinstance(found, sa.DateTime):
-            found = sa.DateTime(timezone=bool(values and values[0].tzinfo))
-        columns.append((name, sa.types.NullType() if isinstance(found, sa.JSON | sa.Text) else found))
+        type_ = column_type(None, values) or expected.get(name.lower()) or sa.types.NullType()
+        if isinstance(type_, sa.DateTime):
+            type_ = sa.DateTime(timezone=bool(values and values[0].tzinfo))
+        columns.append((name, sa.types.NullType() if isinstance(type_, sa.JSON | sa.Text) else type_))
     return columns
 
 
 def _of_sqlite(database: Database, query: QueryText) -> Columns:
-    """Only a view shows the declared types. A computed column has none."""
+    """Return the columns of a SQLite query, by way of a temporary view, which shows their declared types.
+
+    A computed column has no type.
+    """
     database.execute(f"CREATE TEMPORARY VIEW moldau_query AS {query.table}")
     try:
         view = database.find(TableName("temp", "moldau_query"))
@@ -150,10 +155,13 @@ def _of_sqlite(database: Database, query: QueryText) -> Columns:
 
 
 def _of_postgresql(database: Database, select: sa.Select[Any]) -> Columns:
+    """Return the names and types of a PostgreSQL query's columns."""
     with database.connection.execute(select.limit(0)) as result:
         described: list[Any] = list(result.cursor.description or ())
-    names = dict(database.driver.execute(_TYPE_NAMES, [[each.type_code for each in described]]).fetchall())
-    return [(each.name, _postgresql_type(names[each.type_code], each.precision, each.scale)) for each in described]
+    names = dict(database.driver.execute(_TYPE_NAMES, [[column.type_code for column in described]]).fetchall())
+    return [
+        (column.name, _postgresql_type(names[column.type_code], column.precision, column.scale)) for column in described
+    ]
 
 
 def _postgresql_type(name: str, precision: int | None, scale: int | None) -> TypeEngine[Any]:

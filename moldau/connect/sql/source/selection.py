@@ -1,11 +1,6 @@
-"""By default, the source reads all tables of the default schema, or in MySQL of the URL's database.
+"""Selects the tables that the SQL source reads, and maps tables to their polling columns.
 
-- A table that does not fit the settings, such as one without a key, is skipped with a warning until it is altered. The
-  task fails if no table fits.
-- A partition is left out if its partitioned table is read.
-- Tables with the same name in different schemas share a topic.
-- Columns added while the source runs appear in the next records.
-- Naming a column that the mode does not use causes a warning.
+By default, all tables of the default schema are selected. In MySQL, that is the URL's database.
 """
 
 from __future__ import annotations
@@ -22,12 +17,12 @@ ColumnMapping = Sequence[tuple[re.Pattern[str], list[str]]]
 
 
 def patterns(texts: Iterable[str]) -> list[re.Pattern[str]]:
-    """Compile expressions for the names of tables. Raise ValueError if one is invalid."""
+    """Compile regular expressions for table names. Raise ValueError if one is invalid."""
     return [compile_java(text, unicode=True) for text in texts]
 
 
 def column_mapping(entries: Iterable[str]) -> ColumnMapping:
-    """Parse `REGEX:COLUMN` and `REGEX:[COLUMN|COLUMN]`. Raises ValueError."""
+    """Parse entries of the form `REGEX:COLUMN` or `REGEX:[COLUMN|COLUMN]`, or raise ValueError."""
     mapping = []
     for entry in entries:
         tables, _, columns = entry.rpartition(":")
@@ -39,31 +34,35 @@ def column_mapping(entries: Iterable[str]) -> ColumnMapping:
 
 
 def mapped_columns(mapping: ColumnMapping, database: Database, name: TableName) -> list[str]:
-    """Raises ValueError unless exactly one entry is for this table."""
-    found = [columns for pattern, columns in mapping if _matches([pattern], database, name)]
-    if len(found) != 1:
-        raise ValueError(f"{len(found)} entries of the column mapping match the table {name}, and exactly one must")
-    return found[0]
+    """Return the columns that the mapping gives this table. Raise ValueError unless just one entry matches."""
+    matches = [columns for pattern, columns in mapping if _matches([pattern], database, name)]
+    if len(matches) != 1:
+        raise ValueError(f"{len(matches)} entries of the column mapping match the table {name}, and exactly one must")
+    return matches[0]
 
 
 def _spellings(database: Database, name: TableName) -> list[str]:
-    """TABLE, SCHEMA.TABLE and CATALOG.SCHEMA.TABLE."""
+    """Return the ways to name a table: CATALOG.SCHEMA.TABLE, SCHEMA.TABLE and TABLE."""
     parts = [part for part in (database.catalog, name.schema or database.default_schema, name.table) if part]
     return [".".join(parts[first:]) for first in range(len(parts))]
 
 
 def _matches(any_of: Sequence[re.Pattern[str]], database: Database, name: TableName) -> bool:
+    """Return whether any of the patterns matches the table's qualified or bare name."""
     # A bare name means the default schema: `orders` must not select the orders of every database on the server.
     spellings = _spellings(database, name)[: None if name.schema in (None, database.default_schema) else -1]
     return any(pattern.fullmatch(text) for pattern in any_of for text in spellings)
 
 
 def _is_like(pattern: str | None, name: str | None) -> bool:
-    """SQL's LIKE, as JDBC's patterns are. Case is ignored, because SQLAlchemy reports some names in lower case."""
+    """Return whether the name matches a SQL LIKE pattern. A missing pattern or name always matches.
+
+    Case is ignored, because SQLAlchemy reports some names in lower case.
+    """
     if not pattern or name is None:
         return True
     wildcards = {"%": ".*", "_": "."}
-    parts = (wildcards.get(each) or re.escape(each[-1]) for each in re.findall(r"\\.|.", pattern))
+    parts = (wildcards.get(token) or re.escape(token[-1]) for token in re.findall(r"\\.|.", pattern))
     return re.fullmatch("".join(parts), name, re.IGNORECASE) is not None
 
 
@@ -78,9 +77,10 @@ class TableSelection(NamedTuple):
     ignores_case: bool
 
     def tables(self, database: Database, is_readable: Callable[[TableName], bool] = lambda _: True) -> list[TableName]:
-        """In a transaction. Raises ValueError if a table of the whitelist does not exist.
+        """Return the tables that the settings select. Call this in a transaction.
 
-        A partition is left out if its rows are read through a partitioned table, which must be `is_readable`.
+        A partition is left out if its partitioned table is selected and `is_readable`. Raise ValueError if a table in
+        the whitelist does not exist.
         """
         if not _is_like(self.catalog_pattern, database.catalog):
             raise ValueError(f"catalog.pattern does not match {database.catalog}, the database of connection.url")
@@ -103,25 +103,35 @@ class TableSelection(NamedTuple):
         return [name for name in selected if parents.isdisjoint(ancestors.get(name, ()))]
 
     def _pattern(self, database: Database) -> str | None:
-        """For the schemas. What JDBC calls a catalog is a schema in MySQL, whose driver ignores schema.pattern."""
+        """Return the LIKE pattern that selects schemas, or None.
+
+        For MySQL this is `catalog.pattern`, because its JDBC driver calls schemas catalogs and ignores
+        `schema.pattern`.
+        """
         if database.connection.dialect.name in ("mysql", "mariadb"):
             return self.catalog_pattern
         return self.schema_pattern if database.has_schemas else None
 
     def _schemas(self, database: Database) -> list[str | None]:
+        """Return the schemas that match the configured pattern, with None for the default schema."""
         matching = [name for name in database.schemas() if _is_like(self._pattern(database), name)]
         return [None if name == database.default_schema else name for name in matching]
 
     def _listed(self, database: Database, schemas: Sequence[str | None], types: Sequence[str]) -> list[TableName]:
+        """Return the tables of these types in these schemas, except the SQL sink's internal tables."""
         names = [TableName(schema, table) for schema in schemas for table in sorted(database.names_in(schema, types))]
         return [name for name in names if name.table not in OWN_TABLES and not name.table.startswith(KEYS_TABLE_PREFIX)]
 
     def _is_called(self, text: str, database: Database, name: TableName) -> bool:
+        """Return whether `text` is the table's bare or qualified name."""
         fold = str.casefold if self.ignores_case else str
         return fold(re.sub('["`]', "", text)) in map(fold, _spellings(database, name))
 
     def _named(self, database: Database, text: str) -> list[TableName]:
-        """A table of the default schema with exactly this name, or else SCHEMA.TABLE, or else those in any schema."""
+        """Return the tables that a whitelist entry names. Raise ValueError if there is none.
+
+        The entry is tried as a table of the default schema, then as SCHEMA.TABLE, and then as a name in any schema.
+        """
         schema, dot, table = text.partition(".")
         if not self._pattern(database):
             exact = [TableName(None, text), *([TableName(schema, table)] if dot and database.has_schemas else [])]
@@ -131,10 +141,10 @@ class TableSelection(NamedTuple):
         # In MySQL the other schemas are other databases, which a bare name must not reach by accident.
         is_wide = dot or database.catalog or self._pattern(database) or database.default_schema is None
         every = self._listed(database, self._schemas(database) if is_wide else [None], ALL_TYPES)
-        found = [name for name in every if self._is_called(text, database, name)]
-        if not found:
+        matches = [name for name in every if self._is_called(text, database, name)]
+        if not matches:
             raise ValueError(f"the table {text} in table.whitelist does not exist")
-        return found
+        return matches
 
 
 ALL_TYPES = ("TABLE", "VIEW", "PARTITIONED TABLE", "MATERIALIZED VIEW")

@@ -168,6 +168,7 @@ class SqlSourceSettings(JdbcSettings):
     )
 
     def check(self) -> None:
+        """Raise BadSettings if settings are malformed, missing for the mode, or in conflict."""
         problems: dict[str, str] = {}
         parsers: dict[str, Callable[[], object]] = {
             "connection.url": self.address,
@@ -198,7 +199,7 @@ class SqlSourceSettings(JdbcSettings):
             raise BadSettings(problems)
 
     def unused_settings(self) -> list[str]:
-        """Those that are set but have no meaning in this mode."""
+        """Return the names of the settings that are set but have no effect in this mode."""
         names = [] if "timestamp" in self.mode else [*_TIME_SETTINGS, "timestamp.initial"]
         names += () if "incrementing" in self.mode else _NUMBER_SETTINGS
         return [name for name in names if self.settings[name]]
@@ -215,7 +216,7 @@ class SqlSourceSettings(JdbcSettings):
         return TableSelection(*lists, self.schema_pattern, self.catalog_pattern, self.types, self.quoting == "never")
 
     def poller_settings(self, database: Database, name: TableName) -> PollerSettings:
-        """Raises ValueError if a column mapping has no single entry for the table."""
+        """Return the polling settings for a table. Raise ValueError if its column mapping is not unique."""
         counting, timestamps = self.counting, self.timestamps
         if self.counting_by_table and "incrementing" in self.mode:
             [counting] = mapped_columns(column_mapping(self.counting_by_table), database, name)

@@ -1,19 +1,10 @@
-"""Each record becomes a document with an index, an id and possibly a version.
+"""Turns records into Elasticsearch bulk actions: a document with an index, an id and possibly a version.
 
-If `key.ignore` is not set, the key is the id, and the task warns once if a record replaces a document. The exceptions
-are records without a key, data streams and log records, whose ids come from their offsets. If transforms turn one
-record into several, the further ids end with `+1`, `+2` and so on.
+By default the id is the record's key. Records without a key, log records and data streams get ids from their offsets
+instead. A keyed document has the offset as its version, which requires that each key stays in its partition.
 
-Versions from offsets require that each key stays in its partition. Otherwise the index keeps the higher version, and
-the sink warns and counts `version_conflicts`. Write to a new index, or set `external.version.enable=false` and reset
-the offsets.
-
-A document's time is its field `@timestamp` or `timestamp`, in milliseconds, in ISO 8601 or as a timestamp. Without
-those fields it is the Kafka record's timestamp, which Confluent's connector takes instead. The time gives
-`${timestamp}`, so a retry reaches the same index. It also gives a data stream's `@timestamp`.
-
-Parsers keep a line's `@timestamp` if it is finer than milliseconds. Unless it is in ISO 8601 with a zone, it is sent as
-the instant of `timestamp`, in UTC and with all its digits.
+A document's time comes from its field `@timestamp` or `timestamp`, or else from the Kafka record. It never comes from
+the clock, so a retry reaches the same index.
 """
 
 from __future__ import annotations
@@ -43,23 +34,23 @@ _VERSION = re.compile(rb"\s*[0-9]{1,19}\s*")
 
 
 class Action(msgspec.Struct, frozen=True, gc=False):
-    """What an item of a bulk request does, and what a new index needs to know of its document."""
+    """The operation of one bulk item, with the facts about its document that creating an index needs."""
 
     kind: str
     index: str
     id: str | None
     schema: Schema | None = None
-    has_millis: bool = False  # in the field `timestamp`
+    has_millis: bool = False  # whether the field `timestamp` has milliseconds since 1970
     is_keyed: bool = False  # whether `id` is the record's key
 
 
 def is_entry_list(schema: Schema, compact: bool) -> bool:
-    """Whether a map is written as a list of {"key": ..., "value": ...}."""
+    """Return whether a map is written as a list of {"key": ..., "value": ...} instead of as an object."""
     return not compact or (schema.keys is not None and schema.keys.type != "string")
 
 
 class Documents:
-    """Everything follows from the record alone, so a retry writes the same document to the same place."""
+    """Encodes records as bulk actions. A retry always writes the same document to the same place."""
 
     def __init__(self, settings: ElasticsearchSettings) -> None:
         # Copies, because reading a setting is a call, and these are read for each record.
@@ -73,16 +64,22 @@ class Documents:
         self._dots = settings.dot_replacement
         self._time_fields = ("@timestamp", *settings.time_fields)
         self._precise_times = PreciseTimes()
-        self._cached_name = lru_cache(10_000)(self._name)  # a router can make a topic name of each record
+        self._cached_name = lru_cache(10_000)(self._name)  # bounded, as a router may give each record a topic
         self.id_ends: Mapping[str, str] = {}  # by topic
 
     def use_topic_ids(self, topic_ids: Mapping[str, str]) -> None:
-        """A topic that is created again repeats its offsets, and its records must not replace the old ones."""
+        """Add the topic's id to document ids that come from offsets, if the settings ask for that.
+
+        A recreated topic repeats its offsets, and its records must not replace the old documents.
+        """
         if self._settings.has_topic_id:
-            self.id_ends = {topic: f"+{each[:_TOPIC_ID_CHARACTERS]}" for topic, each in topic_ids.items()}
+            self.id_ends = {topic: f"+{topic_id[:_TOPIC_ID_CHARACTERS]}" for topic, topic_id in topic_ids.items()}
 
     def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Action] | None:
-        """None for a tombstone that deletes nothing. Raises Invalid, ConversionFailed."""
+        """Return a record's lines for a bulk request and its action, or None for a tombstone to ignore.
+
+        Raise Invalid or ConversionFailed for a bad record.
+        """
         value, settings = record.value, self._settings
         if isinstance(value, msgspec.Raw):
             value = msgspec.json.decode(value)
@@ -117,7 +114,10 @@ class Documents:
         return b"%b\n%b" % (self._action_line(action, record), source), action
 
     def _with_readable_times(self, record: SinkRecord, value: dict[str, Any]) -> dict[str, Any]:
-        """The cluster would reject or misread a time that a parser has kept as the line wrote it."""
+        """Rewrite a log record's time fields as ISO 8601 in UTC, keeping all their digits.
+
+        A parser keeps a precise time as the log line wrote it, which the cluster could reject or misread.
+        """
         for field in self._time_fields:
             text = value.get(field)
             if type(text) is not str or field == "timestamp" or _ZONED_ISO.fullmatch(text):
@@ -129,6 +129,7 @@ class Documents:
         return value
 
     def _is_keyed(self, record: SinkRecord) -> bool:
+        """Return whether the record's key is used as its document id."""
         if self._ignores_keys or record.topic in self._keyless:
             return False
         if self._ignores_keys is False:
@@ -145,6 +146,7 @@ class Documents:
         return f"{name}+{part}" if part else name
 
     def _action_line(self, action: Action, record: SinkRecord) -> bytes:
+        """Return the bulk request's action line, with the index, the id and any version."""
         fields: dict[str, Any] = {"_index": action.index}
         if action.id is not None:
             fields["_id"] = action.id
@@ -164,6 +166,7 @@ class Documents:
         return name
 
     def _name(self, topic: str) -> str:
+        """Return the index or data stream for a topic. `${timestamp}` is not yet replaced."""
         if resources := self._settings.resources:
             if topic not in resources:
                 raise Invalid(f"topic.to.external.resource.mapping does not have the topic {topic}")
@@ -173,10 +176,11 @@ class Documents:
         return name.replace(".", "dot") if name in (".", "..") else name[:_NAME_BYTES]
 
     def _stream_time(self, record: SinkRecord, value: Mapping[str, Any]) -> Any:
+        """Return the value of `@timestamp` for a document in a data stream."""
         fields = self._settings.time_fields
         for field in fields or ("@timestamp",):
-            if (found := value.get(field)) is not None:
-                return ISO_TIMESTAMP.format(found) if _is_millis(found) else _iso(found)
+            if (time := value.get(field)) is not None:
+                return ISO_TIMESTAMP.format(time) if _is_millis(time) else _iso(time)
         if fields:
             raise Invalid(f"it has none of the fields in data.stream.timestamp.field={','.join(fields)}")
         return ISO_TIMESTAMP.format(_time(record, value))
@@ -191,6 +195,7 @@ def _iso(value: Any) -> Any:
 
 
 def _millis(time: Any) -> int | None:
+    """Convert a number, ISO 8601 text or datetime to milliseconds since 1970, or return None."""
     if _is_millis(time):
         return int(time)
     if isinstance(time, str) and time[4:5] == "-":
@@ -202,7 +207,10 @@ def _millis(time: Any) -> int | None:
 
 
 def _time(record: SinkRecord, value: Mapping[str, Any]) -> int:
-    """The time in the value, else the record's. Never the clock's, which differs at a retry."""
+    """Return a document's time in ms, from its fields or else from the Kafka record.
+
+    The clock is never used, because it would differ in a retry.
+    """
     for field in ("@timestamp", "timestamp"):
         if (millis := _millis(value.get(field))) is not None:
             return millis
@@ -230,36 +238,36 @@ def _version(record: SinkRecord, header: str) -> int:
 
 
 def _for_mapping(value: Any, schema: Schema | None, compact: bool, *, is_root: bool = True) -> Any:
-    """A value in the form that the mapping of its schema expects."""
+    """Convert the dates and maps in a value to the form that the index mapping for its schema expects."""
     if schema is None or value is None:
         return value
 
-    def inner(each: Any, of: Schema | None) -> Any:
-        return _for_mapping(each, of, compact, is_root=False)
+    def inner(item: Any, of: Schema | None) -> Any:
+        return _for_mapping(item, of, compact, is_root=False)
 
     if schema.type == "date":
         return _iso(value)  # a number would be read as milliseconds, not days
     if isinstance(value, list):
-        return [inner(each, schema.items) for each in value]
+        return [inner(item, schema.items) for item in value]
     if not isinstance(value, dict):
         return value
     if schema.type == "map" and is_entry_list(schema, compact) and not is_root:
-        return [{"key": inner(key, schema.keys), "value": inner(each, schema.items)} for key, each in value.items()]
-    return {name: inner(each, schema.fields.get(name, schema.items)) for name, each in value.items()}
+        return [{"key": inner(key, schema.keys), "value": inner(item, schema.items)} for key, item in value.items()]
+    return {name: inner(item, schema.fields.get(name, schema.items)) for name, item in value.items()}
 
 
 def _without_dots(value: Any, replacement: str) -> Any:
-    """A name that is taken gets a "_" suffix."""
+    """Replace the dots in all field names, at any depth. A new name that is taken gets a "_" suffix."""
     if isinstance(value, list):
-        return [_without_dots(each, replacement) for each in value]
+        return [_without_dots(item, replacement) for item in value]
     if not isinstance(value, dict):
         return value
     result: dict[Any, Any] = {}
-    for name, each in value.items():
+    for name, item in value.items():
         new = name
         if isinstance(name, str) and "." in name:
             new = name.replace(".", replacement)
             while new in value or new in result:
                 new += "_"
-        result[new] = _without_dots(each, replacement)
+        result[new] = _without_dots(item, replacement)
     return result

@@ -1,9 +1,7 @@
-"""The sink prepares an index or a data stream before its first document. It never changes an existing mapping.
+"""Creates an index or a data stream with a suitable mapping before its first document is sent.
 
-- If the first document has a `timestamp` in milliseconds, that field is mapped as a date, and `message` is never
-  detected as a date. An index template that maps these fields takes precedence.
-- If the user may not create indices, the sink warns, and the cluster chooses the mapping.
-- If no index template matches a new data stream, the sink creates the template `moldau-NAME` for that name alone.
+An existing mapping is never changed. If no index template matches a new data stream, the template `moldau-NAME` is
+created for that name alone.
 """
 
 from __future__ import annotations
@@ -52,7 +50,7 @@ _MESSAGE = {"moldau_message": {"path_match": "message", "match_mapping_type": "d
 
 @dataclass
 class Indices:
-    """Where the user lacks the right to prepare, the cluster's own templates and automatic creation apply."""
+    """Prepares indices and data streams. If the user lacks the rights, the cluster creates them by itself."""
 
     settings: ElasticsearchSettings
     endpoint: Endpoint
@@ -60,31 +58,37 @@ class Indices:
     _known: set[str] = field(default_factory=set)
 
     def prepare(self, action: Action) -> None:
-        """Raises TargetUnavailable, ConnectorTaskFailed."""
+        """Create the action's index or data stream and its mapping, if they are needed and missing.
+
+        Raise TargetUnavailable for an outage, and ConnectorTaskFailed for a wrong setup.
+        """
         if action.index in self._known:
             return
         settings = self.settings
         if not (action.schema or action.has_millis or settings.is_stream or settings.resources):
             return
         name, mapping = quote(action.index, safe=""), self._mapping(action)
-        found = self._request("GET", f"/{name}/_mapping")
-        if found.status == HTTPStatus.NOT_FOUND:
+        response = self._request("GET", f"/{name}/_mapping")
+        if response.status == HTTPStatus.NOT_FOUND:
             if settings.resources:
                 raise ConnectorTaskFailed(f"{action.index} of topic.to.external.resource.mapping does not exist")
             if settings.is_stream:
                 self._report(action, self._create_stream(action.index, mapping))
             else:
                 self._report(action, self._request("PUT", f"/{name}", {"mappings": mapping}))
-        elif found.status != HTTPStatus.OK:
-            self._report(action, found)
-        elif mapping and _has_no_mapping(found.body, action.index):
+        elif response.status != HTTPStatus.OK:
+            self._report(action, response)
+        elif mapping and _has_no_mapping(response.body, action.index):
             self._report(action, self._request("PUT", f"/{name}/_mapping", mapping))
         if len(self._known) >= _KNOWN_MAX:
             self._known.clear()
         self._known.add(action.index)
 
     def _create_stream(self, stream: str, mapping: dict[str, Any]) -> HttpResponse:
-        """Elasticsearch has templates for logs-*-* and metrics-*-*. OpenSearch has none."""
+        """Create a data stream, and an index template for it if none matches.
+
+        Elasticsearch has built-in templates for logs-*-* and metrics-*-*, but OpenSearch has none.
+        """
         name = quote(stream, safe="")
         response = self._request("PUT", f"/_data_stream/{name}")
         if b"no matching index template" not in response.body:
@@ -100,10 +104,11 @@ class Indices:
         return self._request("PUT", f"/_data_stream/{name}")
 
     def _request(self, method: str, path: str, content: Any = None) -> HttpResponse:
+        """Send a request about an index and return the response. Raise an error for an outage or a failed login."""
         response = self.endpoint.request(method, path, None if content is None else msgspec.json.encode(content))
         if response.status in (401, 408, 429, 502, 503, 504):
             self.require_success(response)
-        # A block of metadata lets documents pass, and so does OpenSearch's block of new indices.
+        # Documents can still be written despite a block on metadata, or OpenSearch's block on new indices.
         lets_documents_pass = response.status == HTTPStatus.FORBIDDEN and (
             path.endswith("/_mapping") or b"index_create_block_exception" in response.body
         )
@@ -112,11 +117,13 @@ class Indices:
         return response
 
     def _report(self, action: Action, response: HttpResponse) -> None:
+        """Warn if a request to prepare an index has failed, unless the index already exists."""
         if response.status != HTTPStatus.OK and b"resource_already_exists_exception" not in response.body:
             why = self.endpoint.describe(response)
             logger.warning("%s leaves the mapping of %s to the cluster: %s", self.settings.name, action.index, why)
 
     def _mapping(self, action: Action) -> dict[str, Any]:
+        """Return the mapping for a new index, based on its first document."""
         mapping: dict[str, Any] = {}
         if action.schema is not None and action.schema.type == "struct":
             mapping = self._field(action.schema)
@@ -126,6 +133,7 @@ class Indices:
         return mapping
 
     def _field(self, schema: Schema | None) -> dict[str, Any]:
+        """Return the Elasticsearch mapping for a field with this Connect schema."""
         if schema is None or schema.type == "string":
             return _TEXT
         if schema.type == "array":

@@ -1,20 +1,9 @@
-"""The sink tells an outage from a wrong setup and from a bad document, by each item's status and error type.
+"""Classifies Elasticsearch's errors as an outage, a wrong setup or a bad document.
 
-- **An outage** is retried, together with later changes of the same document. The task's `trace` has the reason. Outages
-  are 429, 5xx, a blocked or closed index, a blocked cluster, no shards left, a cancelled task, and too many script
-  compilations.
-- **A wrong setup** fails the task and skips nothing. That covers 401, 403, 404, an index that is a data stream, a
-  missing pipeline or write index, an invalid index template, a full shard and required routing. It also covers a
-  cluster that takes no index names in bulk requests, or is older than version 7.
-- **409** means that the same or a newer document exists, and is counted as `version_conflicts`. An upsert is retried.
-- **201 with `failure_store: used`** means that the cluster keeps the document in its failure store. The task warns,
-  counts `failure_store_documents` and continues. With `errors.tolerance=all`, the record also goes to the dead letters.
-- **A bad record** is any other failure, such as a mapping conflict, or an error of an ingest processor or script even
-  with 500. Bad records that are skipped without `errors.tolerance=all` are counted as `dropped_records`.
+An outage is retried, a wrong setup fails the task without skipping anything, and a bad document is a bad record.
 
-Implementation:
-The status alone does not: a full cluster responds with 400, and an ingest pipeline rejects a document with 500. A
-reason may quote the document, so rules match only the types of errors and the beginnings of their reasons.
+The status alone is not enough: a full cluster responds with 400, and an ingest pipeline rejects a document with 500. An
+error's reason may quote the document, so the rules match only error types and the beginnings of reasons.
 """
 
 from __future__ import annotations
@@ -52,7 +41,7 @@ _DOCUMENT_TYPES = frozenset(
         *("illegal_argument_exception", "number_format_exception", "json_parse_exception"),
     }
 )
-# The next step, by the beginning of "TYPE: REASON". Every document of the index would get these errors.
+# Advice for errors that every document of the index would get, by the beginning of "TYPE: REASON".
 _SETUP = {
     re.compile(pattern): advice
     for pattern, advice in {
@@ -94,7 +83,7 @@ class Result(msgspec.Struct, gc=False):
     failure_store: str | None = None
 
     def causes(self) -> Iterator[Cause]:
-        """The error and what caused it, from the outermost."""
+        """Yield the error and its causes, outermost first."""
         cause = Cause("error", self.error) if isinstance(self.error, str) else self.error
         while cause is not None:
             yield cause
@@ -106,18 +95,18 @@ class _BulkResponse(msgspec.Struct):
 
 
 class Verdict(Enum):
-    """What becomes of the record of an item."""
+    """The outcome of one item of a bulk request."""
 
     DONE = auto()
     FAILURE_STORE = auto()  # it is rejected, but the cluster keeps it beside the data stream
     CONFLICT = auto()  # the same or a newer document is there
     RETRY = auto()
     MALFORMED = auto()
-    SETUP = auto()  # of the cluster or the connector: every document would fail
+    SETUP = auto()  # the cluster or the connector is set up wrongly, so every document would fail
 
 
 def bulk_results(response: HttpResponse) -> list[Result]:
-    """Return the items of a bulk response, or none if it is another response."""
+    """Return the items of a bulk response, or an empty list if the body is not a bulk response."""
     try:
         items = msgspec.json.decode(response.body, type=prepared(_BulkResponse)).items
     except (msgspec.DecodeError, RecursionError):
@@ -126,7 +115,7 @@ def bulk_results(response: HttpResponse) -> list[Result]:
 
 
 def request_error(response: HttpResponse) -> Result:
-    """Return the error of a whole request. It has only the status if the response is not the cluster's own."""
+    """Return the error of a whole request, or only its status if the body is not an Elasticsearch error."""
     try:
         if response.status >= HTTPStatus.BAD_REQUEST:
             return msgspec.json.decode(response.body, type=prepared(Result))
@@ -136,18 +125,18 @@ def request_error(response: HttpResponse) -> Result:
 
 
 def is_outage(result: Result) -> bool:
-    """Return whether the cluster takes no writes for now, whatever the status says."""
+    """Return whether the error says that the cluster temporarily accepts no writes, whatever its status."""
     return any(cause.type in _OUTAGE_TYPES or _LIMIT_REACHED.match(cause.reason or "") for cause in result.causes())
 
 
 def setup_advice(result: Result) -> str | None:
-    """Return the next step if the error is one of the setup."""
+    """Return advice for the user if the error is caused by a wrong setup, and otherwise None."""
     texts = [f"{cause.type}: {cause.reason}" for cause in result.causes()]
     return next((advice for start, advice in _SETUP.items() if any(map(start.match, texts))), None)
 
 
 def verdict_of(kind: str, result: Result) -> Verdict:
-    """Decide about an item of a bulk response. `kind` is its action, such as "index"."""
+    """Classify an item of a bulk response. `kind` is its action, such as "index"."""
     status = result.status
     if status < HTTPStatus.MULTIPLE_CHOICES:
         return Verdict.FAILURE_STORE if result.failure_store == "used" else Verdict.DONE
@@ -165,7 +154,10 @@ def verdict_of(kind: str, result: Result) -> Verdict:
 
 
 def _blames_document(result: Result) -> bool:
-    """Only the outermost error counts: a failed shard or node may have any cause."""
+    """Return whether the error is caused by the document, as with a failed parser or ingest processor.
+
+    Only the outermost error counts, because a failed shard or node may have any inner cause.
+    """
     error = result.error
     return isinstance(error, Cause) and (
         error.type in _DOCUMENT_TYPES or "pars" in error.type or "processor_type" in (error.header or ())

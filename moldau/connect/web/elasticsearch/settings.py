@@ -1,4 +1,4 @@
-"""The settings of the Elasticsearch sink: Confluent's, and ours for index names, ids and API keys."""
+"""The settings of the Elasticsearch sink. They are Confluent's, plus some for index names, ids and API keys."""
 
 from __future__ import annotations
 
@@ -180,6 +180,7 @@ class ElasticsearchSettings(ConnectionSettings):
     logs_sensitive = Setting("log.sensitive.data", bool, False, doc="No effect: errors.log.enable decides.")
 
     def check(self) -> None:
+        """Derive the servers and the index name format. Raise BadSettings for invalid or conflicting settings."""
         self.servers = self._servers()
         self.resources = self._resources()
         is_named = self.stream_type.lower() != "none"
@@ -224,6 +225,7 @@ class ElasticsearchSettings(ConnectionSettings):
         return {"Authorization": basic_authorization(self.user, secret_text(self.password))} if self.user else {}
 
     def _servers(self) -> list[BaseUrl]:
+        """Parse the cluster's URLs. If SSL is configured or any URL has https, all of them use https."""
         if not self.urls:
             raise BadSettings({"connection.url": "it is empty"})
         urls = self.urls
@@ -232,15 +234,16 @@ class ElasticsearchSettings(ConnectionSettings):
         return [parse_url(url, "connection.url") for url in urls]
 
     def _resources(self) -> dict[str, str]:
+        """Parse and validate the mapping from topics to existing indices, data streams or aliases."""
         name = "topic.to.external.resource.mapping"
-        pairs = [[part.strip() for part in each.split(":")] for each in self.resource_mapping]
+        pairs = [[part.strip() for part in entry.split(":")] for entry in self.resource_mapping]
         if any(len(pair) != 2 or not all(pair) or _NOT_IN_NAMES.search(pair[1]) for pair in pairs):
             raise BadSettings({name: "it is not a list of TOPIC:NAME"})
-        found = {pair[0]: pair[1] for pair in pairs}
-        if len(found) < len(pairs):
+        resources = {pair[0]: pair[1] for pair in pairs}
+        if len(resources) < len(pairs):
             raise BadSettings({name: "it has a topic twice"})
-        if len(found) > (self.resources_max or len(found)):
+        if len(resources) > (self.resources_max or len(resources)):
             raise BadSettings({name: f"it has more than max.external.resource.mappings={self.resources_max} entries"})
-        if bool(found) == (self.resource_usage == "DISABLED"):
+        if bool(resources) == (self.resource_usage == "DISABLED"):
             raise BadSettings({name: "set both it and external.resource.usage, or neither"})
-        return found
+        return resources

@@ -1,8 +1,4 @@
-"""`ElasticsearchSink` sends bulk requests, and handles each item of the response separately.
-
-Its other names are `OpenSearchSink` and `io.confluent.connect.elasticsearch.ElasticsearchSinkConnector`. It is tested
-against OpenSearch 3.5. Confluent's settings `proxy.*`, `kerberos.*` and `topic.index.map` are rejected.
-"""
+"""The `ElasticsearchSink` connector, which sends bulk requests and handles each item's result separately."""
 
 from __future__ import annotations
 
@@ -65,6 +61,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         super().start()
 
     def takes_repeated_rows(self, topic: str) -> bool:
+        """Return whether a row that is sent again replaces its document, instead of adding a duplicate."""
         appends = self.is_stream or self.generates_ids or "${timestamp}" in self.name_format
         return not (appends or self.ignores_keys or topic in self.keyless_topics)
 
@@ -93,6 +90,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         return response
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
+        """Process each item of a bulk response. Return the items to keep queued, and any reason to wait."""
         results = bulk_results(response)
         if len(results) != len(items):
             raise ConnectorTaskFailed(f"{self.endpoint.describe(response)}; that is no bulk response: check the URL")
@@ -108,7 +106,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         why = None
         for item, result, verdict in zip(items, results, verdicts, strict=True):
             action: Action = item.route
-            # A later change of a document that is retried is repeated too, so that it stays the last one.
+            # If a document is retried, its later changes are sent again too, to keep their order.
             if verdict is Verdict.RETRY or (again and action.id and (action.index, action.id) in again):
                 again.add((action.index, action.id))
                 left.append(item)
@@ -125,6 +123,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         return left, why
 
     def skips(self, item: Item, why: str, *, was_sent: bool) -> bool:
+        """Skip a bad record if `errors.tolerance` or this sink's settings allow it. Return whether it was skipped."""
         if super().skips(item, why, was_sent=was_sent):
             return True
         if not (self.malformed != "fail" if was_sent else self.drops_invalid):
@@ -140,7 +139,10 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         return not self.requires_log_fields and record.value is not None and is_log_record(record)
 
     def _omit_unmapped_field(self, item: Item, result: Result) -> bool:
-        """Return whether the item is worth sending again. Each field is renamed or left out once, so that ends."""
+        """Remove or rename the log field that the mapping rejected. Return whether to send the item again.
+
+        The retries end, because each field is renamed or removed at most once.
+        """
         shorter = self._strict.learn(item.payload, item.route, result) if self._may_omit_fields(item.record) else None
         item.payload = shorter or item.payload
         return shorter is not None
@@ -148,12 +150,15 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
     def _describe(self, item: Item, result: Result) -> str:
         text = str(result.error)
         why = f"status {result.status} for {item.route.index}: {self.endpoint.excerpt(text)}"
-        if self.dot_replacement is None and any(each in text for each in _OBJECT_CONFLICTS):
+        if self.dot_replacement is None and any(phrase in text for phrase in _OBJECT_CONFLICTS):
             return f"{why}; if a field name has dots, set field.name.dot.replacement=_"
         return why
 
     def _warn_of_replacements(self, items: Sequence[Item], results: Sequence[Result]) -> None:
-        """Once. Another program's key may be only a file's name, and all its lines would become one document."""
+        """Warn once if a record has replaced a document with the same key, while `key.ignore` is not set.
+
+        A producer may use a file's name as the key, and then all the file's lines would become one document.
+        """
         if self.ignores_keys is not None or _REPLACES in self.reminders.logged:
             return
         for item, result in zip(items, results, strict=True):
@@ -162,7 +167,10 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
                 return
 
     def _count_failure_store(self, item: Item) -> None:
-        """It never fails the task: the cluster has kept the document, and would keep it again at each restart."""
+        """Count and report a document that the cluster has put into its failure store.
+
+        The task does not fail, because the cluster has kept the document and would store it again at each restart.
+        """
         self.counts["failure_store_documents"] += 1
         self._remind(
             "%s: the cluster rejects %s, and keeps it in the failure store; search STREAM::failures for the reason",

@@ -1,16 +1,9 @@
-"""The sink leaves out the fields of a log record that a mapping with `dynamic: strict` does not have.
+"""Removes or renames the fields of log records that an Elasticsearch mapping rejects.
 
-The reason is that parsers gain fields in new releases. The sink warns once for each name, and counts
-`omitted_log_fields`. If you add the field to the mapping, the sink sends it within a minute.
+Log parsers gain fields in new releases, which must not stop the sink. A field that a strict mapping lacks is therefore
+left out. A field such as `level` or `time` is left out or renamed if the mapping has another type for it.
 
-A field that `severity`, `timestamp` or `message` was read from, such as `level` or `time`, is also left out if the
-mapping has another type for it. Other data under such a name is then stored with an underscore: `time: "12ms"` becomes
-`time_`, and `log: "audit"` beside `log.level` becomes `log_`. The sink warns and counts `renamed_log_fields`.
-
-With `moldau.log.fields.required=true`, all such records are bad records instead.
-
-Implementation:
-The fields are learned from the cluster's errors, which needs no right to read the mapping and also works through an
+The fields are learned from the cluster's errors. That needs no right to read the mapping, and also works through an
 alias.
 """
 
@@ -50,7 +43,10 @@ _ARRAY = msgspec.json.Decoder(list[msgspec.Raw])
 
 
 class StrictMappings:
-    """The fields that each index is known to lack, as paths with dots. A payload is an action line and a document."""
+    """Remembers the fields that each index rejects, as dotted paths, and removes them from payloads.
+
+    A payload is a bulk action line followed by a document.
+    """
 
     def __init__(self, name: str, counts: Counter[str], clock: Callable[[], float] = time.monotonic) -> None:
         self.unmapped: dict[str, set[str]] = {}  # by index
@@ -65,7 +61,10 @@ class StrictMappings:
         self._conflicts = OmissionWarnings("rename the field, or change the mapping", "cannot store some values of")
 
     def learn(self, payload: bytes, action: Action, result: Result) -> bytes | None:
-        """Return the payload without the field that the error names; None if that cannot help."""
+        """Return the payload with the field that the error names removed or renamed, or None if that cannot help.
+
+        A field that a strict mapping lacks is remembered for later documents.
+        """
         reasons = (cause.reason or "" for cause in result.causes() if cause.type == "strict_dynamic_mapping_exception")
         if (match := next(filter(None, map(_UNKNOWN_FIELD.search, reasons)), None)) is None:
             return self._without_conflict(payload, action, result)
@@ -88,8 +87,11 @@ class StrictMappings:
             self.unmapped, self._size, self._expires_s = {}, 0, self._clock() + _RETRY_S
 
     def _without_conflict(self, payload: bytes, action: Action, result: Result) -> bytes | None:
-        """Only for a name that parsers keep, whose type the first line decides. Other values may fit, so it is not
-        remembered. A field that a common field repeats is left out; a namesake gets an underscore, once.
+        """Fix a payload whose log field, such as `level` or `time`, has another type than in the mapping.
+
+        The field is removed if it only repeats the record's severity or timestamp. Otherwise its name gets an
+        underscore, and it is removed only if that name fails too. The conflict is not remembered, because other values
+        may fit. Return None if the error is about any other field.
         """
         matches = (_CONFLICTING_FIELD.match(cause.reason or "") for cause in result.causes())
         names = (match[2] or match[1] for match in matches if match)
@@ -114,6 +116,7 @@ class StrictMappings:
         return b"%b\n%b" % (line, msgspec.json.encode(renamed if update is None else update | {"doc": renamed}))
 
     def _is_repeated(self, field: str, encoded: msgspec.Raw) -> bool:
+        """Return whether a field holds a log level or a time that `severity` or `timestamp` can represent."""
         value = _VALUE.decode(encoded) if field in REPEATED_FIELDS else None
         if type(value) not in (str, int):
             return False
@@ -122,6 +125,7 @@ class StrictMappings:
         return SOURCE_OF[field] == "severity" and severity_of_level(value) is not None
 
     def _without(self, payload: bytes, action: Action, fields: set[str], warnings: OmissionWarnings) -> bytes:
+        """Return the payload without these fields. Count the removed fields and warn about them."""
         line, _, source = payload.partition(b"\n")
         update = _OBJECT.decode(source) if action.kind == "update" else None
         omitted: list[str] = []
@@ -134,7 +138,10 @@ class StrictMappings:
 
 
 def _pruned(value: msgspec.Raw, prefix: str, fields: set[str], omitted: list[str]) -> msgspec.Raw:
-    """The other values stay encoded, so that no number changes. The cluster reads a dot in a name as nesting."""
+    """Remove the dotted paths in `fields` from encoded JSON, and append the removed paths to `omitted`.
+
+    The other values stay encoded, so that no number changes. A dot in a name counts as nesting, as in Elasticsearch.
+    """
     first = bytes(memoryview(value)[:1])
     if first not in (b"{", b"[") or not any(field.startswith(prefix) for field in fields):
         return value
