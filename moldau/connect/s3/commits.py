@@ -225,7 +225,7 @@ class PartitionCommits:
         if was_copied and size != staged.size:
             raise StoreUnavailable(f"the copy to {staged.key} is incomplete")
         if size is None:
-            logger.warning("%s was deleted or moved by another program, or %s was", staged.key, source)
+            logger.warning("another program has deleted or moved %s or its staged copy %s", staged.key, source)
 
     def _publish_if_missing(self, staged: StagedObject) -> None:
         if self._bucket.size(staged.key) != staged.size:

@@ -156,7 +156,7 @@ def _generic(text: str, login: Mapping[str, str | None], properties: Mapping[str
     except (sa.exc.NoSuchModuleError, ValueError):
         raise ValueError(f"no SQLAlchemy dialect for {url.drivername} is installed") from None
     if is_async:
-        raise ValueError(f"{url.drivername} is for asyncio: name a driver that blocks")
+        raise ValueError(f"{url.drivername} is for asyncio: use a synchronous driver")
     in_url = {name: value for name, value in (("user", url.username), ("password", url.password)) if value}
     whole = _with_login(in_url, login)
     url = url.set(username=whole.get("user"), password=whole.get("password"))

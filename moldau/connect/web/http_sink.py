@@ -140,7 +140,7 @@ class HttpSink(UrlSink):
             raise BadSettings({"http.api.url": "the only variables are ${topic} and ${key}"})
         implied = "BEARER" if self.token else "BASIC" if self.user or self.server.authorization else "NONE"
         if self.auth not in (None, implied):
-            raise BadSettings({"auth.type": f"connection.user and bearer.token make it {implied}"})
+            raise BadSettings({"auth.type": f"the credentials that are set require {implied}"})
         if not self.as_array and self.form != "json":
             raise BadSettings({"batch.json.as.array": "it applies only to request.body.format=json"})
 

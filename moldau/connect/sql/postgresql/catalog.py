@@ -196,15 +196,13 @@ def ancestors(connection: Connection) -> list[tuple[str, str, str, str]]:
 
 def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str, BaseType]]:
     """Return the traits of an existing table, and the base types of its columns."""
-    arguments = {"table": table}
-    [(is_view, row_by_row, is_ordered, has_checks, can_stage, any_deferred)] = connection.execute(_TABLE, arguments)
-    indexes = connection.execute(_UNIQUE, arguments).fetchall()
-    [(depends_on_order, on_delete, on_update, has_triggers)] = connection.execute(_REPLICATION, arguments)
+    args = {"table": table}
+    [(is_view, row_by_row, is_ordered, has_checks, can_stage, any_deferred)] = connection.execute(_TABLE, args)
+    indexes = connection.execute(_UNIQUE, args).fetchall()
+    [(depends_on_order, on_delete, on_update, has_triggers)] = connection.execute(_REPLICATION, args)
     types: dict[str, BaseType] = {}
     not_null, required, numbered, comparable, loose = set(), set(), set(), set(), set()
-    for name, base, modifier, is_array, declared, unlimited, *flags in connection.execute(
-        _COLUMNS, arguments
-    ).fetchall():
+    for name, base, modifier, is_array, declared, unlimited, *flags in connection.execute(_COLUMNS, args).fetchall():
         is_not_null, in_domain, is_generated, has_default, has_sequence, is_deterministic = flags
         brackets = "[]" if is_array else ""
         types[name] = BaseType(base, modifier, is_array, declared + brackets, unlimited + brackets)

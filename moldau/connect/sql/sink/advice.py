@@ -36,7 +36,7 @@ _ADVICE = {
     Violation.UNIQUE: "use insert.mode=upsert if the key repeats, or drop the constraint",
     Violation.NOT_NULL: "give the column a default, or drop its NOT NULL",
     Violation.CHECK: "change the constraint, or add the partition",
-    Violation.TYPE: "give the column a type that has this value",
+    Violation.TYPE: "give the column a type that can hold this value",
     Violation.GENERATED: "leave the field out, or let the column take values",
     Violation.NO_UNIQUE_INDEX: "add a primary key or a unique index of the key's columns",
     Violation.PRIVILEGE: "grant the sink's user the privilege, or alter the table as its owner",

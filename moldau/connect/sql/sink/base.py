@@ -52,8 +52,9 @@ _WARNINGS = {
     "skipped_deletes": "skips deletes, because delete.enabled is false",
     "skipped_truncates": "skips truncates, because truncate.enabled is false",
     "skipped_repeated_rows": (
-        "skips the rows of a table that its source has read again, because it would store them twice, and so may "
-        "differ from it; for a copy, upsert by the source's key, or set truncate.enabled=true for a table without a key"
+        "skips the rows of a table that its source has read again, because it would store them twice. The target "
+        "may now differ from the source; for a copy, upsert by the source's key, "
+        "or set truncate.enabled=true for a table without a key"
     ),
     "skipped_retractions": (
         "skips retractions, so its table may keep results that a stream program has retracted; to delete them, give "

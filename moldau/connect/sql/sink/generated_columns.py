@@ -59,7 +59,7 @@ class GeneratedColumns:
             with suppress(ValueError):  # the column's type cannot hold the source's value
                 if Counter(self._db.fitted(table, column, stored)) - Counter(self._db.fitted(table, column, values)):
                     self._warnings.warn(
-                        "the generated column %s of %s differs from its source: unless you have done so, give it the "
+                        "the generated column %s of %s differs from its source: make sure that it has the "
                         "source's expression, or make it an ordinary column and %s",
                         *(column, table.name, READ_AGAIN),
                         key=(table.name, column),

@@ -9,7 +9,7 @@ noticing therefore cannot write duplicates.
 column. `last_record` is `OFFSET:FINGERPRINT` of the record before `next_offset`, or `OFFSET:lost`. It is ignored if its
 offset does not match, because earlier releases update only `next_offset`.
 
-Rows whose topic begins with `moldau:`, which no valid topic name does, hold other state:
+Rows whose topic begins with `moldau:` hold other state. No real topic can have such a name.
 
 - `moldau:rounds` marks a sink from a release that let columns round values. Such a sink keeps rounding. The rows are
   inserted when the column `topic_id` is added.

@@ -297,8 +297,9 @@ class RowWriter:
         if omitted and self._partial_keys.get(name) != omitted:
             self._partial_keys[name] = omitted
             logger.warning(
-                "the key of the source of %s also has %s, which %s leaves out, so rows that differ only there replace "
-                "each other, and an update there may delete its row. For a copy, remove that setting, and %s",
+                "the key of the source of %s also has %s, which %s leaves out, so rows that differ only in those "
+                "fields replace each other, and an update of those fields may delete its row. "
+                "For a copy, remove that setting, and %s",
                 *(name, ", ".join(omitted), self._options.names.pk_fields, READ_AGAIN),
             )
 

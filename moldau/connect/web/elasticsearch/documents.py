@@ -223,7 +223,7 @@ def _key_id(key: Any) -> str:
     if key is None or key == "":
         raise Invalid("it has no key for the document's id; set key.ignore=true")
     if type(key) not in (str, int):
-        raise Invalid("its key is no string or integer; take a field with ExtractField$Key, or set key.ignore=true")
+        raise Invalid("its key is not a string or integer; take a field with ExtractField$Key, or set key.ignore=true")
     name = str(key)
     if len(name.encode()) > _ID_BYTES:
         raise Invalid(f"its key is longer than the {_ID_BYTES} bytes of a document's id")
@@ -233,7 +233,7 @@ def _key_id(key: Any) -> str:
 def _version(record: SinkRecord, header: str) -> int:
     text = dict(record.headers).get(header)
     if text is None or not _VERSION.fullmatch(text) or int(text) >= 1 << 63:
-        raise Invalid(f"its header {header} is missing, or is no version number")
+        raise Invalid(f"its header {header} is missing, or is not a version number")
     return int(text)
 
 

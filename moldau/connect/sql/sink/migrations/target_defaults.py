@@ -43,6 +43,6 @@ class TargetDefaults:
         if any(other["name"] == column and other["default"] not in (None, "NULL") for other in described):
             logger.warning(
                 "captured rows of %s lack the column %s, and get its default in the target. If the source has that "
-                "column too, they may be NULL there: unless capture reads the table again, %s",
+                "column too, the rows may be NULL there. If no new snapshot follows, %s",
                 *(table.name, column, READ_AGAIN),
             )

@@ -67,7 +67,7 @@ class _Followed:
     progress: SnapshotProgress | None
     stored: tuple[Tracking, bytes]  # to notice changes
     pending: list[SinkRecord] = field(default_factory=list)
-    notes_pending: bool = False
+    notes_pending: bool = False  # whether the keys of the pending records must be noted
 
     @property
     def noting(self) -> SnapshotProgress | None:

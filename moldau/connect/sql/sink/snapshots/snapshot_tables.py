@@ -172,7 +172,7 @@ class SnapshotTables:
         try:
             self._drop_finished(progress)
         except self._errors as error:  # the batch is committed, and must not be repeated for this
-            logger.warning("%s drops a table of keys at its next start: %s", self._connector, _first_line(error))
+            logger.warning("%s cannot drop a key table until its next start: %s", self._connector, _first_line(error))
 
     def _drop_finished(self, progress: Mapping[Copy, SnapshotProgress]) -> None:
         with self._db.transaction():
