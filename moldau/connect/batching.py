@@ -1,4 +1,4 @@
-"""For sinks that buffer records across calls of `put`, and for targets that are temporarily unavailable."""
+"""Holds the base class of sinks that buffer records, and the errors for an unavailable target."""
 
 from __future__ import annotations
 
@@ -28,10 +28,14 @@ class TargetUnavailable(MoldauError):
 
 
 class TopicUnavailable(MoldauError):
-    """Ends the run of a sink whose target cannot take some of its topics for now. The worker holds those back."""
+    """Raised when a sink's target cannot accept some of its topics for now.
+
+    It ends the sink's run. The worker then holds back the affected topics.
+    """
 
 
 def _fail(index: int, why: str) -> None:
+    """Raise BadRecords for one record. This is the default of `BatchingSink.reject`."""
     raise BadRecords({index: why})
 
 

@@ -38,9 +38,10 @@ class BadRecords(Exception):
 
 
 class StoredStop(ConfigError):
-    """Raised by a source whose offsets are no longer valid, if a later start might not notice that.
+    """Raised by a source whose offsets are no longer valid, to keep it stopped across restarts.
 
-    The worker stores it with the offsets, and fails each start with it until a user changes them. For internal use.
+    A later start might not notice the problem by itself. The worker therefore stores this error with the offsets, and
+    fails every start until a user changes the offsets. For internal use.
     """
 
 
@@ -70,7 +71,7 @@ class Connector:
     previewing = False
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
-        """Raises BadSettings."""
+        """Parse and check the settings. Raise BadSettings if they are not valid."""
         _require_plain_methods(type(self))
         self.name = name
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), settings, type(self).__name__)
@@ -106,10 +107,13 @@ class Connector:
 
 
 class TaskResource(ABC):
-    """What a source keeps open for as long as its task runs, such as a listening socket and the records it received.
+    """A resource that stays open while a source task runs, such as a listening socket and its queue.
 
-    The worker opens it before it contacts a broker, and passes it to every instance of the source. Thread-safe.
-    Internal, like `open_resource`, `resource` and `wants_commit`: they are for the built-in listeners, and may change.
+    The worker opens the resource before it contacts a broker, and passes it to every instance of the source. It is
+    thread-safe.
+
+    This class, `open_resource`, `resource` and `wants_commit` are internal. They serve the built-in listeners and may
+    change.
     """
 
     is_paused: Callable[[], bool] = staticmethod(lambda: False)  # set by the worker
@@ -117,19 +121,19 @@ class TaskResource(ABC):
     @property
     @abstractmethod
     def holds_records(self) -> bool:
-        """After `drain`, the task keeps polling and committing until this is False."""
+        """Whether uncommitted records remain. After `drain`, the task runs until this is False."""
 
     @abstractmethod
     def drain(self) -> None:
-        """The task is stopping: accept nothing new. Must not block, and may be called again."""
+        """Stop accepting input, because the task is stopping. It must not block, and may be called again."""
 
     @abstractmethod
     def await_drained(self) -> None:
-        """After `drain`, wait briefly until it holds a record or none can arrive."""
+        """Wait briefly after `drain`, until a record is available or no more records can arrive."""
 
     @abstractmethod
     def close(self) -> None:
-        """Release everything, committed or not. May be called again."""
+        """Release everything, including uncommitted records. It may be called more than once."""
 
 
 class SourceConnector(Connector, ABC):
@@ -175,8 +179,8 @@ class SourceConnector(Connector, ABC):
     gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
     prefers_bulk = False
     loss_events: ClassVar[Mapping[str, str]] = {}  # the counters of input that is not stored, each with its cause
-    wait_reason = ""  # for internal use: what a read waits for. It is shown if it stays the same, or `poll` hangs
-    began_without_input = False  # for internal use: nothing matched its settings, which may be mistyped
+    wait_reason = ""  # internal: what a read waits for. Shown if it does not change or if `poll` hangs.
+    began_without_input = False  # internal: no input matched the settings, which may be mistyped
     gives_log_keys = False  # a key names only a file or sender, so sinks must not use it as the record's id
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
@@ -208,7 +212,7 @@ class SourceConnector(Connector, ABC):
 
     @property
     def unreadable_inputs(self) -> Sequence[str]:
-        """A sentence for each input that the source skips until it can be read.
+        """A message for each input that the source currently skips because it cannot be read.
 
         For internal use.
         """
@@ -216,7 +220,7 @@ class SourceConnector(Connector, ABC):
 
     @property
     def stop_scope(self) -> str:
-        """Names the system that the source reads. A `StoredStop` applies only while this stays the same.
+        """The name of the system that the source reads. A `StoredStop` applies only until this name changes.
 
         For internal use.
         """
@@ -224,7 +228,7 @@ class SourceConnector(Connector, ABC):
 
     @property
     def starts_anew_after_stop(self) -> bool:
-        """Whether the worker answers a `StoredStop` of an earlier run by starting the source without positions.
+        """Whether the worker starts the source without positions if an earlier run raised `StoredStop`.
 
         For internal use.
         """
@@ -248,7 +252,7 @@ class SourceConnector(Connector, ABC):
 
     @property
     def split_topic(self) -> str | None:
-        """The topic of a source that keeps its records within `record_bytes`, or None if it cannot do that.
+        """The topic that this source writes to, if it can split its records to fit `record_bytes`; otherwise None.
 
         For internal use.
         """
@@ -335,10 +339,11 @@ class SinkConnector(Connector, ABC):
     has_dead_letter_topic = False  # whether the records that it skips are kept
     reads_one_topic = False  # whether a partition and an offset identify a record
     topic_ids: Mapping[str, str] = {}
-    has_several_topics = False  # in its assignment, so that waiting for one would hold up the others
-    report_retry: Callable[[str], None] = staticmethod(lambda _why: None)  # for an error that one call retries itself
-    suspect_topics: Collection[str] = ()  # those that are tried again after a failure, while the others wait
-    # Called with a stored offset that has another topic's id. It raises if this topic has the same records.
+    has_several_topics = False  # whether several topics are assigned, so that waiting for one would delay the others
+    report_retry: Callable[[str], None] = staticmethod(lambda _why: None)  # reports an error that the sink retries
+    suspect_topics: Collection[str] = ()  # the topics that are retried after a failure, while the others wait
+    # The sink calls this if a stored offset has a different topic id. It raises if the topic still has the same
+    # records.
     require_new_topic: Callable[[TopicPartition, int], None] = staticmethod(lambda _place, _offset: None)
 
     @property
@@ -383,7 +388,7 @@ class SinkConnector(Connector, ABC):
         return {}
 
     def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
-        """Change the offsets in the target, when a user alters or resets those of the stopped sink.
+        """Change the offsets in the target, when a user alters or resets the offsets of the stopped sink.
 
         Implement it only if the sink stores offsets in the target. The worker calls it between `start` and `stop`,
         after it has changed the consumer group's offsets. If it raises, the user has to repeat the request.
@@ -454,7 +459,7 @@ class SinkConnector(Connector, ABC):
 
 
 def _nothing_pending() -> None:
-    """Nothing is pending after a synchronous `put`."""
+    """Do nothing. The default `begin_put` returns this function, because its write has already ended."""
 
 
 _METHODS = (
@@ -464,7 +469,10 @@ _METHODS = (
 
 
 def _require_plain_methods(kind: type[Connector]) -> None:
-    """Nothing would await an `async def put`, and its records would be committed as written. Raises BadSettings."""
+    """Raise BadSettings if a connector class defines one of the connector methods as async.
+
+    The worker would never await an `async def put`, and would commit its records as if they were written.
+    """
     our_bases = [base for base in kind.__mro__ if base.__module__.startswith("moldau.")]
     for name in _METHODS:
         if any(name in vars(base) for base in our_bases):
@@ -475,6 +483,9 @@ def _require_plain_methods(kind: type[Connector]) -> None:
 
 
 def stop_unstarted(connector: Connector) -> None:
-    """Stop an instance that was never started, whose `stop` may use attributes that only `start` sets."""
+    """Stop a connector that was never started.
+
+    AttributeError is ignored, because `stop` may use attributes that only `start` sets.
+    """
     with suppress(AttributeError):
         connector.stop()

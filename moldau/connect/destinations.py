@@ -1,4 +1,4 @@
-"""What a source can ask the worker about the topics that it writes to."""
+"""Defines the interface through which a source asks the worker about the topics that it writes to."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ if TYPE_CHECKING:
 
 
 class Destinations:
-    """Without a worker, no transform renames a topic and all topics are new."""
+    """Answers a source's questions about the topics that it writes to.
+
+    This base class gives the answers that apply without a worker: no topic is renamed, and all topics are new.
+    """
 
     def connection(self) -> Connection | None:
         """Return the worker's connection to its cluster."""
         return None
 
     def route(self, topic: str) -> str:
-        """Return the name that the connector's routers give a topic, as far as it depends only on that name."""
+        """Return a topic's name after the routing transforms that depend only on the name."""
         return topic
 
     def passes_tombstones(self, topic: str) -> bool:
@@ -26,18 +29,18 @@ class Destinations:
         return True
 
     def partition_counts(self, topics: Collection[str]) -> dict[str, int]:
-        """Return how many partitions the topics that `route` names have, by the given names.
+        """Return the partition count of each routed topic, keyed by its name before routing.
 
-        Those that are not known to exist yet are left out. A count stays the same until the task is started again.
+        Topics that are not known to exist yet are left out. A count stays the same until the task restarts.
         """
         return dict.fromkeys(topics, 1)
 
     def is_compacted(self, topic: str) -> bool:
-        """Return whether the topic that `route` names is known to be compacted."""
+        """Return whether the topic to which `topic` is routed is known to be compacted."""
         del topic
         return False
 
     def has_records(self, topic: str) -> bool:
-        """Return whether a record was ever written to the topic that `route` names."""
+        """Return whether a record was ever written to the topic to which `topic` is routed."""
         del topic
         return False

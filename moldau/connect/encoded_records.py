@@ -1,4 +1,4 @@
-"""For sources that write the JSON of many values faster than a converter, which takes them one by one."""
+"""Lets a source encode its values as JSON in bulk, which is faster than calling a converter for each."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from moldau.connect.records import SameKeyRecords
 
 
 class EncodedSameKeyRecords(SameKeyRecords):
-    """The key and the values are already the bytes that `SourceConnector.converters` would write."""
+    """Records with a common key, already encoded as `SourceConnector.converters` would encode them."""
 
     __slots__ = ("plain_key",)
 
@@ -23,7 +23,7 @@ class EncodedSameKeyRecords(SameKeyRecords):
 
 
 class JsonValues(Sequence[msgspec.Raw]):
-    """Values that are held as JSON, for the transforms that can work on it."""
+    """A sequence of JSON-encoded values, for transforms that can work without decoding them."""
 
     __slots__ = ("utf8",)
 
@@ -47,7 +47,7 @@ class JsonValues(Sequence[msgspec.Raw]):
 
 
 def writes_plain_json(converters: tuple[Converter, Converter] | None) -> bool:
-    """Whether values become JSON without schemas, and keys need no registry. Pass `SourceConnector.converters`."""
+    """Return whether a source's converters write values as schemaless JSON, and keys without a registry."""
     if converters is None or converters[0].fixed_schemas:
         return False
     return type(converters[1]) is JsonConverter and not converters[1].schemas
@@ -56,6 +56,9 @@ def writes_plain_json(converters: tuple[Converter, Converter] | None) -> bool:
 def encoded_same_key(
     converters: tuple[Converter, Converter] | None, topic: str, key: str, values: Sequence[bytes]
 ) -> EncodedSameKeyRecords:
-    """Records of JSON values, if `writes_plain_json`. Raises ConversionFailed for the key."""
+    """Return records with a common key, for values that are already encoded as JSON.
+
+    Call it only if `writes_plain_json` is true. Raise ConversionFailed if the key cannot be encoded.
+    """
     assert converters is not None
     return EncodedSameKeyRecords(topic, converters[0].for_topic(topic).encode(key, None), values, key)

@@ -1,4 +1,7 @@
-"""Reads when a file was created. That tells it from a deleted file whose inode number it was given."""
+"""Reads the birth (creation) time of a file.
+
+The birth time distinguishes a new file from a deleted file that had the same inode number.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,10 @@ _statx = getattr(ctypes.CDLL(None), "statx", None)
 
 
 def birth_time_us(file: int | str) -> int | None:
-    """Return the birth time of a descriptor or a path, or None if it is missing or its file system has none."""
+    """Return a file's creation time in microseconds, given its descriptor or path.
+
+    Return None if the file is missing or its file system does not record that time.
+    """
     if _statx is None:
         with suppress(OSError):
             return int(getattr(os.stat(file), "st_birthtime", 0) * 1_000_000) or None

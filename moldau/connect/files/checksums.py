@@ -1,10 +1,7 @@
-"""A checksum of all that was read shows whether any row of a plain data file has changed.
+"""Detects changes anywhere in a data file, with a checksum of all bytes that were read from it.
 
-A changed file is read again from its beginning, unless it only has further rows. While a file above 1 MiB keeps
-growing, the source waits 20 ms for each MB of the file between two comparisons.
-
-Implementation:
-A log only grows, so its head and its last line identify it. An export can differ from the previous one in any row.
+A log only grows, so its first bytes and its last line identify it. An exported data file can differ from the previous
+export in any row, and is then read again from its beginning.
 """
 
 from __future__ import annotations
@@ -17,19 +14,23 @@ from moldau.connect.files.file_system import FileStat, LogFiles
 from moldau.connect.files.positions import LineBlock
 
 _READ_BYTES = 1 << 20
-# Comparing a larger file each time that it grows would take quadratic time. The pause is some twenty comparisons long.
+# Verifying a large file each time that it grows would take quadratic time. Above _SMALL_BYTES, each verification is
+# therefore followed by a pause that is about twenty times as long.
 _SMALL_BYTES, _PAUSE_NS_PER_BYTE = 1 << 20, 20
 
 
 class Checksum(NamedTuple):
-    """The CRC of a generation's first `length` bytes. They may reach beyond its stored position."""
+    """The CRC of a file's first `length` bytes. `length` may be beyond the stored read position."""
 
     length: int
     crc: int
 
 
 class ContentChecksums:
-    """The checksums by generation. Methods that take a descriptor raise OSError."""
+    """Keeps a checksum of the bytes that were read from each file generation.
+
+    Methods that take a descriptor may raise OSError.
+    """
 
     def __init__(self, stored: Mapping[str, Checksum]) -> None:
         self.by_generation = dict(stored)
@@ -44,7 +45,11 @@ class ContentChecksums:
             self.by_generation[block.generation] = Checksum(end, zlib.crc32(unsummed, crc))
 
     def matches(self, generation: str, files: LogFiles, handle: int, stat: FileStat) -> bool:
-        """Return whether a file begins with all that was read from the generation, as far as that is known."""
+        """Return False if the checksum shows that a file differs from what was read from a generation.
+
+        The comparison is skipped if the file is unchanged or too short, or if it is large and was verified a moment
+        ago.
+        """
         checksum, verified = self.by_generation.get(generation), self._verified.get(generation)
         if checksum is None or stat == verified or stat.size < checksum.length:
             return True
@@ -61,12 +66,13 @@ class ContentChecksums:
 
 
 def _has_just_grown(stat: FileStat, verified: FileStat) -> bool:
+    """Return whether a large file has grown so soon after its verification that the next one can wait."""
     is_recent = 0 <= stat.modified_ns - verified.modified_ns < verified.size * _PAUSE_NS_PER_BYTE
     return is_recent and verified.id == stat.id and stat.size > verified.size > _SMALL_BYTES
 
 
 def crc_up_to(files: LogFiles, handle: int, checksum: Checksum, end: int) -> int:
-    """Return the CRC of a file's first `end` bytes, given the checksum of fewer."""
+    """Return the CRC of a file's first `end` bytes, continuing from the `checksum` of a shorter prefix."""
     crc = checksum.crc
     for start in range(checksum.length, end, _READ_BYTES):
         crc = zlib.crc32(files.pread(handle, min(_READ_BYTES, end - start), start), crc)

@@ -1,4 +1,4 @@
-"""The file system interface of the follower, its real implementation, and detection of non-text files."""
+"""Defines the file system interface for following files, implements it, and detects non-text files."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class FileStat(NamedTuple):
 
 
 class LogFiles(Protocol):
-    """The calls a follower makes. They raise OSError if a file is missing or unreadable."""
+    """The file system calls for following files. They raise OSError if a file is missing or unreadable."""
 
     def list(self, path: str) -> list[str]: ...
     def stat(self, path: str) -> FileStat: ...
@@ -53,15 +53,15 @@ class LogFiles(Protocol):
 
 
 class OsLogFiles:
-    """The operating system's files."""
+    """Implements `LogFiles` with the operating system's calls."""
 
     def list(self, path: str) -> list[str]:
         return sorted(os.listdir(path))
 
     def stat(self, path: str) -> FileStat:
-        found = file_stat(os.stat(path))
+        status = file_stat(os.stat(path))
         # Links to files are followed, links to directories are not: they may form a cycle.
-        return found._replace(kind="other") if found.kind == "directory" and os.path.islink(path) else found
+        return status._replace(kind="other") if status.kind == "directory" and os.path.islink(path) else status
 
     def open(self, path: str) -> int:
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
@@ -76,15 +76,15 @@ class OsLogFiles:
         os.close(handle)
 
     def resolve(self, path: str) -> str:
-        """The path without symbolic links."""
+        """Return the path with all symbolic links resolved."""
         return os.path.realpath(path)
 
     def is_deleted(self, handle: int) -> bool:
-        """Whether an open file has no name left."""
+        """Return whether an open file has been deleted."""
         return os.fstat(handle).st_nlink == 0
 
     def data_start(self, handle: int) -> int:
-        """Where the hole at the start of a sparse file ends; 0 if the file system cannot tell."""
+        """Return the offset after the hole at the start of a sparse file, or 0 if it cannot be determined."""
         try:
             return os.lseek(handle, 0, os.SEEK_DATA)
         except OSError as error:
@@ -102,12 +102,12 @@ def open_file(files: LogFiles, path: str) -> Iterator[int]:
 
 
 def resolved(files: LogFiles, path: str) -> str:
-    """The path without symbolic links, if these files have any."""
+    """Return the path with symbolic links resolved. In a simulated file system, return it unchanged."""
     return files.resolve(path) if isinstance(files, OsLogFiles) else path
 
 
 def is_folder(files: LogFiles, path: str) -> bool:
-    """Whether it is a folder or a symbolic link to one."""
+    """Return whether a path is a folder or a symbolic link to a folder."""
     try:
         return files.stat(resolved(files, path)).kind == "directory"
     except OSError:
@@ -115,7 +115,7 @@ def is_folder(files: LogFiles, path: str) -> bool:
 
 
 def why_not_text(data: bytes) -> str | None:
-    """Why a file that begins like this is not followed; None if it is."""
+    """Return "compressed" or "binary" if a file that begins with `data` is not text, or None if it is text."""
     if data.startswith(_COMPRESSED_HEADS):
         return "compressed"
     if b"\0" not in data[:SAMPLE_BYTES]:
@@ -126,6 +126,6 @@ def why_not_text(data: bytes) -> str | None:
     return "binary" if controls > sample.count(b"\n") and controls * 20 > len(sample) else None
 
 
-def file_stat(found: os.stat_result) -> FileStat:
-    kind = "file" if stat.S_ISREG(found.st_mode) else "directory" if stat.S_ISDIR(found.st_mode) else "other"
-    return FileStat(found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, kind)
+def file_stat(status: os.stat_result) -> FileStat:
+    kind = "file" if stat.S_ISREG(status.st_mode) else "directory" if stat.S_ISDIR(status.st_mode) else "other"
+    return FileStat(status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, kind)

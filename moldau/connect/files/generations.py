@@ -1,4 +1,4 @@
-"""The stored positions, and whether a file holds the content that one of them was read from.
+"""Keeps the read position of each file generation, and checks whether a file holds a given generation.
 
 A generation is one file's content from its first byte on: a rename does not end it, a truncation does. Its name is
 `device-inode-headlength-headcrc`, fixed when its first line is read, plus `-N` if that name was already taken.
@@ -17,30 +17,36 @@ from moldau.connect.files.file_system import FileId, LogFiles
 from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition
 
 HEAD_BYTES = 1024
-SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rotation has
-_CLOCK_ERROR_MS = 2000  # of a file's modification time
+SHORTEST_HEAD = 128  # bytes; a shorter head may be just a header that every rotated file has
+_CLOCK_ERROR_MS = 2000  # the tolerance for a file's modification time
 
 
 class ReadHistory(NamedTuple):
-    """What earlier followers have read, by generation. A follower keeps the last three up to date."""
+    """The read state that earlier runs have stored, by generation.
+
+    The follower updates `checksums`, `births` and `modified_ms` in place.
+    """
 
     positions: Mapping[str, FilePosition]
-    closed: Collection[str] = ()  # their absence needs no warning
+    closed: Collection[str] = ()  # generations whose absence needs no warning
     ran_ms: int | None = None  # when a follower is known to have run; later rotations are read
-    checksums: ContentChecksums | None = None  # for files that may be written again: all that was read must be equal
-    births: dict[str, int] | None = None  # the birth time of the file in which each began
-    modified_ms: dict[str, int] | None = None  # that file's time when the first line was read
+    checksums: ContentChecksums | None = None  # only for data files, which may be rewritten in any row
+    births: dict[str, int] | None = None  # the birth time of each generation's original file
+    modified_ms: dict[str, int] | None = None  # the file's modification time at the first read
 
 
 class FileGenerations:
-    """Positions by generation. Only the `most` generations of a key that were read last are kept."""
+    """Keeps the read position of each generation, and recognizes the files that hold it.
+
+    For each log, only the `most` generations that were read last are kept.
+    """
 
     def __init__(self, files: LogFiles, most: int, history: ReadHistory) -> None:
         self.positions: dict[str, FilePosition] = {}
-        self.by_key: dict[str, dict[str, None]] = {}  # the one that was read last comes last
+        self.by_key: dict[str, dict[str, None]] = {}  # each log's generations, the most recently read last
         self._forgotten: list[tuple[str, str]] = []  # (key, generation)
         self.closed: set[str] = set()  # gone after they were read to their end, or after the loss was reported
-        self._closed_changes: set[str] = set()  # those whose stored position does not say that correctly yet
+        self._closed_changes: set[str] = set()  # generations whose `closed` flag has yet to be stored
         self._by_inode: dict[str, dict[str, None]] = {}
         self.files = files
         self._most = most
@@ -52,7 +58,7 @@ class FileGenerations:
         self.closed.update(history.closed)
 
     def new_name(self, file_id: FileId, head: bytes) -> str:
-        """The name of a generation that begins with `head`."""
+        """Return an unused name for a new generation, built from the file's id and its first bytes."""
         first = name = f"{file_id[0]:x}-{file_id[1]:x}-{len(head)}-{zlib.crc32(head):08x}"
         number = 0
         while name in self.positions:  # a truncated file can begin with the same header again
@@ -70,7 +76,7 @@ class FileGenerations:
             self._births[generation] = birth_us
 
     def has_reused_inode(self, generation: str, file: int | str) -> bool:
-        """Return whether the file that has a generation's inode number is known to be a later one."""
+        """Return whether a file's birth time shows that it only reuses the inode of a generation's original file."""
         if self._births is None or (birth_us := birth_time_us(file)) is None:
             return False
         if generation in self._births:
@@ -78,9 +84,10 @@ class FileGenerations:
         return birth_us // 1000 > self.positions[generation].seen_ms  # older offsets have no birth time
 
     def was_truncated(self, generation: str, path: str, file_id: FileId, *, surely: bool = False) -> bool:
-        """Return whether a generation has a successor, although the file in which it began is still the log.
+        """Return whether the log at `path` was truncated in place after `generation` was read from it.
 
-        That is sure if the successor began in the same file, and likely if it was written after the last read.
+        The truncation is certain if a later generation began in the same inode. It is likely if a later generation was
+        written after the last read. `surely` accepts only the certain case.
         """
         times, position = self.modified_ms, self.positions[generation]
         if path != position.key or generation not in times or file_id != inode_of(generation):
@@ -90,16 +97,19 @@ class FileGenerations:
         return is_evident and not self.has_reused_inode(generation, path)
 
     def of_inode(self, file_id: FileId) -> list[str]:
-        """The generations that began in this inode, the newest first."""
+        """Return the generations that began in this inode, newest first."""
         return list(reversed(self._by_inode.get(f"{file_id[0]:x}-{file_id[1]:x}", {})))
 
     def is_in(self, generation: str, handle: int) -> bool:
-        """Whether a file has the generation's head, and its last line at the same place."""
+        """Return whether an open file holds a generation: its first bytes and the last line read must match."""
         position = self.positions.get(generation)
         return position is not None and self.matches(generation, position, handle)
 
     def held_by(self, generations: Iterable[str], handle: int) -> list[str]:
-        """Return those of these generations that a file holds. One pass over a gzip file rules out the others."""
+        """Return the generations among `generations` that an open file holds.
+
+        Their last lines are first checked in file order, so that one pass over a gzip file rules out the mismatches.
+        """
         head = self.files.pread(handle, HEAD_BYTES, 0)
         alike = {name: self.positions[name] for name in generations if has_head(name, head)}
         by_start = sorted(alike, key=lambda name: alike[name].start)
@@ -107,7 +117,7 @@ class FileGenerations:
         return [name for name in alike if name in likely and self.is_in(name, handle)]
 
     def matches(self, generation: str, position: FilePosition, handle: int) -> bool:
-        """`is_in` for a given position."""
+        """Return whether an open file has a generation's first bytes, the line at `position`, and its checksum."""
         if not has_head(generation, self.files.pread(handle, HEAD_BYTES, 0)):
             return False
         if not self._has_line(position, handle) or not self.files.pread(handle, 1, max(0, position.end - 1)):
@@ -115,22 +125,28 @@ class FileGenerations:
         return self._has_content(generation, position, handle)
 
     def _has_line(self, position: FilePosition, handle: int) -> bool:
+        """Return whether an open file has the line that `position` describes, at the same offset."""
         line = self.files.pread(handle, min(position.end - position.start, CHECKSUM_BYTES), position.start)
         return zlib.crc32(line) == position.check
 
     def _has_content(self, generation: str, position: FilePosition, handle: int) -> bool:
+        """Return whether a data file still has all content that was read from a generation.
+
+        Always return True for logs, which have no content checksums.
+        """
         if self.checksums is None:
             return True
         stat = self.files.fstat(handle)
         if generation in self.closed and generation != next(reversed(self.by_key[position.key])):
             with suppress(OSError):
-                if self.files.stat(position.key).id == stat.id:  # an export that undoes a change is news, too
+                if self.files.stat(position.key).id == stat.id:  # an export that reverts a change is read again
                     return False
         if stat.id == inode_of(generation) and stat.modified_ns // 1_000_000 < position.seen_ms - _CLOCK_ERROR_MS:
             return True
         return self.checksums.matches(generation, self.files, handle, stat)
 
     def remember(self, generation: str, position: FilePosition) -> None:
+        """Record a generation's latest position, and forget the log's oldest generation if there are too many."""
         self.positions[generation] = position
         self.closed.discard(generation)
         self._by_inode.setdefault(_inode_of(generation), {})[generation] = None
@@ -141,22 +157,25 @@ class FileGenerations:
             self.forget(next(iter(names)))
 
     def set_closed(self, generation: str, *, closed: bool) -> None:
-        """Note that a generation's absence needs no warning, or that its file is back."""
+        """Mark a generation as closed or as open again. No loss is reported for a closed generation."""
         if generation in self.positions and closed != (generation in self.closed):
             self.closed ^= {generation}
             self._closed_changes.add(generation)
 
     def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, FilePosition, bool]]:
+        """Return and clear the changes of the `closed` flag. Generations in `busy` are kept for a later call."""
         names = sorted(name for name in self._closed_changes if name not in busy)
         self._closed_changes.difference_update(names)
         return [(name, self.positions[name], name in self.closed) for name in names]
 
     def take_forgotten(self, busy: Collection[str]) -> list[tuple[str, str]]:
+        """Return and clear the forgotten (key, generation) pairs. Generations in `busy` are kept for later."""
         taken = [(key, name) for key, name in self._forgotten if name not in busy]
         self._forgotten = [(key, name) for key, name in self._forgotten if name in busy]
         return taken
 
     def forget(self, generation: str) -> None:
+        """Drop all state of a generation, and queue the deletion of its stored position."""
         self.closed.discard(generation)
         self._closed_changes.discard(generation)
         key = self.positions.pop(generation).key
@@ -173,7 +192,7 @@ class FileGenerations:
 
 
 def inode_of(generation: str) -> FileId | None:
-    """The file in which a generation began."""
+    """Return the device and inode in a generation's name, or None if the name is malformed."""
     try:
         device, inode = generation.split("-")[:2]
         return int(device, 16), int(inode, 16)
@@ -182,17 +201,21 @@ def inode_of(generation: str) -> FileId | None:
 
 
 def has_head(generation: str, head: bytes) -> bool:
-    """Whether a file that begins with `head` begins like the generation."""
+    """Return whether a file's first bytes, `head`, match the CRC in a generation's name."""
     length, check = head_of(generation)
     return zlib.crc32(head[:length]) == check
 
 
 def _inode_of(generation: str) -> str:
+    """Return the `device-inode` prefix of a generation's name."""
     return "-".join(generation.split("-")[:2])
 
 
 def head_of(generation: str) -> tuple[int, int]:
-    """(length, CRC) of its head; a name of another form matches no file."""
+    """Return the length and CRC of a generation's first bytes, as recorded in its name.
+
+    For a malformed name, return values that match no file.
+    """
     parts = generation.split("-")
     try:
         return int(parts[2]), int(parts[3], 16)

@@ -25,7 +25,7 @@ _SHORTEST = 18
 
 
 class GzipSummary(NamedTuple):
-    """The content's first bytes, and from the gzip trailer its CRC and its length modulo LENGTH_MODULUS."""
+    """The first uncompressed bytes of a gzip file, and the CRC and length (modulo 2**32) in its trailer."""
 
     head: bytes
     crc: int
@@ -38,7 +38,10 @@ def has_other_compression(path: str) -> bool:
 
 
 def peek_gzip(files: LogFiles, path: str) -> GzipSummary:
-    """Read the head and trailer only. Raises OSError, also for a file that is visibly not a complete gzip file."""
+    """Return a gzip file's first bytes, CRC and length without decompressing all of it.
+
+    Raise OSError if the file is unreadable or obviously incomplete.
+    """
     with open_file(files, path) as handle:
         size = files.fstat(handle).size
         if size < _SHORTEST:
@@ -48,9 +51,10 @@ def peek_gzip(files: LogFiles, path: str) -> GzipSummary:
 
 
 def copied_ns(files: LogFiles, path: str, stat: FileStat) -> int:
-    """Return when a copy was made. logrotate gives a compressed one the time of the original's last write.
+    """Return the time in nanoseconds at which a rotated copy of a log was made.
 
-    The gzip header has the second of the copying, and the birth time may have the fraction.
+    logrotate gives a compressed copy the modification time of the original. The real time is then taken from the gzip
+    header, which has whole seconds, and refined with the file's birth time.
     """
     if path.endswith(GZIP):
         with suppress(OSError), open_file(files, path) as handle:
@@ -60,7 +64,7 @@ def copied_ns(files: LogFiles, path: str, stat: FileStat) -> int:
 
 
 class GzipFiles:
-    """A file system view in which .gz files have the size and bytes of their content."""
+    """A view of a file system in which open .gz files appear uncompressed."""
 
     def __init__(self, files: LogFiles) -> None:
         self._files = files
@@ -74,10 +78,13 @@ class GzipFiles:
         return handle
 
     def fstat(self, handle: int) -> FileStat:
-        """Decompresses a gzip file once to find its size. Raises OSError if it is incomplete."""
-        found = self._fstat(handle)
+        """Return an open file's stat, with the uncompressed size for a gzip file.
+
+        A gzip file is decompressed once to find that size. Raise OSError if it is incomplete.
+        """
+        stat = self._fstat(handle)
         content = self._contents.get(handle)
-        return found if content is None else found._replace(size=content.size())
+        return stat if content is None else stat._replace(size=content.size())
 
     def pread(self, handle: int, size: int, position: int) -> bytes:
         content = self._contents.get(handle)
@@ -89,6 +96,8 @@ class GzipFiles:
 
 
 class _GzipReader:
+    """Reads the uncompressed content of one open gzip file at any offset."""
+
     def __init__(self, files: LogFiles, handle: int, path: str) -> None:
         self._files = files
         self._handle = handle
@@ -117,11 +126,14 @@ class _GzipReader:
         self._start = 0  # where in the content `_kept` begins
         self._kept = b""
         self._input = b""
-        self._more = False  # whether the decoder may have more without more input
+        self._more = False  # whether the decoder may have output left from its last input
         self._decoder = zlib.decompressobj(_WINDOW)
 
     def _advance(self, keep_from: int) -> bool:
-        """Decompress another piece and drop what precedes `keep_from`. False at the end. Raises OSError."""
+        """Decompress the next piece into the buffer, and drop the buffered bytes before offset `keep_from`.
+
+        Return False at the end of the file. Raise OSError if the file is damaged or incomplete.
+        """
         if not self._input and not self._more:
             self._input = self._files.pread(self._handle, _READ, self._read)
             self._read += len(self._input)

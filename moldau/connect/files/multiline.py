@@ -1,8 +1,8 @@
 """Splits blocks into record values: single lines, or multiline events such as a log line with its traceback.
 
-An event is a line that `begins` accepts, plus the lines up to the next one. A file's last event may continue, so it
-is held back until the next one begins, also in the file that follows a rotation, or `wait_ms` has passed. Its position
-is not stored meanwhile, so a restart reads it again.
+An event is a line that `begins` accepts, plus all lines before the next such line. A file's last event may still grow,
+so it is held back until the next event begins or `wait_ms` has passed. After a rotation, the next event may be in the
+new file. The position of a held event is not stored, so a restart reads the event again.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from moldau.connect.records import Texts
 
 
 def lines_of(block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
-    """The lines, in pieces of at most `most`."""
+    """Split a block into pieces of at most `most` lines, and yield each piece with its lines."""
     if block.is_utf8:  # the usual case, which needs no decoding
         for piece, lines in block.pieces(most):
             yield piece, Texts(lines)
@@ -31,7 +31,10 @@ def lines_of(block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[
 def joined_lines(
     block: LineBlock, lines: Sequence[str], starts: Sequence[int], most: int
 ) -> Iterator[tuple[LineBlock, list[str]]]:
-    """The events that begin at the lines `starts` of the block, in pieces of at most `most`."""
+    """Join a block's lines into multiline events, which begin at the line indexes in `starts`.
+
+    Yield at most `most` events at a time, together with the piece of the block that they cover.
+    """
     starts = [*starts, len(lines)]
     for first in range(0, len(starts) - 1, most):
         bounds = starts[first : first + most + 1]
@@ -42,7 +45,7 @@ def joined_lines(
 class Assembler(ABC):
     """Joins lines into events, and holds back each file's last event while it may continue.
 
-    An event is ended once it has `most_bytes`, and `too_long` gets its key.
+    An event that reaches `most_bytes` is ended early, and `too_long` is called with the file's key.
     """
 
     def __init__(self, wait_ms: int, most_bytes: int, too_long: Callable[[str], None]) -> None:
@@ -63,11 +66,11 @@ class Assembler(ABC):
 
     @abstractmethod
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
-        """The complete events, including what was held back before them."""
+        """Add a block, and return the blocks whose events are now complete. Hold back an unfinished last event."""
 
     @abstractmethod
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
-        """The events, in pieces of at most `most`."""
+        """Split a block into pieces of at most `most` events, and yield each piece with its events."""
 
     def overdue(self, now_ms: int) -> list[LineBlock]:
         """Release the held events that have not grown for `wait_ms`."""
@@ -75,7 +78,7 @@ class Assembler(ABC):
         return list(map(self._release, late))
 
     def before(self, piece: LineBlock) -> list[LineBlock]:
-        """Release the held events that precede a piece of a long line, which is an event of its own."""
+        """Release the held events that must be sent before `piece`, which is part of an overlong line."""
         return [self._release(piece.generation)] if piece.generation in self._held else []
 
     def _release(self, generation: str) -> LineBlock:
@@ -83,7 +86,10 @@ class Assembler(ABC):
 
 
 class MultilineAssembler(Assembler):
-    """Assembles the multiline events of all followed files. `has_ended` tells that a block's file is complete."""
+    """Joins lines into events that start at each line that `begins` accepts.
+
+    `has_ended` returns whether a block's file was rotated or deleted, and has been read to its end.
+    """
 
     def __init__(
         self,
@@ -99,15 +105,16 @@ class MultilineAssembler(Assembler):
         self._held_by_key: dict[str, list[str]] = {}  # the generations in `_held`
 
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
-        found = self._release_rotated(block)
+        """Add a block, and return the blocks whose events are now complete. Hold back the last event."""
+        complete = self._release_rotated(block)
         known = 0  # bytes of the held event, whose lines were already matched
         if block.generation in self._held:
             held = self._release(block.generation)
             if held.start + len(held.data) == block.start and held.newline == block.newline:
                 known = last_line_end(held.data, block.feed)
                 block = block._replace(data=held.data + block.data, start=held.start)
-            else:  # its last line had no line end, which was skipped since
-                found.append(held)
+            else:  # the held line's newline arrived late and was skipped, so the blocks are not adjacent
+                complete.append(held)
         new = block._replace(data=block.data[known:], start=block.start + known)
         lines, first = new.texts(), 0 if known else 1
         last = next((number for number in range(len(lines) - 1, first - 1, -1) if self._begins(lines[number])), None)
@@ -116,10 +123,10 @@ class MultilineAssembler(Assembler):
         rest = block._replace(data=block.data[size:], start=block.start + size)
         if len(rest.data) >= self._most_bytes:
             self._too_long(block.key)
-            return [*found, block]
+            return [*complete, block]
         self._held[block.generation] = rest, now_ms
         self._held_by_key.setdefault(block.key, []).append(block.generation)
-        return [*found, done] if size else found
+        return [*complete, done] if size else complete
 
     def before(self, piece: LineBlock) -> list[LineBlock]:
         return self._release_rotated(piece) + super().before(piece)
@@ -130,7 +137,7 @@ class MultilineAssembler(Assembler):
         return joined_lines(block, lines, starts, most)
 
     def _release_rotated(self, block: LineBlock) -> list[LineBlock]:
-        """The last events of the rotations of a block's file, which must precede the block's own events."""
+        """Release the held events of the log's finished rotated files, so that they precede this block."""
         others = [self._held[name][0] for name in self._held_by_key.get(block.key, ()) if name != block.generation]
         return [self._release(held.generation) for held in others if self._has_ended(held)]
 

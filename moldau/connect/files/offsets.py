@@ -1,23 +1,27 @@
-"""The file source stores an offset for each generation of a file, which is its content from the first byte on.
+"""Converts between the file source's read positions and the source offsets that the worker stores.
 
-The source partition is `{"filename": ..., "generation": ...}`, and the offset has the byte `"position"`.
-`"closed": true` marks a generation that no longer exists. The source also resumes from offsets that Kafka Connect
-stored in the same `offset.storage.topic`.
+There is one offset for each generation, which is one file's content from its first byte on:
 
-Implementation:
     {"filename": "/var/log/app.log", "generation": "803-1f4-1024-5f2e..."}
     {"position": 4096, "line": 4000, "check": 2839465, "seen": 1795000000000}
 
-`"closed": true` is added when the content is gone and needs no further warning. A record that spans a rotation moves
-two positions at once, but a batch has one: `"earlier"` then has the other, as JSON, until that is stored itself.
-A CSV file's offset also has its `"header"`. Plain data has `"checksum"`, the CRC of its first `"checked"` bytes.
-`"repeated_hour"` is the time of the file's last line in the hour that repeats at the end of summer time.
-`"modified"` is the file's time when its first line was read: an older rotation with the same lines is another one.
-`"searched"` is the time up to which all files had been found and stored: later rotations are read at the next start.
+An offset may have further fields:
 
-A connector that finds no line at its first start stores {"started": true} and {"seen": ...}, so that the next start
-reads the rotations made since then. With read.from=end it always does, and adds `"skipping": true` until the end of
-each file is stored.
+- `closed` is true if the content is gone and needs no further warning.
+- `earlier` has the positions of older generations as JSON, until they are stored separately. A record that spans a
+  rotation advances two positions at once, but a batch has only one offset.
+- `header` is the header of a CSV file.
+- `checksum` is the CRC of the first `checked` bytes of a data file.
+- `repeated_hour` is the time of the file's last line in the hour that repeats at the end of summer time.
+- `modified` is the file's modification time at its first read. An older file with the same lines is a different
+  generation.
+- `searched` is the time up to which all files were found and stored. The next start reads later rotations.
+
+If the first start finds no lines, it stores {"seen": ...} in the partition {"started": true}. The next start then reads
+the files that were rotated since that time. With read.from=end this offset is always stored, and has `"skipping": true`
+until the end position of every file is stored.
+
+The source can also resume from Kafka Connect's offsets.
 """
 
 from __future__ import annotations
@@ -39,16 +43,17 @@ _Earlier = dict[str, tuple[int, int, int, int]]
 
 
 class LaterHeader(NamedTuple):
-    """A header among the rows of a CSV file, as the text of a file without rows, and the position of its line."""
+    """A further header among the rows of a CSV file: its byte position, and its text in CSV format."""
 
     start: int
     text: str
 
 
 class StoredOffsets:
-    """What earlier runs have stored. `paths` are looked up among Kafka Connect's offsets too."""
+    """The read state that earlier runs have stored in their source offsets."""
 
     def __init__(self, positions: Positions, paths: Sequence[str], now_ms: int) -> None:
+        """Decode the stored offsets. For files in `paths` without one, use Kafka Connect's offset if it exists."""
         self.known: dict[str, FilePosition] = {}
         self.closed: list[str] = []
         self.headers: dict[str, str] = {}
@@ -84,7 +89,7 @@ class StoredOffsets:
                 if isinstance(earlier := at.get("earlier"), str):
                     for name, numbers in msgspec.json.decode(earlier, type=_Earlier).items():
                         implied[name] = FilePosition(key, *numbers)
-        # The positions that a crash has kept from being stored in their own partition.
+        # These positions exist only in an `earlier` field, because a crash came before they were stored separately.
         self.unstored = {
             name: at for name, at in implied.items() if name not in self.known or self.known[name].end < at.end
         }
@@ -96,7 +101,7 @@ class StoredOffsets:
 
 
 def source_offset(generation: str, at: FilePosition) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The source partition and the offset that store a position."""
+    """Return the source partition and the source offset that represent a file position."""
     partition = {"filename": printable(at.key), "generation": generation}
     return partition, {"position": at.end, "line": at.start, "check": at.check, "seen": at.seen_ms}
 
@@ -104,15 +109,20 @@ def source_offset(generation: str, at: FilePosition) -> tuple[dict[str, Any], di
 def batch_at(
     records: Sequence[SourceRecord], generation: str, at: FilePosition, *, closed: bool = False
 ) -> SourceBatch:
+    """Return a batch of records whose offset is the file position `at`."""
     partition, position = source_offset(generation, at)
     return SourceBatch(records, partition, {**position, "closed": True} if closed else position)
 
 
 def batches_at(records: Sequence[SourceRecord], positions: Mapping[str, FilePosition]) -> Iterator[SourceBatch]:
-    """Batches of which the first has the records and moves all `positions`, which are oldest first."""
+    """Yield the batches that store records together with the positions of one or more generations.
+
+    `positions` is ordered oldest first. The first batch has the records and all positions, so that they are committed
+    together. Empty batches then store each position in its own source partition.
+    """
     *names, last = positions
     partition, position = source_offset(last, positions[last])
-    # The order of a file's generations is that of their times.
+    # A restart orders a log's generations by `seen_ms`, so older generations need earlier times.
     earlier = {
         name: positions[name]._replace(seen_ms=min(positions[name].seen_ms, positions[last].seen_ms - age))
         for age, name in enumerate(reversed(names), 1)
@@ -127,7 +137,7 @@ def batches_at(records: Sequence[SourceRecord], positions: Mapping[str, FilePosi
 
 
 def with_content(batch: SourceBatch, headers: Mapping[str, str], checksums: Mapping[str, Checksum]) -> SourceBatch:
-    """The batch, with its generation's header and checksum in its offset."""
+    """Return the batch with its file's CSV header and content checksum added to the offset, if they exist."""
     generation = str(batch.partition.get("generation"))
     header, checksum = headers.get(generation), checksums.get(generation)
     if batch.position is None or not (header or checksum):
@@ -139,7 +149,7 @@ def with_content(batch: SourceBatch, headers: Mapping[str, str], checksums: Mapp
 
 
 def with_later_header(batch: SourceBatch, header_before: Callable[[str, int], LaterHeader | None]) -> SourceBatch:
-    """The batch, with the further header that applies at its offset, if there is one."""
+    """Return the batch with the CSV header that applies at its offset, if the header changed within the file."""
     position = batch.position or {}
     header = header_before(str(batch.partition.get("generation")), int(position.get("position") or 0))
     if header is None:
@@ -149,7 +159,10 @@ def with_later_header(batch: SourceBatch, header_before: Callable[[str, int], La
 
 
 def with_times(batch: SourceBatch, **times: int | None) -> SourceBatch:
-    """The batch, with those of the times that are known in its offset, if that is a file's."""
+    """Return the batch with `times` added to its offset. Times that are None are omitted.
+
+    A batch whose offset is not a file position is returned unchanged.
+    """
     if batch.position is None or "generation" not in batch.partition:
         return batch
     known = {name: time for name, time in times.items() if time is not None}
@@ -157,30 +170,35 @@ def with_times(batch: SourceBatch, **times: int | None) -> SourceBatch:
 
 
 def started_batch(now_ms: int, *, skipping: bool = False) -> SourceBatch:
+    """Return an empty batch that stores the time of the connector's first start."""
     return SourceBatch([], _STARTED, {"seen": now_ms, "skipping": True} if skipping else {"seen": now_ms})
 
 
 def removal_batch(key: str, generation: str) -> SourceBatch:
+    """Return an empty batch that deletes a generation's stored offset."""
     return SourceBatch([], {"filename": printable(key), "generation": generation}, None)
 
 
 def printable(path: str) -> str:
-    """The path as valid text, even if its bytes are not UTF-8."""
+    """Return a path as valid text, in which bytes that are not UTF-8 are escaped."""
     return path.encode(errors="surrogateescape").decode(errors="backslashreplace")
 
 
 def _from_kafka_connect_offset(path: str, end: int, now_ms: int) -> dict[str, FilePosition]:
-    """The position in a file that Kafka Connect has read up to `end`, if it is still that long."""
+    """Convert Kafka Connect's byte offset `end` in a file to `{generation: position}`.
+
+    Return an empty dict if the file is unreadable or shorter than `end`.
+    """
     try:
         with open(path, "rb") as file:
-            found = os.fstat(file.fileno())
+            stat = os.fstat(file.fileno())
             head = file.read(min(end, HEAD_BYTES))
             start = max(0, end - CHECKSUM_BYTES)
             file.seek(start)
             data = file.read(end - start)
     except OSError:
         return {}
-    if not data or found.st_size < end:
+    if not data or stat.st_size < end:
         return {}
-    generation = f"{found.st_dev:x}-{found.st_ino:x}-{len(head)}-{zlib.crc32(head):08x}"
+    generation = f"{stat.st_dev:x}-{stat.st_ino:x}-{len(head)}-{zlib.crc32(head):08x}"
     return {generation: LineBlock(path, generation, data, start).position(now_ms)}

@@ -1,13 +1,7 @@
-"""A value above `record.max.bytes` is split into several records, between words if possible.
+"""Splits values that are too large for one record, between words if possible.
 
-Before that, the parser and all transforms and predicates see the whole line, up to `line.max.bytes`. Without
-transforms, the pieces have parts of the line in `message`, and no parsed fields. The counter is `oversized_lines`.
-
-If the topic's `max.message.bytes` is lower, that limit applies instead and reduces throughput. A worker that may not
-describe the topic's configs finds the limit by retrying with smaller batches.
-
-Implementation:
-Values that would be too large for one record. Sizes are those of JSON, which is never shorter than plain text.
+Sizes are measured as JSON, which is never shorter than plain text. The unsplit values are kept too, because transforms
+and predicates must see the whole line.
 """
 
 from __future__ import annotations
@@ -21,19 +15,22 @@ import msgspec
 MAX_VALUE_BYTES = 900_000  # leaves room for the key and the batch within Kafka's default limit of 1 MB
 WORST_GROWTH = 6  # a control character becomes \u0000
 _BOUNDARY_WITHIN = 256
-# Not the space between two groups of digits.
+# Prefer not to split at a space between two groups of digits, which may be one number.
 _TO_LAST_BOUNDARY = re.compile(r".*(?:[\n\t,<>/]|(?<![0-9 -]) | (?=[^0-9 -]))|.* ", re.DOTALL)
 
 
 def size_of(value: object) -> int:
-    """The bytes that a value takes in a record, at most."""
+    """Return a value's size as JSON, which is the upper bound used for its size in a record."""
     return len(msgspec.json.encode(value))
 
 
 def boundary_before(text: str, end: int) -> int:
-    """Where to split, at or shortly before `end`: between words, so that `Redact` still finds what the text has."""
-    found = _TO_LAST_BOUNDARY.match(text, max(end // 2, end - _BOUNDARY_WITHIN), end)
-    return end if found is None else found.end()
+    """Return a word boundary at or shortly before `end`, or `end` itself if there is none.
+
+    Splitting inside a word could hide a secret from the `Redact` transform.
+    """
+    match = _TO_LAST_BOUNDARY.match(text, max(end // 2, end - _BOUNDARY_WITHIN), end)
+    return end if match is None else match.end()
 
 
 def pieces(text: str, most: int) -> Iterator[str]:
@@ -47,14 +44,16 @@ def pieces(text: str, most: int) -> Iterator[str]:
 
 
 class SplitValues(list[Any]):
-    """The values of a batch in which some are pieces. `whole` are the same values before the split.
+    """The values of a batch in which oversized values were split into pieces.
 
-    Transforms get `whole`, and what they return is split again, into values of at most `most` bytes by `measure`.
-    `own` are the source's fields. `as_json` asks for pieces of the value's JSON instead of its `text_field`.
-    `are_lines` says that the text is the whole line, so it has all that the other fields have.
-
-    A line can be too long even to be read whole. `long_lines` has an id of that line for the index of each value in
-    `whole` that is only a piece of it, so that filters decide once for the line.
+    Attributes:
+        whole: The values before the split. Transforms get these values, and their results are split again.
+        most: The maximum size of a value in bytes, as computed by `measure`.
+        own: The names of the fields that the source adds.
+        as_json: Whether to split a value's JSON instead of its `text_field`.
+        are_lines: Whether the text is the whole line, and so includes the content of all parsed fields.
+        long_lines: A line id for each index in `whole` that is itself only a piece of an overlong line.
+            Filters use the id to decide once for all pieces of the line.
     """
 
     def __init__(

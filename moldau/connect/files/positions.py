@@ -1,9 +1,11 @@
-"""Blocks of lines and their byte positions, and the header that the quickstart's records carry.
+"""Defines blocks of lines and their byte positions in a file.
+
+The quickstart's records carry their position in a header:
 
     moldau.file.position: GENERATION START END
 
-END is after the line terminator. The record's value is the line without its LF or CR LF, and without the byte order
-mark of a file's first line. The length of [START, END) minus the value's tells which of them were there.
+END is the offset after the line terminator. The record's value has no terminator (LF or CR LF) and no byte order mark.
+The difference between END - START and the value's length shows which of them the line had.
 """
 
 from __future__ import annotations
@@ -32,7 +34,10 @@ class FilePosition(NamedTuple):
 
 
 class LineBlock(NamedTuple):
-    """Bytes of one generation, from `start` on: whole lines, or a piece of one that is too long or has no end yet."""
+    """Consecutive bytes of one file, beginning at offset `start`.
+
+    A block has either whole lines, or a piece of a line that is too long or not yet terminated.
+    """
 
     key: str
     generation: str
@@ -50,7 +55,10 @@ class LineBlock(NamedTuple):
         return self.newline.encode(self.encoding)
 
     def lines(self) -> list[Line]:
-        """The lines with their positions. Lines of UTF-8 files keep their bytes, valid or not; others become UTF-8."""
+        """Return each line as (text, start, end).
+
+        Lines of UTF-8 files keep their bytes, even invalid ones. Other encodings are converted to UTF-8.
+        """
         if self.encoding != "utf-8" or self.newline != "\n":
             return self._decoded_lines()
         *whole, rest = self.data.split(b"\n")
@@ -68,6 +76,7 @@ class LineBlock(NamedTuple):
         return lines
 
     def _decoded_lines(self) -> list[Line]:
+        """Return each line as (text, start, end), with the text converted to UTF-8."""
         lines: list[Line] = []
         start, feed = 0, self.feed
         for text in self.texts():
@@ -77,7 +86,7 @@ class LineBlock(NamedTuple):
         return lines
 
     def texts(self) -> list[str]:
-        """The lines as text. Undecodable bytes are escaped: \\xe4."""
+        """Return the decoded lines. Bytes that cannot be decoded are escaped with a backslash."""
         text = self.data.decode(self.encoding, "backslashreplace")
         if self.start == 0:
             text = text.removeprefix("\ufeff")
@@ -88,7 +97,7 @@ class LineBlock(NamedTuple):
 
     @property
     def is_utf8(self) -> bool:
-        """Whether the lines are text in UTF-8 that end with line feeds."""
+        """Whether the block is valid UTF-8 and its lines end with line feeds."""
         if self.encoding != "utf-8" or self.newline != "\n":
             return False
         try:
@@ -97,20 +106,20 @@ class LineBlock(NamedTuple):
             return False
 
     def pieces(self, most: int) -> Iterator[tuple[LineBlock, list[bytes]]]:
-        """The undecoded lines of a UTF-8 block, in pieces of at most `most`."""
+        """Split a UTF-8 block into pieces of at most `most` lines, and yield each with its undecoded lines."""
         lines = self.data.split(b"\n")
         if not lines[-1]:
             lines.pop()
         start = 0
         for first in range(0, len(lines), most):
-            some = lines[first : first + most]
-            end = start + sum(map(len, some)) + len(some)
+            piece_lines = lines[first : first + most]
+            end = start + sum(map(len, piece_lines)) + len(piece_lines)
             piece = self._replace(data=self.data[start:end], start=self.start + start)
             if piece.start == 0:
-                some[0] = some[0].removeprefix(codecs.BOM_UTF8)
+                piece_lines[0] = piece_lines[0].removeprefix(codecs.BOM_UTF8)
             if b"\r" in piece.data:
-                some = [line.removesuffix(b"\r") for line in some]
-            yield piece, some
+                piece_lines = [line.removesuffix(b"\r") for line in piece_lines]
+            yield piece, piece_lines
             start = end
 
     def cut(self, lines: int) -> tuple[LineBlock, LineBlock]:
@@ -119,7 +128,7 @@ class LineBlock(NamedTuple):
         return self._replace(data=self.data[:size]), self._replace(data=self.data[size:], start=self.start + size)
 
     def position(self, seen_ms: int) -> FilePosition:
-        """The position of its last line."""
+        """Return the position of the block's last line."""
         feed = self.feed
         first = last_line_end(self.data, feed, len(self.data) - len(feed))
         check = zlib.crc32(self.data[first : first + CHECKSUM_BYTES])
@@ -127,21 +136,25 @@ class LineBlock(NamedTuple):
 
 
 def last_line_end(data: bytes, feed: bytes, end: int | None = None) -> int:
-    """The position after the last line feed before `end`; 0 if there is none."""
-    found = data.rfind(feed, 0, end)
-    while found > 0 and found % len(feed):  # UTF-16: halves of two characters
-        found = data.rfind(feed, 0, found + len(feed) - 1)
-    return found + len(feed) if found >= 0 else 0
+    """Return the offset after the last line feed before `end`, or 0 if there is none."""
+    index = data.rfind(feed, 0, end)
+    while index > 0 and index % len(feed):  # in UTF-16, a match at an odd offset spans two characters
+        index = data.rfind(feed, 0, index + len(feed) - 1)
+    return index + len(feed) if index >= 0 else 0
 
 
 def whole_characters(data: bytes, encoding: str) -> int:
-    """The length without a trailing incomplete character; the whole length if nothing else is left."""
+    """Return the length of `data` without an incomplete last character.
+
+    If `data` is only an incomplete character, return its full length.
+    """
     decoder = codecs.getincrementaldecoder(encoding)("replace")
     decoder.decode(data)
     return len(data) - len(decoder.getstate()[0]) or len(data)
 
 
 def _end_of_lines(data: bytes, feed: bytes, lines: int) -> int:
+    """Return the offset after the first `lines` lines of `data`. `feed` is the encoded line terminator."""
     if len(feed) == 1:
         return len(data) - len(data.split(feed, lines)[-1])
     end = 0
@@ -152,10 +165,11 @@ def _end_of_lines(data: bytes, feed: bytes, lines: int) -> int:
 
 
 def _end_of_line(data: bytes, feed: bytes, start: int) -> int:
-    found = data.find(feed, start)
-    while found > 0 and found % len(feed):  # UTF-16: halves of two characters
-        found = data.find(feed, found + 1)
-    return found + len(feed) if found >= 0 else len(data)
+    """Return the offset after the first line feed from `start` on, or the length of `data` if there is none."""
+    index = data.find(feed, start)
+    while index > 0 and index % len(feed):  # in UTF-16, a match at an odd offset spans two characters
+        index = data.find(feed, index + 1)
+    return index + len(feed) if index >= 0 else len(data)
 
 
 def position_header(generation: str, start: int, end: int) -> bytes:
@@ -163,7 +177,7 @@ def position_header(generation: str, start: int, end: int) -> bytes:
 
 
 def position_of(key: str, value: bytes, header: bytes, seen_ms: int) -> tuple[str, FilePosition] | None:
-    """(generation, position) from a record's key, value and header; None for an invalid header."""
+    """Rebuild (generation, position) from a record and its position header. Return None if it is invalid."""
     parts = header.decode(errors="replace").split(" ")
     if len(parts) != 3 or not (parts[1].isdigit() and parts[2].isdigit()):
         return None

@@ -127,11 +127,11 @@ class FileSettings(ParserSettings):
     )
 
     def start_pattern(self) -> Pattern:
-        """The pattern of `multiline.start`. Raises BadSettings."""
+        """Compile the pattern of `multiline.start`. Raise BadSettings if it is not valid."""
         return line_pattern("multiline.start", self.begins or "", self.grok_patterns(), self.begins_timeout_ms)
 
     def file_problems(self) -> dict[str, str]:
-        """What is wrong with these settings, by name."""
+        """Validate the file source's settings, and return an error message for each invalid setting."""
         problems = self.parser_problems()
         if not TOPIC_NAME.fullmatch(self.topic):
             problems["topic"] = (
@@ -161,8 +161,11 @@ class FileSettings(ParserSettings):
 
 
 def file_encoding(name: str) -> str:
-    """Raises LookupError, and ValueError for an encoding in which line feeds cannot be searched for."""
-    found = {"utf-16": "utf-16-le", "utf-8-sig": "utf-8"}.get(name.lower().replace("_", "-"), name.lower())
-    if "+\n".encode(found) not in (b"+\n", b"+\0\n\0", b"\0+\0\n"):
+    """Return the Python codec name for a configured encoding.
+
+    Raise LookupError if the encoding is unknown, and ValueError if line feeds cannot be found in it without decoding.
+    """
+    codec = {"utf-16": "utf-16-le", "utf-8-sig": "utf-8"}.get(name.lower().replace("_", "-"), name.lower())
+    if "+\n".encode(codec) not in (b"+\n", b"+\0\n\0", b"\0+\0\n"):
         raise ValueError(name)
-    return found
+    return codec

@@ -1,12 +1,7 @@
-"""`FileStreamSink` writes each value as a line of a file, or of the standard output.
+"""Implements `FileStreamSink`, which writes each value as a line to a file or to the standard output.
 
-Its other name is `org.apache.kafka.connect.file.FileStreamSinkConnector`. The file is synced before offsets are
-committed, and is created again after a rotation or deletion. After a crash, the file may have records twice. If it ends
-within a line, the sink ends that line, warns, and counts `incomplete_lines`.
-
-The format `text` is what Kafka Connect writes: `null`, `[1, 2]`, `{a=1, b=x}`, `Struct{a=1,b=x}`. Java's text for some
-values depends on the JVM. Here, bytes are written unchanged (in base64 within an object), times in ISO 8601, and a
-map's entries in the record's order.
+The file is synced before offsets are committed, and is created again after a rotation or deletion. After a crash, it
+may have duplicate records. The format `text` imitates Java's `toString`, as Kafka Connect writes it.
 """
 
 from __future__ import annotations
@@ -82,7 +77,7 @@ class FileSink(SinkConnector):
             self._file.close()
 
     def _was_moved(self) -> bool:
-        """After a rotation or deletion, nobody would find the lines of the open file."""
+        """Return whether the open output file was rotated or deleted, so that its path must be opened again."""
         if self._file is None or not self.path or not self._is_regular:
             return False
         try:
@@ -97,24 +92,28 @@ class FileSink(SinkConnector):
 
 
 def _ends_in_a_line(path: str) -> bool:
+    """Return whether a file's last line lacks its newline."""
     try:
         with open(path, "rb") as file:
             file.seek(-1, os.SEEK_END)
             return file.read(1) != b"\n"
     except PermissionError:
-        return False  # it may only be written
+        return False  # the file is write-only
 
 
 def java_text(value: Any, schema: Schema | None = None) -> str:
-    """What `toString` gives. Where that depends on the JVM, times are ISO 8601, and maps keep their order."""
+    """Format a value as Java's `toString` does in Kafka Connect.
+
+    Java's output for times and maps depends on the JVM. Here, times are ISO 8601 and maps keep their order.
+    """
     items = None if schema is None else schema.items
     if value is None:
         return "null"
     if isinstance(value, list | tuple):
-        return f"[{', '.join(java_text(each, items) for each in value)}]"
+        return f"[{', '.join(java_text(item, items) for item in value)}]"
     if not isinstance(value, dict):
         return value.isoformat() if isinstance(value, date | time) else scalar_text(value)
     if schema is None or schema.type != "struct":
-        return f"{{{', '.join(f'{java_text(key)}={java_text(each, items)}' for key, each in value.items())}}}"
+        return f"{{{', '.join(f'{java_text(key)}={java_text(item, items)}' for key, item in value.items())}}}"
     fields = [(name, value[name], of) for name, of in schema.fields.items() if value.get(name) is not None]
-    return f"Struct{{{','.join(f'{name}={java_text(each, of)}' for name, each, of in fields)}}}"
+    return f"Struct{{{','.join(f'{name}={java_text(item, of)}' for name, item, of in fields)}}}"

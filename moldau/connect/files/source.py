@@ -1,10 +1,8 @@
-"""`FileStreamSource` reads the lines of files that grow and rotate, as text or parsed.
+"""Implements `FileStreamSource`, which reads the lines of files that grow and rotate.
 
-Its other name is `org.apache.kafka.connect.file.FileStreamSourceConnector`. The newest file is read first. A file is
-closed after a minute without activity. Unreadable files and directories cause a warning.
+The data flows through these steps:
 
-Implementation:
-files -> FileFollower -> blocks of bytes -> lines, or joined records -> values -> batches of records
+    files -> FileFollower -> blocks of bytes -> lines or joined records -> values -> batches of records
 """
 
 from __future__ import annotations
@@ -52,8 +50,8 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _LOOK_S = 0.05
-_LOOK_SHARE = 20  # scanning takes at most one part in this many of the time
-# While all changes are reported, a full scan only finds the rare ones that are not, such as writes through mmap.
+_LOOK_SHARE = 20  # the pause after a scan is this many times the scan's duration
+# With inotify, full scans are rarer by this factor. They only find unreported changes, such as writes through mmap.
 _WATCHED_FACTOR = 10
 _LONGEST_WATCHED_PAUSE_S = 60.0
 _LONGEST_PARTIAL_PAUSE_S = 0.2
@@ -109,7 +107,7 @@ class FileSource(FileSettings, SourceConnector):
 
     @property
     def split_topic(self) -> str | None:
-        """Lines that exceed the topic's limit are sent in pieces."""
+        """The topic whose size limit decides when a line is sent in pieces."""
         return self.topic
 
     @property
@@ -140,7 +138,7 @@ class FileSource(FileSettings, SourceConnector):
         self._skipping_since_ms = now_ms if self._skips_all else stored.skipping_since_ms
         self._left_out: set[str] = set()
         self._warnings = LogLimiter(logger)
-        self._gap: str | None = None  # that was warned about
+        self._gap: str | None = None  # the reason for polling that was already logged
         self._look_s = self._scan_all_s = 0.0  # the earliest times for the next scan, and for the next full one
         self._scan_s = 0.0  # the CPU time of the last full scan
         self._checksums = ContentChecksums(stored.checksums)
@@ -160,7 +158,10 @@ class FileSource(FileSettings, SourceConnector):
         self._follower = FileFollower(OsLogFiles(), selection, history, self._follow_options(), self._watched)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
-        """A batch from one file. May exceed `wait_s` while a record of `multiline.start` is incomplete."""
+        """Return the next batch from one file, or None if no lines arrive within `wait_s`.
+
+        The call may take longer while a record of `multiline.start` is incomplete.
+        """
         deadline = time.monotonic() + wait_s
         while not self._batches:
             has_read = (self.once or time.monotonic() >= self._look_s) and self._read(_now_ms())
@@ -170,7 +171,7 @@ class FileSource(FileSettings, SourceConnector):
                     return None
                 time.sleep(max(0.0, min(max(_LOOK_S, self._look_s - now), max(deadline - now, _LOOK_S))))
         batch, headers = self._batches.popleft(), {}
-        if not self._batches and self._follower is not None:  # a crash before the last batch must not skip the others
+        if not self._batches and self._follower is not None:  # any earlier, a crash would skip queued batches
             self._searched_ms = self._follower.searched_ms or self._searched_ms
         generation = str(batch.partition.get("generation"))
         birth_us, modified_ms = self._births.get(generation), self._modified_ms.get(generation)
@@ -204,9 +205,11 @@ class FileSource(FileSettings, SourceConnector):
         )
 
     def _excluded_folders(self) -> list[str]:
+        """Return the folders that are never read. Subclasses may override this."""
         return []
 
     def _prepare_records(self, stored: offsets.StoredOffsets) -> None:
+        """Set up the parser, the CSV headers and the multiline handling that turn lines into records."""
         is_container = self.container_format is not None
         parser = self.value_parser(self.counts) if self.parser is not None or is_container else None
         node = self.node or (os.environ.get("NODE_NAME") if is_container else None) or None
@@ -246,6 +249,7 @@ class FileSource(FileSettings, SourceConnector):
             self._events = CsvRowAssembler(self._headers.table_of, self.wait_ms, *limit)
 
     def _is_first_line(self, line: str) -> bool:
+        """Return whether a line matches `multiline.start`. A line on which the pattern times out also counts."""
         try:
             return self._begins.search(line) is not None
         except PatternTimeout as error:
@@ -259,16 +263,17 @@ class FileSource(FileSettings, SourceConnector):
         return self._follower.has_ended(block.key, block.generation)
 
     def _skips(self, file: FileStat, is_first_scan: bool) -> bool:
-        """Whether the present lines of a file without a position are not wanted."""
+        """Return whether `read.from=end` or `ignore.older.ms` skips the existing lines of a new file."""
         modified_ms = file.modified_ns // 1_000_000
-        # If the first start was interrupted, a file that has changed since is read whole: its end then is not known.
+        # If the first start was interrupted, a file that has changed since is read whole, because its size at that
+        # start is unknown.
         since_ms = self._skipping_since_ms
         if is_first_scan and since_ms is not None and (self._skips_all or modified_ms < since_ms):
             return True
         return self.older_ms is not None and _now_ms() - modified_ms > self.older_ms
 
     def _read(self, now_ms: int) -> bool:
-        """Queue the next batches. Returns whether any lines were read."""
+        """Read new lines, and queue batches for them and for changed offsets. Return whether any were read."""
         follower = self._follower
         assert follower is not None
         if self._skips_all and not self._has_run:
@@ -315,7 +320,10 @@ class FileSource(FileSettings, SourceConnector):
         return bool(blocks)
 
     def _pace(self, follower: FileFollower, cost_s: float) -> None:
-        """Scanning thousands of files is slow and always finds a line or two, so let more accumulate."""
+        """Schedule the next scan according to `cost_s`, the CPU time of the last read.
+
+        Scanning thousands of files is slow and always finds a line or two. A pause lets more lines accumulate.
+        """
         now, watched = time.monotonic(), self._watched
         is_full = follower.has_scanned_all or not watched.is_active
         if is_full:
@@ -335,6 +343,7 @@ class FileSource(FileSettings, SourceConnector):
             logger.info("%s: new lines are found by polling, which is slower, because %s", self.name, self._gap)
 
     def _queue_lines(self, blocks: list[LineBlock], now_ms: int) -> None:
+        """Turn blocks of lines into batches of records, and queue them for `poll`."""
         if self._headers is not None:
             blocks = [section for block in blocks for section in self._headers.sections(block)]
         if (events := self._events) is not None:
@@ -351,11 +360,12 @@ class FileSource(FileSettings, SourceConnector):
                     self._batches.append(self._with_hour(self._batches.pop(), printable(piece.key)))
 
     def _queue_joined(self, released: Iterable[Released], now_ms: int) -> None:
+        """Turn the records that the joiner has released into batches, and queue them for `poll`."""
         for path, records, positions in released:
             key = printable(path)
             most = self._most_value_bytes(key)
             if self.container_format is None:
-                texts, size = ["\n".join(each.lines) for each in records], max(each.size for each in records)
+                texts, size = ["\n".join(record.lines) for record in records], max(record.size for record in records)
                 values = self._values.of_lines(key, texts, size, most, now_ms)
             else:
                 values = self._values.of_container(key, records, most, now_ms)
@@ -363,6 +373,7 @@ class FileSource(FileSettings, SourceConnector):
             self._batches.extend(self._with_hour(batch, key) if self._hours.previous else batch for batch in batches)
 
     def _with_hour(self, batch: SourceBatch, key: str) -> SourceBatch:
+        """Add to a batch's offset the file's last time in the hour that repeats when summer time ends."""
         return offsets.with_times(batch, repeated_hour=self._hours.last_of({"file": key}))
 
     def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> Sequence[SourceRecord]:
@@ -374,6 +385,7 @@ class FileSource(FileSettings, SourceConnector):
         return SameKeyRecords(self.topic, key, values)
 
     def _warn_of_files(self) -> None:
+        """Log warnings and update counters for the follower's new notices, such as split lines or skipped files."""
         assert self._follower is not None
         notices = self._follower.notices
         while notices.split_lines:
@@ -401,6 +413,7 @@ class FileSource(FileSettings, SourceConnector):
 
     @property
     def unreadable_inputs(self) -> list[str]:
+        """A message for each unreadable file, and one if none of the configured paths exists."""
         problems = []
         places = [_FROM_WILDCARD.sub("/", path) for path in self._paths()]
         # A directory that was missing at the start is taken for a named file, and so is never read.
@@ -423,6 +436,7 @@ class FileSource(FileSettings, SourceConnector):
         self._warn_once(_LONG_LINE if is_line else _LONG_RECORD, path, self.line_max_bytes)
 
     def _most_value_bytes(self, key: str) -> int:
+        """Return the maximum size of a value, given `record.max.bytes`, the topic's limit and the key's size."""
         if self.record_bytes is None:
             return self.most_bytes
         return min(self.most_bytes, self.record_bytes - oversized.size_of(key))
@@ -438,6 +452,7 @@ class FileSource(FileSettings, SourceConnector):
 
 
 def _exclude_pattern(pattern: str) -> str:
+    """Return a pattern of `file.exclude` as an absolute path, unless it matches only a file name."""
     if "/" not in pattern:
         return pattern
     return os.path.abspath(os.path.expanduser(f"/{pattern}" if pattern.startswith("**/") else pattern))

@@ -1,4 +1,7 @@
-"""The order in which files are read: a file's rotations oldest first, and among different files the newest first."""
+"""Decides the order in which files with unread lines are read.
+
+The most recently modified log comes first. Within one log, the rotated files are read oldest first.
+"""
 
 from __future__ import annotations
 
@@ -10,11 +13,11 @@ from moldau.connect.files.following.trackers import TrackedFile
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.rotations.rotation_names import is_dated, oldest_first, without_numbers
 
-POLL_BYTES = 1 << 24  # bytes that one poll returns, roughly, however many files have more
+POLL_BYTES = 1 << 24  # the approximate limit for the bytes that one poll returns from all files
 
 
 class Backlog:
-    """The files that have unread lines, or that wait for older rotations. It is true if there are any."""
+    """The queue of files that have unread lines, or that wait until older rotated files are read."""
 
     def __init__(self, context: FollowContext, reader: LineReader) -> None:
         self.bytes_read = 0  # since `fill`
@@ -26,7 +29,7 @@ class Backlog:
         return bool(self._queue)
 
     def fill(self, trackers: Iterable[TrackedFile], matched_paths: Container[str]) -> None:
-        """Replace the files after a scan."""
+        """Rebuild the queue after a scan: the newest log comes first, and each log's files are oldest first."""
         groups: dict[str, list[TrackedFile]] = {}
         for tracker in trackers:
             originals = without_numbers(tracker.key) if is_dated(tracker.key) else ()
@@ -37,10 +40,13 @@ class Backlog:
         self.bytes_read = 0
 
     def read(self) -> list[LineBlock]:
-        """Return a block of each file that has something new."""
+        """Read one block of lines from each queued file, up to about POLL_BYTES in total.
+
+        A file waits while an older file of the same log has unread lines, or may still be found.
+        """
         trackers, searches, now_ms = self._context.trackers, self._context.searches, self._context.clock.now_ms
         blocks: list[LineBlock] = []
-        unfinished: set[str] = set()  # groups whose older files have more: the newer ones wait, to keep the order
+        unfinished: set[str] = set()  # groups in which an older file is not finished, so that newer files must wait
         queue, self._queue, size = self._queue, [], 0
         for group, tracker in queue:
             if tracker not in trackers:
@@ -60,12 +66,13 @@ class Backlog:
         return blocks
 
     def _by_age(self, group: str, members: list[TrackedFile]) -> list[TrackedFile]:
+        """Sort the files of one log from oldest to newest, with the log's current file last."""
         if len(members) == 1:
             return members
         times = {member.path: member.stat.modified_ns for member in members if member.path != group}
         paths = oldest_first(times, trust_times=group in self._context.generations.by_key)
         ranks = {path: rank for rank, path in enumerate(paths)}
-        # The name of a file that gzip has deleted says nothing once the others have moved on.
+        # A file that gzip has deleted keeps its old name while the others are renumbered, so sort by time in that case.
         by_time = any(map(self._context.trackers.is_deleted, members))
 
         def age(tracker: TrackedFile) -> tuple[bool, bool, int, int]:

@@ -30,17 +30,20 @@ from moldau.connect.files.rotations.search_schedule import SearchSchedule
 from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder, FileSelection
 from moldau.connect.files.watching.watched_files import Changes, WatchedFiles
 
-MAX_GENERATIONS = 200  # that are remembered for one key
-_SETTLED_MS = 1_000  # after which a last line is worth saving from a deleted or overwritten file
+MAX_GENERATIONS = 200  # the number of generations that are remembered for one log
+_SETTLED_MS = 1_000  # a last line that is unchanged for this long is saved if its file is deleted or overwritten
 
-# While some files have a backlog, rescan after this many bytes per file: checking a file costs about as much as reading
-# that, and there may be thousands.
+# While there is a backlog, scan again after reading this many bytes per followed file. Checking one file costs about as
+# much as reading these bytes, and there may be thousands of files.
 _BYTES_PER_SCAN = 1 << 13
 _BYTES_PER_PARTIAL_SCAN = 1 << 22
 
 
 class FileFollower:
-    """Follows the selected files after what `history` has. `watched`: the same files, if they report changes."""
+    """Follows the selected files and returns their new lines, resuming at the positions in `history`.
+
+    `watched` is an optional view of the same file system that reports which files have changed.
+    """
 
     def __init__(
         self,
@@ -67,9 +70,9 @@ class FileFollower:
         self._backlog = Backlog(context, self._reader)
 
     def read(self, now_ms: int, *, scan_all: bool = True) -> list[LineBlock]:
-        """Return the new lines, a block per file; nothing once everything was returned.
+        """Return the new lines as one block per file, or an empty list if there are none.
 
-        Without `scan_all` it looks only at the files that are reported to have changed, if it can.
+        If `scan_all` is False and change notifications are available, only the changed files are checked.
         """
         self._context.clock.now_ms, self.has_scanned_all = now_ms, False
         blocks = [] if self._is_scan_due() else self._backlog.read()
@@ -86,19 +89,19 @@ class FileFollower:
         return any(not tracker.exhausted for tracker in self._context.trackers.of(key))
 
     def has_ended(self, key: str, generation: str) -> bool:
-        """Return whether a generation is rotated or gone, and all of its bytes were returned."""
+        """Return whether a generation's file was rotated or deleted, and has been read to its end."""
         files = self._context.trackers.holders(key, generation)
         return not any(file.offset < file.stat.size or (file.matched and file.path == key) for file in files)
 
     @property
     def searched_ms(self) -> int | None:
-        """The time up to which all files were found and their lines returned; None while some are outstanding."""
+        """The time up to which all files were found and read, or None while reads or searches are pending."""
         will_search = not self._context.options.once and self._context.searches.is_any_due(self._context.clock.now_ms)
         return None if self._backlog or will_search else self._scanner.searched_ms
 
     @property
     def is_skipping(self) -> bool:
-        """Whether a file that is read from its end on has no position yet."""
+        """Whether the follower has yet to skip the existing content of a file."""
         return any(tracker.skip_to for tracker in self._context.trackers.by_id.values())
 
     @property
@@ -108,15 +111,21 @@ class FileFollower:
         return files >= MANY_FILES and not self._backlog and self._backlog.bytes_read < _BYTES_PER_SCAN * files
 
     def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, FilePosition, bool]]:
-        """Each generation that was closed or reopened, with its position and whether it is closed. `busy` ones wait."""
+        """Return and clear the generations that were closed or reopened, as (generation, position, is closed).
+
+        Generations in `busy` are kept for a later call.
+        """
         return self._context.generations.take_closed_changes(busy)
 
     def take_forgotten(self, busy: Collection[str]) -> list[tuple[str, str]]:
-        """Return the key and the generation of each position that is obsolete. `busy` generations wait."""
+        """Return and clear the (key, generation) pairs whose stored positions can be deleted.
+
+        Generations in `busy` are kept for a later call.
+        """
         return self._context.generations.take_forgotten(busy)
 
     def unread_deleted(self) -> list[tuple[str, int]]:
-        """Return the key and the number of unread bytes of each file that only this follower can still read."""
+        """Return the key and the unread byte count of each deleted file that is still open and not fully read."""
         trackers = self._context.trackers
         unfinished = (file for file in trackers.by_id.values() if file.stat.size > file.offset)
         return [(file.key, file.stat.size - file.offset) for file in unfinished if trackers.is_deleted(file)]
@@ -127,6 +136,7 @@ class FileFollower:
             self._watched.end()
 
     def _is_scan_due(self) -> bool:
+        """Return whether the files must be scanned again before more of the backlog is read."""
         limit = _BYTES_PER_SCAN * len(self._context.trackers.by_id)
         if self._watched is not None and self._watched.is_active:
             limit = min(limit, _BYTES_PER_PARTIAL_SCAN)
@@ -135,6 +145,7 @@ class FileFollower:
         )
 
     def _read_all(self) -> list[LineBlock]:
+        """Scan all selected files and return their new lines."""
         clock, searches, once = self._context.clock, self._context.searches, self._context.options.once
         self.has_scanned_all = True
         for _ in range(3):  # files can move between the scan and the read
@@ -149,6 +160,7 @@ class FileFollower:
         return blocks
 
     def _read_changed(self, changes: Changes) -> list[LineBlock]:
+        """Scan only the files that are reported to have changed, and return the new lines."""
         clock, searches = self._context.clock, self._context.searches
         is_busy = changes.paths or self._backlog or self._scanner.detached or searches.is_any_due(clock.now_ms)
         if is_busy:
@@ -161,13 +173,14 @@ class FileFollower:
         return []
 
     def _read_scanned(self) -> list[LineBlock]:
+        """Refill the backlog after a scan, and return its first blocks of lines."""
         self._context.searches.has_moved = False
         trackers = self._context.trackers.by_id.values()
         self._backlog.fill([tracker for tracker in trackers if not tracker.exhausted], self._finder.matched)
         return self._backlog.read()
 
     def _finish_idle(self) -> list[LineBlock]:
-        """The last lines without a newline of idle files, which then release their descriptors."""
+        """Return the unterminated last lines that have waited long enough, and close idle files."""
         trackers, now_ms, once = self._context.trackers, self._context.clock.now_ms, self._context.options.once
         blocks, size = [], 0
         for tracker in list(trackers.by_id.values()):
@@ -184,7 +197,7 @@ class FileFollower:
                 continue
             may_be_replaced = not (once or tracker.was_copy_sought) and tracker.key in self._finder.matched
             if may_be_replaced and trackers.is_deleted(tracker):
-                # rsync delivers the new file first, and then the rotated one with the last lines of this.
+                # rsync delivers the new log first. The rotated file with this file's last lines follows.
                 tracker.was_copy_sought = True
                 self._context.searches.note_move(tracker.key, now_ms)
             elif has_last_line and size < POLL_BYTES and (block := self._reader.last_line(tracker)):
@@ -199,19 +212,24 @@ class FileFollower:
         return blocks
 
     def _is_last_line_due(self, tracker: TrackedFile) -> bool:
+        """Return whether a file's last line should be read now, although it has no line end."""
         options, now_ms = self._context.options, self._context.clock.now_ms
         wait_ms, idle_ms = options.last_line_wait_ms, now_ms - tracker.active_ms
         if options.once:
             return not wait_ms or tracker.age_ms(now_ms) >= wait_ms
         if idle_ms >= (IDLE_MS if wait_ms is None else wait_ms):
             return True
-        # A stop would lose the line of a deleted file. But if another log has its name, rsync may yet bring the rest.
+        # Read a deleted file's line early, because a stop would lose it. But wait if a new log has taken the name,
+        # because rsync may still deliver the rest of the line.
         is_replaced_log = tracker.key in self._finder.matched and self._context.generations.checksums is None
         may_be_copied = is_replaced_log and now_ms - tracker.moved_ms < options.copy_wait_ms
         return idle_ms >= _SETTLED_MS and not may_be_copied and self._context.trackers.is_deleted(tracker)
 
     def _is_latest_rotation(self, tracker: TrackedFile) -> bool:
-        """A writer that has not reopened its log continues in the latest rotation, so that one stays watched."""
+        """Return whether a file is its log's most recent rotated file, and is still at its known path.
+
+        Such a file stays watched, because a writer that has not reopened the log continues to write to it.
+        """
         if tracker.generation not in list(self._context.generations.by_key.get(tracker.key, ()))[-2:]:
             return False
         try:

@@ -1,14 +1,10 @@
-"""Files are read in lines, which end with LF or CR LF. In a file without any LF, they end with CR.
+"""Turns the unread bytes of a followed file into blocks of lines, and advances the file's position.
 
-A last line without a line end is read after `last.line.wait.ms`. If the line continues later, its rest becomes another
-record, with a warning and the counter `split_lines`. `--once` reads such a line immediately, and warns if the file
-changed within the last minute.
+Lines end with LF or CR LF. In a file without any LF, they end with CR.
 
-Implementation:
-Turns the unread bytes of a followed file into blocks of lines, and moves its position.
-
-A last line without its newline is returned only on request. If it continues later, its rest is a line of its own. A
-line longer than `line_max_bytes` is returned in marked pieces. A newline that follows either is not an empty line.
+A last line without a line end is returned only on request. If it continues later, the rest becomes a separate line. A
+line longer than `line_max_bytes` is returned in marked pieces. In both cases, a newline that follows directly does not
+count as an empty line.
 """
 
 from __future__ import annotations
@@ -26,12 +22,16 @@ from moldau.connect.files.rotations.losses import Losses
 
 _READ_BYTES = 1 << 17  # bytes per read, unless a line is longer: data that fits the CPU cache splits twice as fast
 _LONG_READ_BYTES = 1 << 19  # without a line feed in this many bytes, lines may end with CR
-_HEADER_LINES = 32  # for the titles above a header, and some rows to compare it with
-_EDGE_BYTES = 1 << 16  # where a file's first or last line is looked for
+_HEADER_LINES = 32  # enough for the title lines above a CSV header, and some rows to compare the header with
+_EDGE_BYTES = 1 << 16  # how far from a file's start or end to look for its first or last line
 
 
 class LineReader:
-    """A file that no longer holds what was read from it gives no block and is dropped, so that a scan finds it anew."""
+    """Reads blocks of lines from followed files.
+
+    If a file no longer has the content that was read from it, its tracker is dropped. The next scan finds the file
+    again.
+    """
 
     def __init__(self, context: FollowContext, losses: Losses) -> None:
         self._context = context
@@ -52,10 +52,11 @@ class LineReader:
             tracker.held_line = self._guarded(tracker, self._unterminated)
 
     def verify(self, tracker: TrackedFile) -> None:
+        """Stop tracking a file if it no longer has the content that was read from it."""
         self._guarded(tracker, lambda _tracker, _handle: None)
 
     def resume(self, tracker: TrackedFile, handle: int, generation: str) -> None:
-        """Continue a generation in this file. Raises OSError."""
+        """Set a tracker to continue at a generation's stored position. Raise OSError if the file is unreadable."""
         tracker.generation, tracker.position = generation, self._context.generations.positions[generation]
         self._losses.note_found(tracker.key, generation)
         tracker.encoding, tracker.offset = self._encoding_of(self._files.pread(handle, 2, 0)), tracker.position.end
@@ -63,11 +64,19 @@ class LineReader:
         tracker.line_ended = self._files.pread(handle, len(feed), max(0, tracker.offset - len(feed))) == feed
 
     def is_not_text(self, path: str, stat: FileStat) -> bool:
-        """Return whether this was found earlier. With another name or a smaller size it is another file."""
+        """Return whether an earlier read found that this file is binary or compressed.
+
+        If the inode now has another name or a smaller size, it counts as a different file.
+        """
         name, size = self._not_text.get(stat.id, ("", 0))
         return name == path and (stat.size == size or stat.size > size >= SAMPLE_BYTES)
 
     def _guarded(self, tracker: TrackedFile, read: Callable[[TrackedFile, int], LineBlock | None]) -> LineBlock | None:
+        """Call `read` on a file if its earlier content is intact. Otherwise return None.
+
+        A moved or overwritten file triggers a search for rotations. An overwritten or unreadable file is no longer
+        tracked.
+        """
         context = self._context
         try:
             handle = context.trackers.handle(tracker)
@@ -85,6 +94,7 @@ class LineReader:
         return None
 
     def _is_intact(self, tracker: TrackedFile, handle: int) -> bool:
+        """Return whether a file still has the content seen earlier, so it was not truncated or overwritten."""
         if tracker.path.endswith(GZIP):  # it does not change, and reading backwards in it is slow
             return True
         held = tracker.held_line
@@ -98,6 +108,7 @@ class LineReader:
         return self._context.generations.matches(tracker.generation, tracker.position, handle)
 
     def _read(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
+        """Return the file's next whole lines, or a piece of an overlong line. Return None if there is neither."""
         tracker.held_line = None
         if tracker.generation is None and not self._begins(tracker, handle):
             tracker.exhausted = True
@@ -121,14 +132,16 @@ class LineReader:
             size = min(max(2 * size, _LONG_READ_BYTES), limit)
 
     def _lines(self, tracker: TrackedFile, handle: int, data: bytes, newline: str) -> LineBlock:
+        """Return the whole lines in `data` as a block, and advance the file's position past that block."""
         block = self._block_at(tracker, handle, data, newline)
-        if block.long_line is not None:  # its last piece
+        if block.long_line is not None:  # the first line is the last piece of an overlong line
             block, tracker.exhausted = block.cut(1)[0], False
         block = self._advance(tracker, handle, block)
         tracker.long_line = None
         return block
 
     def _piece(self, tracker: TrackedFile, handle: int, data: bytes) -> LineBlock:
+        """Return the next piece of an overlong line, cut between words if possible, and advance past it."""
         if len("\n".encode(tracker.encoding)) == 1:
             data = data[: boundary_before(data.decode("latin-1"), len(data))]
         block = self._block_at(tracker, handle, data[: whole_characters(data, tracker.encoding)])
@@ -138,7 +151,10 @@ class LineReader:
         return self._advance(tracker, handle, block._replace(long_line=tracker.long_line))
 
     def _begins(self, tracker: TrackedFile, handle: int) -> bool:
-        """Whether a file of which nothing was read can be read now."""
+        """Prepare the first read of a file, and return whether the file can be read now.
+
+        A complete copy of the replaced file resumes at that file's position. An unfinished copy must wait.
+        """
         if (generation := self._losses.completed_copy(tracker, handle)) is not None:
             for holder in self._context.trackers.holders(tracker.key, generation):
                 self._context.trackers.remove(holder)
@@ -151,7 +167,10 @@ class LineReader:
         return True
 
     def _skip(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
-        """Move to the end, or to the start of a line that is still being written."""
+        """Skip a file's existing content, except for a last line that is still being written.
+
+        Return a block that only marks the new position, or None if nothing was skipped.
+        """
         feed = "\n".encode(tracker.encoding)
         size, tracker.skip_to = tracker.skip_to - tracker.skip_to % len(feed), 0
         start = max(tracker.offset, size - _EDGE_BYTES)
@@ -169,7 +188,10 @@ class LineReader:
         )
 
     def _end_of_cr_lines(self, tracker: TrackedFile, handle: int, data: bytes) -> int:
-        """The end of the last line in `data`, which has no line feed, if the file ends its lines with CR; else 0."""
+        """Return the offset after the last CR in `data` if the file's lines end with CR, and otherwise 0.
+
+        `data` must not contain a line feed.
+        """
         feed = "\r".encode(tracker.encoding)
         end = last_line_end(data, feed)
         if not end:
@@ -181,7 +203,10 @@ class LineReader:
         return end if any(last_line_end(part, feed, len(part) - len(feed)) for part in (head, data)) else 0
 
     def _starts_as_text(self, tracker: TrackedFile, handle: int) -> bool:
-        """Find the encoding, and skip the NULs that a writer without O_APPEND leaves after a truncation."""
+        """Detect a file's encoding and return whether it begins with text. Stop tracking it if it is not text.
+
+        Leading NUL bytes are skipped. A writer without O_APPEND leaves them after a truncation.
+        """
         head, left_out = self._files.pread(handle, SAMPLE_BYTES, 0), self._context.notices.left_out
         tracker.encoding, tracker.offset = self._encoding_of(head), 0
         width = len("\n".encode(tracker.encoding))
@@ -203,17 +228,20 @@ class LineReader:
         return bool(head)
 
     def _unread(self, tracker: TrackedFile, handle: int, most: int) -> bytes:
-        """Up to `most` bytes after what was already returned."""
+        """Return up to `most` unread bytes of a file.
+
+        If the previous line was returned without a line end and that line end has now arrived, skip it.
+        """
         if not tracker.line_ended:
             # The last piece may have been a whole line whose end was not written yet.
-            both = "\r\n".encode(tracker.encoding)
-            width = len(both) // 2
+            crlf = "\r\n".encode(tracker.encoding)
+            width = len(crlf) // 2
             after = self._files.pread(handle, 2 * width, tracker.offset)
-            if len(after) < width or after == both[:width]:
+            if len(after) < width or after == crlf[:width]:
                 return b""
-            skipped = 2 * width if after == both else width if after[:width] == both[width:] else 0
-            is_after_cr = self._files.pread(handle, width, max(0, tracker.offset - width)) == both[:width]
-            # After a restart, only its length tells that the last block was a piece of a long line.
+            skipped = 2 * width if after == crlf else width if after[:width] == crlf[width:] else 0
+            is_after_cr = self._files.pread(handle, width, max(0, tracker.offset - width)) == crlf[:width]
+            # After a restart, only the last block's length shows whether it was a piece of an overlong line.
             is_short = tracker.position is not None and tracker.offset - tracker.position.start < _READ_BYTES
             if is_short and not (skipped or is_after_cr) and tracker.long_line is None:
                 self._context.notices.split_lines[tracker.path] = True
@@ -223,6 +251,7 @@ class LineReader:
         return self._files.pread(handle, room, tracker.offset) if room > 0 else b""
 
     def _unterminated(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
+        """Return the unread bytes as a block if they have no line end, or else None. Do not advance past them."""
         data = self._unread(tracker, handle, self._context.options.line_max_bytes)
         if not data or last_line_end(data, "\n".encode(tracker.encoding)):
             return None
@@ -231,6 +260,7 @@ class LineReader:
         return self._block_at(tracker, handle, data[:size])
 
     def _last_line(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
+        """Return the file's unterminated last line and advance past it, or return None if it cannot be read yet."""
         block, options = self._unterminated(tracker, handle), self._context.options
         if block is None or (options.once and self._files.fstat(handle).size != tracker.limit):
             return None
@@ -239,16 +269,21 @@ class LineReader:
         return self._advance(tracker, handle, block)
 
     def _block_at(self, tracker: TrackedFile, handle: int, data: bytes, newline: str = "\n") -> LineBlock:
-        """The block of the bytes at the file's offset. Its generation is empty until the file has one."""
+        """Return a block for `data`, which was just read at the tracker's offset.
+
+        In a file's first block, the generation is still empty. Raise FileNotFoundError if the file was truncated
+        meanwhile.
+        """
         if (tracker.position is not None or tracker.searched_head) and not self._is_intact(tracker, handle):
-            raise FileNotFoundError(tracker.path)  # truncated since the last check: `data` may be from its successor
+            raise FileNotFoundError(tracker.path)  # `data` may have been written after the truncation
         if self._context.options.reads_headers and (tracker.header is None or tracker.offset < _EDGE_BYTES):
             start = LineBlock("", "", self._files.pread(handle, _EDGE_BYTES, 0), 0, tracker.encoding, newline)
-            tracker.header = start.cut(_HEADER_LINES)[0].data  # again while they may have grown
+            tracker.header = start.cut(_HEADER_LINES)[0].data  # refreshed while the first lines may still grow
         place = (tracker.key, tracker.generation or "", data, tracker.offset)
         return LineBlock(*place, tracker.encoding, newline, tracker.header, long_line=tracker.long_line)
 
     def _advance(self, tracker: TrackedFile, handle: int, block: LineBlock) -> LineBlock:
+        """Move a file's position past a block, and return the block. The first block starts a new generation."""
         generations, now_ms = self._context.generations, self._context.clock.now_ms
         if tracker.generation is None:
             end = block.start + len(block.data)

@@ -1,11 +1,9 @@
-"""For each new file, the source decides whether it has read the content before.
+"""Starts to follow newly discovered files.
 
-- If a new file gets the inode of a deleted file, their birth times tell them apart, provided that the file system has
-  birth times.
-- At the first start, a rotation that equals the beginning of the current file is treated as its copy, with a warning.
+A new file may have content that was read before, for example under another name. Reading then resumes at the stored
+position. A file that is only a copy of a followed file is skipped.
 
-Implementation:
-Starts to follow files: decides which generation a file continues, and leaves out copies of followed files.
+If a new file reuses the inode of a deleted file, their birth times tell them apart.
 """
 
 from __future__ import annotations
@@ -32,7 +30,10 @@ _MAX_NAMESAKES = 200  # logs of the same name with which a rotation is compared
 
 
 class NewFiles:
-    """The paths that its methods take are matched ones, except that of `track`."""
+    """Decides whether to follow each new file, and from which position.
+
+    All methods except `track` expect paths that are in `FileFinder.matched`.
+    """
 
     def __init__(self, context: FollowContext, finder: FileFinder, reader: LineReader) -> None:
         self.search_context = SearchContext(
@@ -45,7 +46,7 @@ class NewFiles:
         self._copies: dict[FileId, int] = {}  # files that equal a followed one, and since when
 
     def continue_in_inode(self, path: str) -> None:
-        """Follow a file if it still holds a generation that began in its inode."""
+        """Resume reading a file if a stored position has its inode, and the file's content still matches."""
         generations = self._context.generations
         if not generations.of_inode(self._finder.matched[path].id) or (opened := self._open(path, path)) is None:
             return
@@ -56,7 +57,7 @@ class NewFiles:
                 if self._context.trackers.holders(key, name) or generations.has_reused_inode(name, handle):
                     continue
                 if not generations.was_truncated(name, path, stat.id) and generations.is_in(name, handle):
-                    generations.note_birth(name, handle)  # older offsets lack it
+                    generations.note_birth(name, handle)  # offsets of older releases have no birth time
                     self.track(path, stat.id, key, name)
                     return
         except OSError as error:
@@ -65,7 +66,7 @@ class NewFiles:
             self._context.files.close(handle)
 
     def follow(self, path: str) -> None:
-        """Follow a file that no search has recognized, unless it is a copy."""
+        """Start to follow a new file. Skip it if it is already tracked, or is a copy of a followed file."""
         key, file_id = self._finder.key_of(path), self._finder.matched[path].id
         if file_id in self._context.trackers.by_id or self._is_copy(path, key):
             return
@@ -75,7 +76,7 @@ class NewFiles:
             tracker.skip_to = tracker.stat.size
 
     def track(self, path: str, file_id: FileId, key: str, generation: str | None) -> None:
-        """Follow a file after a generation's position, or from its start."""
+        """Open a file and track it from the stored position of `generation`, or from its start if that is None."""
         context, now_ms = self._context, self._context.clock.now_ms
         if (opened := self._open(path, key)) is None:
             return
@@ -89,7 +90,8 @@ class NewFiles:
             generation = self._moved_generation(path, key, handle)
         tracker = TrackedFile(path, stat, key, None, None, now_ms, stat.size if context.options.once else None)
         for original in context.trackers.unread_originals(key, handle) if generation is None else ():
-            # It stays until it is idle: its few bytes may be equal by chance, and its true copy yet to come.
+            # Keep the deleted original until it is idle. Its few bytes may match by chance, and its real copy may
+            # arrive later.
             tracker.skip_to, tracker.replaces_unread = max(tracker.skip_to, original.skip_to), True
             original.offset, original.skip_to, original.exhausted = original.stat.size, 0, True
         context.trackers.add(tracker, handle)
@@ -100,9 +102,10 @@ class NewFiles:
         tracker.exhausted = stat.size == tracker.offset
 
     def note_olddir(self, key: str, listings: DirectoryListings) -> None:
-        """Give the rotations of a missing file to another folder's log of that name, if they include its copy.
+        """Detect whether the folder of the missing file `key` is where a log in another folder is rotated to.
 
-        copytruncate makes that copy before the log shows any sign of a rotation.
+        This is assumed if a log with the same name begins with the content of the folder's newest rotated file.
+        Contents are compared because copytruncate makes its copy before the log shows any sign of a rotation.
         """
         context, (folder, name) = self._context, os.path.split(key)
         files, matched, now_ms = listings.of(folder).files, self._finder.matched, context.clock.now_ms
@@ -119,7 +122,10 @@ class NewFiles:
                         self._finder.olddirs[key] = log
 
     def note_copied_files(self) -> None:
-        """Report the new files whose content was read in another folder, under a path that is no longer followed."""
+        """Add a notice for each new file whose content was already read from a file in another folder.
+
+        Only files with the same name that are no longer followed are compared.
+        """
         context, generations = self._context, self._context.generations
         earlier: dict[str, list[str]] = {}  # generations by their file's name
         for key, names in generations.by_key.items():
@@ -140,7 +146,10 @@ class NewFiles:
         self._copies = {file_id: since_ms for file_id, since_ms in self._copies.items() if file_id in present}
 
     def _is_copy(self, path: str, key: str) -> bool:
-        """Whether a file with a rotation's name repeats lines of its original, which may be truncated next."""
+        """Return whether to skip a file for now, because it seems to be a copy of a followed log.
+
+        copytruncate makes such a copy just before it truncates the log.
+        """
         matched, trackers, clock = self._finder.matched, self._context.trackers, self._context.clock
         stat = matched[path]
         if key.endswith(BACKUP_SUFFIX) and key.removesuffix(BACKUP_SUFFIX) in matched:
@@ -159,7 +168,7 @@ class NewFiles:
             self._context.files.close(opened[0])
         if not is_copy:
             return key != path and self.search_context.older_copies.get(stat.id) == stat
-        if key != path and stat.id not in self._copies:  # a search tells whether it is in doubt
+        if key != path and stat.id not in self._copies:  # a search decides whether the copy needs a warning
             self._context.searches.retry_at(key, clock.now_ms)
         is_lasting = clock.now_ms - self._copies.setdefault(stat.id, clock.now_ms) >= IDLE_MS
         if key != path and (is_lasting or self._context.options.once):
@@ -167,7 +176,10 @@ class NewFiles:
         return key != path or not is_lasting
 
     def _moved_generation(self, path: str, key: str, handle: int) -> str | None:
-        """The generation that a rotation holds, if it left its own file after the scan had looked there."""
+        """Return the generation that was copied into this rotated file during the scan, or None.
+
+        The scan may have checked the original file just before it was truncated or compressed.
+        """
         generations, trackers = self._context.generations, self._context.trackers
         in_gzip: list[str] = []
         with suppress(OSError):
@@ -189,6 +201,7 @@ class NewFiles:
         return None
 
     def _open(self, path: str, key: str) -> tuple[int, FileStat] | None:
+        """Return a file's descriptor and stat. On failure, schedule a retry or note the error, and return None."""
         try:
             return open_with_stat(self._context.files, path)
         except FileNotFoundError:  # renamed since its name was read

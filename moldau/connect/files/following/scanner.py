@@ -1,10 +1,9 @@
-"""Compares the followed files with what exists now, and searches for the rotations of those that have changed.
+"""Detects new, changed and rotated files by comparing the followed files with the file system.
 
-renamed               same inode: read on; the old name is a new generation, from its first byte
-copied and truncated  the rest is read from the copy, which is found by its content
-replaced by a copy    the copy is found by its content, and read on
-replaced by a part    read on if the copy is completed soon
-shorter, or other     a new generation, from its first byte
+- A renamed file keeps its inode, and reading continues in it. A new file at the old path is read from its start.
+- If a file was copied and truncated, the copy is found by its content, and the remaining lines are read from it.
+- If a file was replaced by a copy, reading continues in the copy. An unfinished copy must be completed soon.
+- Any other file that became shorter or has different content is read from its start.
 """
 
 from __future__ import annotations
@@ -31,9 +30,11 @@ _LOOK_FOR_GONE_MS = 3_600_000
 
 
 class FileScanner:
+    """Keeps the set of tracked files up to date with the file system."""
+
     def __init__(self, context: FollowContext, finder: FileFinder, reader: LineReader, losses: Losses) -> None:
-        # Rotated or deleted files that were last checked through their descriptor. Nothing may report their changes,
-        # and once it is closed another file can get the inode.
+        # The rotated or deleted files that were last checked through their descriptor. Their changes may not be
+        # reported, and another file can get the inode once the descriptor is closed.
         self.detached: set[FileId] = set()
         self._context = context
         self._finder = finder
@@ -47,11 +48,14 @@ class FileScanner:
 
     @property
     def searched_ms(self) -> int | None:
-        """When it last looked for the rotations that no scan sees."""
+        """The time of the last search for rotated files that a normal scan does not find."""
         return self._orphans.searched_ms
 
     def scan(self, changes: Changes | None = None) -> None:
-        """Update the followed files: all, or only those that `changes` concern."""
+        """Update the tracked files, search for the rotations of changed logs, and start to follow new files.
+
+        If `changes` is given, only the files that it affects are checked.
+        """
         context, matched, tracked = self._context, self._finder.matched, self._context.trackers.by_id
         places, paths = self._finder.scan(changes)
         trackers = list(tracked.values()) if changes is None else self._concerned(places, paths, changes)
@@ -74,7 +78,7 @@ class FileScanner:
                 self._new_files.track(tracker.path, tracker.id, tracker.key, None)
                 changed.add(tracker.key)
         changed |= self._keys_with_history(new, listings)
-        in_order = sorted(changed, key=lambda key: (key not in matched, key.count("/"), key))  # an olddir's owner first
+        in_order = sorted(changed, key=lambda key: (key not in matched, key.count("/"), key))  # a log before its olddir
         doubtful = [key for key in in_order if not self._search(key, listings, retry=key in retries)]
         listings = self._listings() if doubtful else listings
         for key in doubtful:
@@ -100,7 +104,7 @@ class FileScanner:
             self._forget_gone(listings)
 
     def close_if_deleted(self, tracker: TrackedFile) -> None:
-        """Note that a deleted file was read to its end, so that its absence needs no warning."""
+        """Mark a file's generation as closed if the file is deleted and fully read, so that no loss is reported."""
         trackers = self._context.trackers
         if not tracker.matched and tracker.generation is not None and tracker.id in trackers.handles:
             is_complete = tracker.stat.size == tracker.offset and trackers.is_deleted(tracker)
@@ -112,6 +116,7 @@ class FileScanner:
         return DirectoryListings(self._context.plain_files, finder.selection.excluded_folders, selected)
 
     def _concerned(self, places: dict[FileId, str], paths: set[str], changes: Changes) -> list[TrackedFile]:
+        """Return the tracked files that a partial scan must check: the changed files and their rotations."""
         tracked = self._context.trackers.by_id
         if changes.folders:
             paths = paths | {file.path for file in tracked.values() if file.path.startswith(changes.folders)}
@@ -124,7 +129,7 @@ class FileScanner:
         return list(trackers.values())
 
     def _keys_with_history(self, new_paths: list[str], listings: DirectoryListings) -> set[str]:
-        """The keys under which files may have come and gone unseen."""
+        """Return the keys of the logs that may have been rotated unnoticed, and therefore need a search."""
         finder, clock, known = self._finder, self._context.clock, self._context.generations.by_key
         if clock.is_first_scan:  # positions also remain of files that are no longer configured
             present = {*finder.matched, *map(finder.key_of, finder.matched), *self._context.trackers.by_key}
@@ -137,13 +142,17 @@ class FileScanner:
         return keys | (set(filter(listings.has_rotations, new_keys)) if clock.was_watching else new_keys)
 
     def _has_changed(self, tracker: TrackedFile, place: str | None, touched: list[TrackedFile]) -> bool:
-        """Update a tracker, and add it to `touched` if it may be rewritten. Returns whether it may be rotated."""
+        """Update a tracker from the scan, and return whether its log may have been rotated.
+
+        `place` is the selected path at which the scan saw the file, or None. If the file may have been rewritten with
+        the same lines, the tracker is appended to `touched`.
+        """
         moved = tracker.matched if place is None else place != tracker.path
         stat = self._finder.matched[place] if place is not None else self._stat_of_unmatched(tracker)
         context = self._context
         is_unverified = stat != tracker.stat and tracker.id not in context.trackers.handles
         if is_unverified and context.generations.birth_of(place or tracker.path) not in (None, tracker.birth_us):
-            stat = None  # a later file has its inode
+            stat = None  # a newer file has reused the inode
         if stat is None or (moved and tracker.position is None and tracker.id not in context.trackers.handles):
             # The inode may have been reused.
             if stat is None and tracker.stat.size > tracker.offset and tracker.position is None:
@@ -153,7 +162,8 @@ class FileScanner:
             context.trackers.remove(tracker)
             return True
         tracker.path, tracker.matched = place or tracker.path, place is not None
-        # A job's log may have been truncated and given the same lines and more. Looking for its copy is expensive.
+        # A job's log that was idle may have been truncated, and rewritten with the same lines and more. The search for
+        # its copy is expensive, so it is done only if there are few files.
         has_woken = len(context.trackers.by_id) < MANY_FILES and (
             context.clock.now_ms - tracker.active_ms >= IDLE_MS or not context.clock.was_watching
         )
@@ -170,12 +180,16 @@ class FileScanner:
         return moved or has_woken or tracker.position is None or tracker not in context.trackers
 
     def _was_complete(self, tracker: TrackedFile) -> bool:
-        """Whether a file that has vanished was idle and fully read a moment ago, and no other has taken its name."""
+        """Return whether a vanished file can be assumed to have had no unread lines.
+
+        The file must have been idle and fully read at a recent poll, and no other file may have taken its name.
+        """
         clock = self._context.clock
         is_idle = clock.now_ms - tracker.active_ms >= IDLE_MS and tracker.stat.size == tracker.offset
         return is_idle and clock.was_watching and not (tracker.matched and tracker.path in self._finder.matched)
 
     def _stat_of_unmatched(self, tracker: TrackedFile) -> FileStat | None:
+        """Return the stat of a tracked file that is not at a selected path, or None if the file is gone."""
         files, handle = self._context.plain_files, self._context.trackers.handles.get(tracker.id)
         if handle is not None:
             self.detached.add(tracker.id)
@@ -188,7 +202,11 @@ class FileScanner:
         return tracker.stat if tracker.path.endswith(GZIP) else stat
 
     def _search(self, key: str, listings: DirectoryListings, *, retry: bool, is_final: bool = False) -> bool:
-        """Returns False if the last generation may have moved after `listings` were taken, and they must be renewed."""
+        """Search for the rotated files of one log, and record the results.
+
+        Return False if the file that was read last is missing and may just have moved. The caller must then search
+        again with fresh `listings` and `is_final`.
+        """
         context, clock = self._context, self._context.clock
         context.searches.note_start(key)
         if key not in self._finder.matched and self._finder.owner_of(key) is None:
@@ -212,7 +230,11 @@ class FileScanner:
         return True
 
     def _confirm_searches(self) -> None:
-        """Keep a key's unread files waiting if they moved during its search: an older one may yet be found."""
+        """Check each search of this scan against fresh directory listings.
+
+        If a log's files moved during its search, an older file may have been missed. The log's unread files then wait,
+        to keep the order.
+        """
         context, listings = self._context, self._listings()
         searched, self._searched = self._searched, {}
         for key, search in searched.items():
@@ -230,7 +252,7 @@ class FileScanner:
                 context.notices.left_out.update(search.files.unreadable)
 
     def _forget_gone(self, listings: DirectoryListings) -> None:
-        """From time to time, forget the keys whose files have all been gone for long."""
+        """Periodically forget the positions of logs whose files have all been gone for `forget_ms`."""
         context, now_ms = self._context, self._context.clock.now_ms
         if now_ms < self._look_for_gone_ms:
             return

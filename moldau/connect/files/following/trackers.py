@@ -1,4 +1,4 @@
-"""The files that are being followed, and the bounded set of descriptors that they share."""
+"""Holds the read state of each followed file, and limits the number of open descriptors."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class TrackedFile:
     """The read state of one file."""
 
     path: str  # where it was last seen
-    stat: FileStat  # as it was last seen; that of a compressed file has the content's size
+    stat: FileStat  # as last seen; for a compressed file, the size is the uncompressed size
     key: str
     generation: str | None  # None until its first line is read
     position: FilePosition | None
@@ -28,13 +28,13 @@ class TrackedFile:
     header: bytes | None = None
     exhausted: bool = False  # whether it has no whole line left, as long as `stat` stays the same
     replaces_unread: bool = False  # whether it is a copy of a deleted file of which no line was read
-    was_copy_sought: bool = False  # for a last time, after it was deleted
+    was_copy_sought: bool = False  # whether the final search for a copy was requested after its deletion
     birth_us: int | None = None
-    began_ms: int = 0  # since when it is known to have its generation
+    began_ms: int = 0  # since when the file is known to hold its generation
     moved_ms: int = 0  # when it was last renamed or deleted
     long_line: int | None = None  # the start of a line that is too long, while further pieces of it may follow
-    searched_head: bytes = b""  # how it began when its rotations were searched for, until its first line is read
-    held_line: LineBlock | None = None  # a copy of its last line, while that waits for a newline
+    searched_head: bytes = b""  # its first bytes at the last rotation search; cleared by the first read
+    held_line: LineBlock | None = None  # a copy of the last line, while it waits for a newline
 
     @property
     def id(self) -> FileId:
@@ -45,7 +45,10 @@ class TrackedFile:
 
 
 class TrackedFiles:
-    """At most `most_open` of them hold a descriptor; the one that was used least recently gives it up."""
+    """The followed files, indexed by file id and by key.
+
+    At most `most_open` files are open at once. At that limit, the least recently used file is closed.
+    """
 
     def __init__(self, files: LogFiles, plain_files: LogFiles, most_open: int) -> None:
         self.by_id: dict[FileId, TrackedFile] = {}
@@ -70,17 +73,23 @@ class TrackedFiles:
             del self.by_key[tracker.key]
 
     def of(self, key: str) -> list[TrackedFile]:
+        """Return the tracked files of one log, including its rotated files."""
         return list(self.by_key.get(key, {}).values())
 
     def holders(self, key: str, generation: str) -> list[TrackedFile]:
+        """Return the tracked files of a log that contain the given generation."""
         return [tracker for tracker in self.of(key) if tracker.generation == generation]
 
     def handle(self, tracker: TrackedFile) -> int:
-        """Valid until another file is opened. Raises OSError; FileNotFoundError if the file has moved."""
+        """Return a file's descriptor, and reopen the file if necessary.
+
+        The descriptor is valid until another file is opened. Raise FileNotFoundError if the file has moved, or another
+        OSError if it cannot be opened.
+        """
         handle = self.handles.pop(tracker.id, None)
         if handle is None:
-            handle, found = open_with_stat(self._files, tracker.path)
-            if found.id != tracker.id:
+            handle, stat = open_with_stat(self._files, tracker.path)
+            if stat.id != tracker.id:
                 self._files.close(handle)
                 raise FileNotFoundError(tracker.path)
         self._keep(tracker.id, handle)
@@ -91,7 +100,7 @@ class TrackedFiles:
             self._files.close(self.handles.pop(tracker.id))
 
     def is_copy(self, handle: int, size: int, original: TrackedFile) -> bool:
-        """Whether a file of this size has the same start and end as the first `size` bytes of the original."""
+        """Return whether an open file equals `original` in its first `size` bytes, comparing only both ends."""
         try:
             other = self.handle(original)
         except OSError:
@@ -99,7 +108,7 @@ class TrackedFiles:
         return same_start(self._files, handle, other, size)
 
     def is_deleted(self, tracker: TrackedFile) -> bool:
-        """Whether only a descriptor is left of a file."""
+        """Return whether a tracked file has been deleted, but is still open."""
         files, handle = self._plain_files, self.handles.get(tracker.id)
         if not tracker.matched and handle is not None and isinstance(files, OsLogFiles):
             with suppress(OSError):  # such as a stale NFS handle, which the next read reports
@@ -107,7 +116,7 @@ class TrackedFiles:
         return False
 
     def unread_originals(self, key: str, handle: int) -> list[TrackedFile]:
-        """The deleted files that this one is a copy of, and of which no line was read: they have no generation."""
+        """Return the log's deleted, never-read files of which the open file is a copy."""
         unread = (tracker for tracker in self.of(key) if tracker.generation is None and self.is_deleted(tracker))
         with suppress(OSError):  # it is reported when that file is read
             return [tracker for tracker in unread if self.is_copy(handle, tracker.stat.size, tracker)]
@@ -118,22 +127,23 @@ class TrackedFiles:
             self.remove(tracker)
 
     def _keep(self, file_id: FileId, handle: int) -> None:
+        """Store a file's descriptor, and close another file if too many are open."""
         self.handles[file_id] = handle
         if len(self.handles) > self._most_open:
             # A file that was rotated away may have no name by which to open it again.
-            others = (self.by_id[each] for each in self.handles if each != file_id)
+            others = (self.by_id[open_id] for open_id in self.handles if open_id != file_id)
             oldest = self.by_id[next(iter(self.handles))]
-            self.release(next((each for each in others if each.matched or each.exhausted), oldest))
+            self.release(next((file for file in others if file.matched or file.exhausted), oldest))
 
 
 def same_start(files: LogFiles, one: int, other: int, size: int) -> bool:
-    """Whether the first `size` bytes of two files are equal, judging by both ends of that range."""
+    """Return whether two open files have the same first `size` bytes, comparing only both ends of the range."""
     length = min(size, CHECKSUM_BYTES)
     return all(files.pread(one, length, at) == files.pread(other, length, at) for at in (0, size - length))
 
 
 def open_with_stat(files: LogFiles, path: str) -> tuple[int, FileStat]:
-    """A descriptor and the file's state. Raises OSError, also for an incomplete gzip file."""
+    """Open a file and return its descriptor and stat. Raise OSError if it is unreadable or incomplete gzip."""
     handle = files.open(path)
     try:
         return handle, files.fstat(handle)

@@ -1,1 +1,1 @@
-"""From blocks of lines to records: container formats, stack traces, and the records' values."""
+"""Turns blocks of lines into record values, including container logs, CSV rows and stack traces."""

@@ -1,24 +1,13 @@
-r"""A container's record gets fields from the runtime's envelope around the line, and from the log's path.
+r"""Parses the envelopes that container runtimes put around log lines, and the names in a log's path.
 
-| `file` | Fields besides `stream` and `file` |
-|---|---|
-| `/var/log/pods/*/*/*.log` | `namespace`, `pod`, `pod_uid`, `container` |
-| `/var/log/containers/*.log` | `namespace`, `pod`, `container`, `container_id` |
-| `/var/lib/docker/containers/*/*-json.log` | `container_id`, `container`, `attrs.NAME` for log attributes |
+There are two envelope formats:
 
-- The second path has links to the first, so use only one of them. The directories may be mounted anywhere.
-- Docker's `container` comes from `config.v2.json`. So do the pod's fields, if the labels there have them.
-- `node` is the setting of that name, or else the variable `NODE_NAME`.
-- Multiline rules and the parser get the text that the program wrote. If the text has no time, `timestamp` is the
-  runtime's time.
-- A line without an envelope is sent unchanged, with a null `stream`, and counted as `invalid_container_lines`.
-- In Docker's JSON, half a surrogate pair or a byte that is not UTF-8 is escaped, as in `\ud83d` and `\xff`.
+    CRI (containerd, CRI-O)   2026-12-26T10:15:00.123456789Z stdout F the text
+    Docker's json-file        {"log":"the text","stream":"stdout","time":"..."}
 
-Implementation:
-CRI (containerd, CRI-O)   2026-12-26T10:15:00.123456789Z stdout F the text        P instead of F: it continues
-Docker's json-file        {"log":"the text\n","stream":"stdout","time":"..."}     without the \n: it continues
+A line continues in the next envelope if CRI has P instead of F, or if Docker's `log` does not end with a newline.
 
-NULs before an envelope are skipped: they are what a power cut leaves of the lines that were not yet on disk.
+NUL bytes before an envelope are skipped. A power cut leaves them in place of lines that were not yet on disk.
 """
 
 from __future__ import annotations
@@ -71,30 +60,33 @@ _decode_docker = msgspec.json.Decoder(_DockerLine).decode
 
 
 def _cri(line: bytes) -> Fragment | None:
-    found = _CRI.match(line)
-    if found is None:
+    """Parse a container log line in CRI format, or return None if it has another format."""
+    match = _CRI.match(line)
+    if match is None:
         return None
-    time, stream, tag = found.groups()
-    return line[found.end() :], tag == b"P", _STREAMS[stream], _time_ms(time.decode("latin-1")), None
+    time, stream, tag = match.groups()
+    return line[match.end() :], tag == b"P", _STREAMS[stream], _time_ms(time.decode("latin-1")), None
 
 
 def _docker(line: bytes) -> Fragment | None:
+    """Parse a line of Docker's json-file log, or return None if it has another format."""
     try:
-        found = _decode_docker(line)
+        envelope = _decode_docker(line)
     except (ValueError, msgspec.DecodeError, RecursionError):
         if not (line := line.lstrip(b"\0")).startswith(b'{"log":'):
             return None
         try:
-            found = _decode_docker(repaired(line, _DOCKER_DEPTH))
+            envelope = _decode_docker(repaired(line, _DOCKER_DEPTH))
         except (ValueError, msgspec.DecodeError):
             return None
-    if found.stream not in ("stdout", "stderr", None):
+    if envelope.stream not in ("stdout", "stderr", None):
         return None
-    text = found.log.encode()
-    return text.removesuffix(b"\n"), not text.endswith(b"\n"), found.stream, _time_ms(found.time), found.attrs
+    text = envelope.log.encode()
+    return text.removesuffix(b"\n"), not text.endswith(b"\n"), envelope.stream, _time_ms(envelope.time), envelope.attrs
 
 
 def _either(line: bytes) -> Fragment | None:
+    """Parse a container log line in Docker's or CRI's format, depending on its first character."""
     return _docker(line) if line.lstrip(b"\0").startswith(b"{") else _cri(line)
 
 
@@ -109,22 +101,25 @@ def _time_ms(text: str) -> int | None:
 
 
 def container_fields(path: str) -> dict[str, Any]:
-    """The namespace, pod and container of a log file, as far as they are known."""
+    """Return the namespace, pod and container fields that can be derived from a log file's path."""
     for pattern in (_LINK, _POD_LOG):
-        if found := pattern.search(path):
-            return found.groupdict()
-    found = _DOCKER_LOG.search(path)
-    return {} if found is None else _docker_names(os.path.dirname(path)) | found.groupdict()
+        if match := pattern.search(path):
+            return match.groupdict()
+    match = _DOCKER_LOG.search(path)
+    return {} if match is None else _docker_names(os.path.dirname(path)) | match.groupdict()
 
 
 def _docker_names(folder: str) -> dict[str, Any]:
-    """Docker's paths have only the id. The name is in a file beside the log."""
+    """Return the container's and the pod's names from Docker's `config.v2.json` in a log's folder.
+
+    The log's path has only the container id.
+    """
     try:
         with open(os.path.join(folder, "config.v2.json"), "rb") as file:
-            found = load_struct(file.read(_DOCKER_CONFIG_BYTES), _DockerContainer)
+            container = load_struct(file.read(_DOCKER_CONFIG_BYTES), _DockerContainer)
     except (OSError, ValueError):
         return {}
-    labels = (found.config and found.config.labels) or {}
+    labels = (container.config and container.config.labels) or {}
     names = {field: labels.get(f"io.kubernetes.{label}") for field, label in _LABELS.items()}
-    names["container"] = names["container"] or found.name.removeprefix("/")
+    names["container"] = names["container"] or container.name.removeprefix("/")
     return {field: name for field, name in names.items() if name}

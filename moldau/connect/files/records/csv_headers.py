@@ -1,17 +1,10 @@
-"""The file source keeps track of which header applies to each part of a CSV file.
+"""Keeps track of which header applies to each part of a followed CSV file.
 
-- A line that repeats a header of several columns is skipped, and counted as `repeated_headers`.
-- A later `#Fields` line becomes the new header, with a warning. So does a line with all of the header's names in
-  another order, or with further names. The source does not search for such lines in a part that `read.from=end` skips
-  or that an earlier release has read, and warns about that.
-- A file that begins again without a header, as after `copytruncate`, keeps its columns, with a warning. Its first row
-  must fit the columns, have a number or a time, and have none of their names.
-- Any other first row becomes the header, with a warning if it has none of the earlier columns. Set `parser.csv.columns`
-  for such files.
+A further header within a file changes the columns from that line on. A file that begins again without a header, as
+after `copytruncate`, keeps its earlier columns.
 
-Implementation:
-Headers are stored with the offsets, because the file that had one may be gone at the next start. A further header is
-stored with the byte position from which it applies, so it is right for any position at which reading resumes.
+Headers are stored with the offsets, because the file that had the header may be gone at the next start. A further
+header is stored with its byte position, so that reading can resume at any position with the right columns.
 """
 
 from __future__ import annotations
@@ -37,14 +30,17 @@ _ADVICE = "If the file has no header, set parser.csv.columns and no parser.csv.h
 
 
 class FileHeader(NamedTuple):
-    """A generation's parser, and the position of each line up to its header's last: none if it has no such line."""
+    """The parser for a CSV file's columns, and the offsets of the title and header lines to skip."""
 
     parser: CsvValueParser
     line_starts: Sequence[int]
 
 
 class CsvHeaders:
-    """The headers of all followed files. The mappings are those of earlier runs, by generation."""
+    """Knows the CSV headers of all followed files.
+
+    `stored`, `later` and `positions` are the state from earlier runs, keyed by generation.
+    """
 
     def __init__(
         self,
@@ -53,7 +49,7 @@ class CsvHeaders:
         later: Mapping[str, LaterHeader],
         positions: Mapping[str, FilePosition],
     ) -> None:
-        # Each is the text of a CSV file without rows, or "" if no later generation can use it.
+        # Each header is kept as the text of a CSV file without rows. It is "" if no later generation can reuse it.
         self.by_generation = {generation: stored.get(generation, "") for generation in positions}
         self._later = {generation: [header] for generation, header in later.items()}
         oldest_first = sorted(positions, key=lambda generation: positions[generation].seen_ms)
@@ -79,12 +75,16 @@ class CsvHeaders:
         yield block
 
     def later_at(self, generation: str, end: int) -> LaterHeader | None:
-        """Return the last further header that begins before `end`."""
+        """Return the last mid-file header that begins before byte `end`, or None."""
         later = self._later.get(generation, [])
         index = bisect_left(later, (end, ""))
         return later[index - 1] if index else None
 
     def _change(self, block: LineBlock, old: CsvHeader, line: str) -> CsvHeader:
+        """Record `line` as the file's header from this block on, and return it parsed.
+
+        If the line is too long to store with the offsets, warn and return `old`.
+        """
         text = line if old.has_directives else f"sep={old.dialect.delimiter}\n{line}"
         if len(text) > _STORED_CHARACTERS_MAX:
             logger.warning("%s has a further header, which is too long to be used", printable(block.key))
@@ -95,7 +95,10 @@ class CsvHeaders:
         return self._parser_of(text).table.header
 
     def of(self, block: LineBlock) -> FileHeader:
-        """Return the header of a block's generation."""
+        """Return the CSV header that applies to a block, and remember it for the block's file.
+
+        A new file without a header inherits the header of the previous file at its path.
+        """
         if not block.header:
             return FileHeader(self._parser, [])
         if later := self.later_at(block.generation, block.start + 1):
@@ -125,7 +128,7 @@ class CsvHeaders:
         return header
 
     def table_of(self, block: LineBlock) -> CsvTable:
-        """Return the table of a block's generation."""
+        """Return the CSV columns and dialect that apply to a block."""
         return self.of(block).parser.table
 
     def forget(self, key: str, generation: str) -> None:
@@ -135,18 +138,24 @@ class CsvHeaders:
             del self._newest[key]
 
     def _chosen(self, head: bytes, encoding: str, newline: str, known: str) -> FileHeader:
+        """Return the header for a CSV file that begins with `head`.
+
+        Keep the earlier header `known` if the file's first line is a data row that fits it. Otherwise use the file's
+        own header.
+        """
         block = LineBlock("", "", head, 0, encoding, newline)
         parser = self._parser.with_header(*block.texts())
-        own = parser.table.header
-        if known and known != _stored(own):
+        header = parser.table.header
+        if known and known != _stored(header):
             earlier = self._parser.with_header(*known.split("\n"))
-            cells = earlier.table.dialect.cells(own.text) or []
-            is_row = not are_names(cells) and earlier.table.fields(own.text) is not None
+            cells = earlier.table.dialect.cells(header.text) or []
+            is_row = not are_names(cells) and earlier.table.fields(header.text) is not None
             if is_row and not _share_names(cells, earlier.table.header.cells):
                 return FileHeader(earlier, [])
-        return FileHeader(parser, [start for _, start, _ in block.lines()[: own.line_count]])
+        return FileHeader(parser, [start for _, start, _ in block.lines()[: header.line_count]])
 
     def _report(self, file: str, header: FileHeader, known: str) -> None:
+        """Log anything unexpected about a new file's header. `known` is the previous file's header."""
         cells, delimiter = header.parser.table.header.cells, header.parser.table.dialect.delimiter
         if delimiter != self._parser.table.dialect.delimiter:
             logger.info("The header of %s shows that its delimiter is %r", file, delimiter)
@@ -159,9 +168,11 @@ class CsvHeaders:
 
 
 def _stored(header: CsvHeader) -> str:
+    """Return a CSV header as text to store with the offsets, or "" if it is too long or looks like data."""
     text = f"sep={header.dialect.delimiter}\n{header.text}"
     return text if are_names(header.cells) and len(text) <= _STORED_CHARACTERS_MAX else ""
 
 
 def _share_names(cells: Sequence[str], others: Sequence[str]) -> bool:
+    """Return whether two CSV rows have a non-empty cell in common."""
     return not {cell.strip() for cell in cells if cell.strip()}.isdisjoint(map(str.strip, others))

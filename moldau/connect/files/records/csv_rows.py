@@ -27,11 +27,12 @@ class CsvRowAssembler(Assembler):
         self._table_of = table_of
 
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
+        """Add a block, and return the blocks whose rows are now complete. Hold back a row with an open quote."""
         complete = []
         if held := self._held.pop(block.generation, None):
             if held[0].start + len(held[0].data) == block.start and held[0].newline == block.newline:
                 block = block._replace(data=held[0].data + block.data, start=held[0].start)
-            else:  # its last line had no line end, which was skipped since
+            else:  # the held line's newline arrived late and was skipped, so the blocks are not adjacent
                 complete.append(held[0])
         if self._has_quotes(block) and (first_open := self._row_starts(block, block.texts())[1]) is not None:
             done, rest = block.cut(first_open)
@@ -52,7 +53,11 @@ class CsvRowAssembler(Assembler):
         return bool(quote) and quote.encode(block.encoding, "replace") in block.data
 
     def _row_starts(self, block: LineBlock, lines: Sequence[str]) -> tuple[list[int], int | None]:
-        """The first line of each row, and that of the first row that later lines may complete."""
+        """Return the line index at which each CSV row starts, and the index of the first unfinished row.
+
+        A row is unfinished if its quote is still open after the last line. The second result is None if there is no
+        such row.
+        """
         table = self._table_of(block)
         starts, first_open, index = [], None, 0
         while index < len(lines):

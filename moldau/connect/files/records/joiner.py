@@ -1,25 +1,18 @@
-"""Runtimes split a line after 16 KiB. The source joins the parts, separately for stdout and stderr.
+"""Joins a file's lines into records: first a container's partial lines, then multiline records.
 
-A line may span a rotation, and a crash neither splits nor repeats it. In these cases a line stays split, and is counted
-as `incomplete_lines`:
+Container runtimes split a line after 16 KiB. Each stream (stdout, stderr) is joined separately, so records can overlap
+in the file. A record can also span a rotation.
 
-- Its rest does not come within `container.partial.wait.ms`. The container's later lines wait until then, and the source
-  warns.
-- It reaches `line.max.bytes`. It is also counted as `long_lines`.
-- It is the oldest unfinished record when too much data is waiting. One file may hold back 8 times `record.max.bytes` or
-  twice `line.max.bytes`, whichever is more. All files together may hold back 8 times as much.
-
-Implementation:
-Joins a file's lines into records: first a runtime's partial lines, then the lines of a multiline record.
-
-Each stream (stdout, stderr) is joined by itself, so records can overlap in the file, and one can span a rotation:
+A cut is a place between two lines that no record spans:
 
     line    0  1  2  3  4  5
     stdout  A  .  A  C  .  .
     stderr  .  B  .  .  D  D...     cuts: before 0, 3 and 4
 
-Records are released in the order of their first lines, and only up to a cut: a place that no record spans. Only cuts
-are stored as positions, so a restart neither splits nor repeats a record.
+Records are released in the order of their first lines, and only up to a cut. Only cuts are stored as positions, so a
+restart neither splits nor repeats a record.
+
+A record is ended early if it waits too long, if it grows too large, or if too much data is held back.
 """
 
 from __future__ import annotations
@@ -37,7 +30,7 @@ from moldau.connect.files.records.stack_traces import MultilineRule
 logger = logging.getLogger("moldau.connect")
 
 _HELD_RECORDS = 8  # a file holds back at most this many times the largest record, or twice the longest line
-_HELD_FILES = 8  # and all files together this many times as much
+_HELD_FILES = 8  # all files together hold back at most this many times the limit of one file
 
 
 class JoinLimits(NamedTuple):
@@ -50,12 +43,12 @@ class JoinLimits(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Joined:
-    """A record. Lines are numbered through all of a file's generations."""
+    """A record that is joined from lines. The line numbers `first` and `last` continue across rotations."""
 
     first: int
     last: int
     stream: str | None
-    time_ms: int | None  # the runtime's, of the first line
+    time_ms: int | None  # the runtime's time of the first line
     attributes: Mapping[str, str] | None
     read_ms: int  # when its last line was read
     last_ms: int | None  # the runtime's time of its last line
@@ -68,7 +61,10 @@ class Joined:
 
 
 class Released(NamedTuple):
-    """Records, and the positions after them by generation, oldest first. They must be stored together."""
+    """Finished records and the file positions after them, which must be committed together.
+
+    `positions` is keyed by generation, oldest first.
+    """
 
     key: str
     records: list[Joined]
@@ -77,6 +73,8 @@ class Released(NamedTuple):
 
 @dataclass(slots=True)
 class _File:
+    """The lines and unfinished records that are held back for one log."""
+
     key: str
     blocks: deque[tuple[LineBlock, int, int]] = field(default_factory=deque)  # with their line count and read time
     records: deque[Joined] = field(default_factory=deque)
@@ -92,8 +90,8 @@ class _File:
 class RecordJoiner:
     """Joins the records of all followed files. Without `unwrap`, lines are plain text.
 
-    A line or a multiline record of more than `line_bytes` becomes several records. `too_long` then gets the file's key,
-    and whether it was a line.
+    A line or multiline record of more than `line_bytes` becomes several records. `too_long(key, is_line)` is then
+    called.
     """
 
     def __init__(
@@ -105,13 +103,13 @@ class RecordJoiner:
         too_long: Callable[[str, bool], None],
     ) -> None:
         self._too_long = too_long
-        self._long_lines: dict[tuple[str, str | None], object] = {}  # those that continue, by key and stream
+        self._long_lines: dict[tuple[str, str | None], object] = {}  # ids of unfinished lines, by key and stream
         self._multiline_bytes = max(limits.line_bytes, limits.record_bytes)
         self._unwrap = unwrap
         self._rule = rule
         self._limits = limits
         self._counts = counts
-        self._files: dict[str, _File] = {}  # by key: those that hold something back
+        self._files: dict[str, _File] = {}  # the files with lines held back, by key
         self._size = 0
 
     @property
@@ -120,7 +118,10 @@ class RecordJoiner:
         return {block.generation for file in self._files.values() for block, _, _ in file.blocks}
 
     def add(self, block: LineBlock, now_ms: int) -> Iterator[Released]:
-        """Take a file's next lines, and release what they complete."""
+        """Add a file's next block of lines, and yield the records that are now complete.
+
+        If too much data is held back, also end and yield the oldest unfinished records.
+        """
         file = self._files.setdefault(block.key, _File(block.key))
         count = 0
         for fragment in self._fragments(file, block):
@@ -130,7 +131,7 @@ class RecordJoiner:
         file.end += count
         file.size += len(block.data)
         self._size += len(block.data)
-        # In a backlog the file's own times tell that a quiet stream's record has ended.
+        # While catching up on old lines, use their timestamps to detect that a quiet stream's record has ended.
         for record in list(file.multiline.values()):
             quiet_ms = file.time_ms - record.last_ms if file.time_ms and record.last_ms else 0
             if quiet_ms > self._limits.multiline_wait_ms and record.stream not in file.partial:
@@ -152,15 +153,19 @@ class RecordJoiner:
             yield from self._release(key)
 
     def end(self, key: str) -> Iterator[Released]:
-        """Release everything of one file."""
+        """Release all held records of one file, even unfinished ones."""
         return self._shrink(key, 0)
 
     def flush(self) -> Iterator[Released]:
-        """Release everything."""
+        """Release the held records of all files, even unfinished ones."""
         for key in list(self._files):
             yield from self.end(key)
 
     def _fragments(self, file: _File, block: LineBlock) -> Iterator[Fragment]:
+        """Yield a fragment for each line of a block, with the container runtime's envelope removed.
+
+        The later pieces of an overlong line have no envelope, and inherit the stream and time of the first piece.
+        """
         lines, unwrap = block.lines(), self._unwrap
         if unwrap is None:
             yield from ((text, False, None, None, None) for text, _, _ in lines)
@@ -170,18 +175,19 @@ class RecordJoiner:
         is_continued = last.generation == block.generation and last.start + len(last.data) == block.start
         before, file.unfinished = file.unfinished if is_continued else None, None
         for text, start, end in lines:
-            found = unwrap(text) if before is None else (text, *before[1:])
+            fragment = unwrap(text) if before is None else (text, *before[1:])
             before = None
-            if found is None:
+            if fragment is None:
                 self._counts["invalid_container_lines"] += 1
-                found = text, False, None, None, None
+                fragment = text, False, None, None, None
             elif start == cut_off and not text.startswith(b"{"):
-                file.unfinished, found = found, (found[0], True, *found[2:])
-            elif found[1] and end - start - len(text) == 2 and not text.startswith(b"{"):
-                found = (found[0] + b"\r", *found[1:])  # within a line, CR is text
-            yield found
+                file.unfinished, fragment = fragment, (fragment[0], True, *fragment[2:])
+            elif fragment[1] and end - start - len(text) == 2 and not text.startswith(b"{"):
+                fragment = (fragment[0] + b"\r", *fragment[1:])  # within a line, CR is text
+            yield fragment
 
     def _take(self, file: _File, fragment: Fragment, number: int, now_ms: int) -> None:
+        """Append a fragment to its stream's current line, and end the line if it is complete or too long."""
         text, continues, stream, time_ms, attributes = fragment
         file.time_ms = time_ms
         record = file.partial.pop(stream, None)
@@ -201,6 +207,7 @@ class RecordJoiner:
             self._end_line(file, record, is_whole=not continues)
 
     def _mark_piece(self, key: str, record: Joined, *, is_too_long: bool, continues: bool) -> None:
+        """Give all pieces of an overlong line the same `long_line` id, and report the line at its first piece."""
         record.long_line = self._long_lines.pop((key, record.stream), None)
         if is_too_long and not record.long_line:
             record.long_line = object()
@@ -209,6 +216,10 @@ class RecordJoiner:
             self._long_lines[key, record.stream] = record.long_line
 
     def _end_line(self, file: _File, record: Joined, *, is_whole: bool) -> None:
+        """Decode a line from its fragments, and add it to the open multiline record or start a new record.
+
+        `is_whole` is False if the line is ended before its last fragment has arrived.
+        """
         if not is_whole:
             self._counts["incomplete_lines"] += 1
             if self._counts["incomplete_lines"] == 1:
@@ -237,6 +248,7 @@ class RecordJoiner:
         file.multiline[record.stream] = record
 
     def _close(self, file: _File, stream: str | None) -> None:
+        """End a stream's partial line and its open multiline record, so that they can be released."""
         if (record := file.partial.pop(stream, None)) is not None:
             self._end_line(file, record, is_whole=False)
         if (record := file.multiline.pop(stream, None)) is not None:
@@ -249,6 +261,7 @@ class RecordJoiner:
             yield from self._release(key)
 
     def _release(self, key: str) -> Iterator[Released]:
+        """Yield a file's finished records in batches, each with the file positions after it."""
         file = self._files[key]
         while count := self._count_before_cut(file):
             records = [file.records.popleft() for _ in range(count)]
@@ -258,7 +271,11 @@ class RecordJoiner:
             del self._files[key]
 
     def _count_before_cut(self, file: _File) -> int:
-        """How many records precede the last cut within a batch's size, or else the first cut after it."""
+        """Return how many of a file's held records can be released as the next batch.
+
+        A batch must end at a cut, which is a place that no record spans. Use the last cut within `batch_size` records.
+        If there is none, use the first cut after them.
+        """
         count, reach = 0, -1
         for number, record in enumerate(file.records):
             if record.first > reach:
@@ -272,6 +289,7 @@ class RecordJoiner:
         return count if count and len(file.records) > self._limits.batch_size else len(file.records)
 
     def _advance(self, file: _File, cut: int) -> dict[str, FilePosition]:
+        """Drop the held lines before line number `cut`, and return the new position of each generation."""
         positions = {}
         while file.cut < cut:
             block, count, read_ms = file.blocks.popleft()

@@ -1,24 +1,9 @@
-"""Multiline rules decide whether a line continues the record before it.
+"""Holds the multiline rules, which decide whether a line continues the record before it.
 
-- `java` keeps together the exception, its frames, `Caused by:` and `Suppressed:`, and the two lines of
-  `java.util.logging`. It adds empty lines to the record before them.
-- `python` keeps together the traceback, its exception, chained exceptions and exception groups, also as asyncio,
-  process pools, Loguru and Rich write them.
-- `node` keeps together an error, its frames, its properties and its causes.
-- `go` keeps together a panic or fatal error and the dump of all goroutines.
-- `postgresql` keeps together the lines of a statement, which begin with a tab.
+A rule uses either a pattern for a record's first line, or the stack trace formats of several languages.
 
-A crash (`Exception in thread`, `panic:`) begins its own record. The traceback of Python's main thread has no such line,
-so it joins the line before it. A record may span a rotation.
-
-An exception's message may have several lines. It ends at a stack frame, or before a line that has a time or a level, or
-is JSON or logfmt. Python writes no frame after the message. There, lines that are not indented join only if the
-record's first line has a time, or if the exception is from Pydantic or a database library. For other logs, use
-`multiline.start`.
-
-Implementation:
-A rule is a state machine whose state depends only on the lines of the current record, so reading from any record's
-first line gives the same records.
+Each rule is a state machine whose state depends only on the lines of the current record. Reading can therefore resume
+at any record's first line and give the same records.
 """
 
 from __future__ import annotations
@@ -32,7 +17,7 @@ from moldau.connect.parsing.layouts import JAVA_HEADER
 from moldau.connect.parsing.severity import PLAIN, without_colours
 
 TEXT = "text"  # the state of a record that has no stack trace so far
-_MATCHED = 1000  # characters of a line that decide
+_MATCHED = 1000  # only this many characters of a line are examined
 
 _JAVA_EXCEPTION = r"(?:[\w$]++\.)+[\w$]*(?:Exception|Error|Throwable|Failure)[\w$]*(?::|$)"
 _JAVA_FRAME = r"\s+at \S+ ?\(|\s*\.\.\. \d+ (?:more|common frames omitted)"
@@ -47,7 +32,7 @@ _GO_END = r"exit status \d+$|(?:r\w{1,2}|[cfg]s|rflags|lr|sp|pc|fault) +0x[0-9a-
 _HAS_TIME = re.compile(r".{0,80}?\d:\d\d:\d\d")
 _STRUCTURED = re.compile(r'\{"|[\w.@-]++=')
 
-# By language: (the states in which it applies, a line's beginning, the next state). The first that fits counts.
+# The transitions of each language: (current states, pattern for the line's start, next state). The first match wins.
 _CONTINUATIONS: dict[str, Sequence[tuple[Sequence[str], str, str]]] = {
     "java": [
         ((TEXT, "message", "frames"), _JAVA_FRAME, "frames"),
@@ -71,7 +56,7 @@ _CONTINUATIONS: dict[str, Sequence[tuple[Sequence[str], str, str]]] = {
         (("python_message",), _AFTER_EXCEPTION, "python_message"),
         (("python_chain",), '$|"""$', "python_chain"),
     ],
-    # Its frames can look like Java's, so the two share their states.
+    # Node's frames can look like Java's, so both languages use the same states.
     "node": [
         ((TEXT, "message"), r"\s++at .*(?:\)|:\d+)(?: \{)?$", "frames"),
         (("node_source",), "", "message"),
@@ -86,7 +71,8 @@ _CONTINUATIONS: dict[str, Sequence[tuple[Sequence[str], str, str]]] = {
     ],
     "postgresql": [((TEXT,), r"\t", TEXT)],
 }
-# The first lines of a record that set a state other than TEXT, besides those that could also continue one.
+# Patterns that apply only to a record's first line, with the state that they set. The transitions from TEXT also apply
+# to a first line.
 _BEGINNINGS = {
     "java": [('Exception in thread "', "message"), (JAVA_HEADER.pattern, "java_header")],
     "python": [(r'  File ".*", line \d+$', "python"), ("Fatal Python error: ", "python_message")],
@@ -98,15 +84,17 @@ LANGUAGES = tuple(_CONTINUATIONS)
 
 
 class MultilineRule(Protocol):
+    """A state machine that decides whether a line continues the current record."""
+
     def first(self, line: str) -> str:
-        """The state of a record that begins with `line`."""
+        """Return the state of a record that begins with `line`."""
 
     def next(self, state: str, line: str, first_line: str) -> str | None:
-        """Return the state after `line` of the record that began with `first_line`, or None if a new one begins."""
+        """Return the current record's state after `line`, or None if `line` begins a new record."""
 
 
 class StartPattern:
-    """A record begins with each line that `begins` accepts."""
+    """A multiline rule that starts a record at each line that `begins` accepts."""
 
     def __init__(self, begins: Callable[[str], object]) -> None:
         self._begins = begins
@@ -121,7 +109,7 @@ class StartPattern:
 
 
 class StackTraces:
-    """A stack trace belongs to the line before it, unless it is that of a crash, which begins a record."""
+    """A multiline rule that joins a stack trace to the line before it. A crash begins its own record."""
 
     def __init__(self, languages: Sequence[str]) -> None:
         by_state: dict[str, list[tuple[str, str]]] = {TEXT: []}
@@ -130,12 +118,16 @@ class StackTraces:
                 for state in states:
                     by_state.setdefault(state, []).append((pattern, after))
         self._steps = {state: _Choice(choices) for state, choices in by_state.items()}
-        self._first = _Choice([each for language in languages for each in _BEGINNINGS[language]] + by_state[TEXT])
+        self._first = _Choice([start for language in languages for start in _BEGINNINGS[language]] + by_state[TEXT])
 
     def first(self, line: str) -> str:
         return self._first.of(line) or TEXT
 
     def next(self, state: str, line: str, first_line: str) -> str | None:
+        """Return the current record's state after `line`, or None if `line` begins a new record.
+
+        An exception's message may have several lines. It ends before the next line that looks like a log line.
+        """
         if (after := self._steps[state].of(line)) is not None or state == TEXT:
             return after
         is_in_message = state in ("message", "python_message") or (
@@ -145,14 +137,14 @@ class StackTraces:
 
 
 def _is_log_line(line: str) -> bool:
-    """Return whether a line is a logger's or begins a crash, so that it cannot be part of an exception's message."""
+    """Return whether a line looks like a new log entry or a crash, not like more of an exception's message."""
     return not line[:1].isspace() and bool(
         _HAS_TIME.match(line) or _STRUCTURED.match(line) or severity_of_text(line) != PLAIN
     )
 
 
 class _Choice:
-    """The state of the first pattern that matches, found with one search."""
+    """Maps a line to the state of the first matching pattern, using one combined regular expression."""
 
     def __init__(self, choices: Sequence[tuple[str, str]]) -> None:
         # The group comes last, so that the search can skip a pattern by its first character.
@@ -160,5 +152,6 @@ class _Choice:
         self._states = [state for _, state in choices]
 
     def of(self, line: str) -> str | None:
-        found = self._match(without_colours(line) if "\x1b" in line else line, 0, _MATCHED)
-        return None if found is None or found.lastindex is None else self._states[found.lastindex - 1]
+        """Return the state of the first pattern that matches the line, or None."""
+        match = self._match(without_colours(line) if "\x1b" in line else line, 0, _MATCHED)
+        return None if match is None or match.lastindex is None else self._states[match.lastindex - 1]

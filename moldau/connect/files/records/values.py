@@ -1,8 +1,7 @@
-"""A file's values are text, log records, or plain data if `parser.log.fields` is false.
+"""Builds record values from the lines of a file, and splits values that are too large.
 
-In plain data, no field is added or renamed, and the key is still the file's path. JSON keeps its nesting and the digits
-of its numbers. A line that cannot be parsed or is too large becomes `{"unparsed_line": "..."}`, with a warning and a
-counter.
+A value is text, a log record, or plain data if `parser.log.fields` is false. In plain data, no field is added or
+renamed. A data line that cannot be parsed or is too large becomes `{"unparsed_line": "..."}`.
 """
 
 from __future__ import annotations
@@ -33,9 +32,10 @@ _encode = msgspec.json.Encoder().encode
 
 
 class FileValues:
-    """Without `parser` values are text. `too_large(file)` is called for each line that exceeds `most`.
+    """Turns lines into record values of at most `most` bytes. Without a `parser`, the values are text.
 
-    With `as_json`, log lines are returned encoded. With `as_data`, values have only the fields that the file has.
+    `too_large(file)` is called for each line that must be split. With `as_json`, log records are returned as encoded
+    JSON. With `as_data`, values have only the fields that the file has.
     """
 
     def __init__(
@@ -60,13 +60,14 @@ class FileValues:
         self._container_fields = lru_cache(_CACHED_FILES)(container_fields)
 
     def of_block(self, file: str, block: LineBlock, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
-        """The values of `texts`, which are the block's lines or multiline records. A header has none."""
+        """Return the record values for `texts`, the block's lines or multiline records. CSV headers are skipped."""
         values = self._of_block(file, block, texts, most, now_ms)
         if block.long_line is None:
             return values
         return self._with_long_lines(values, {0: (block.generation, block.long_line)}, most)
 
     def _of_block(self, file: str, block: LineBlock, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
+        """Return the record values for a block's `texts`, skipping the title and header lines of a CSV file."""
         if block.header is None or self._headers is None:
             return self.of_lines(file, texts, len(block.data), most, now_ms)
         parser, header_starts = self._headers.of(block)
@@ -81,7 +82,10 @@ class FileValues:
         return self._parsed(parser, file, texts, most, now_ms)
 
     def of_lines(self, file: str, texts: Sequence[str], size: int, most: int, now_ms: int) -> Sequence[Any]:
-        """The values of `texts`, which took `size` bytes in a file without a header."""
+        """Return the record values for lines of a file without a header. Split values above `most` bytes.
+
+        `size` is an upper bound for the number of bytes that one of `texts` took in the file.
+        """
         if self._parser is not None:
             return self._parsed(self._parser, file, texts, most, now_ms)
         if size * oversized.WORST_GROWTH <= most:
@@ -90,6 +94,7 @@ class FileValues:
         return parts if len(parts) == len(texts) else oversized.SplitValues(parts, texts, most, are_lines=True)
 
     def _parsed(self, parser: ValueParser, file: str, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
+        """Parse lines into record values, and split the values that exceed `most` bytes."""
         texts, own = parser.without_blanks(texts), {"file": file, **self._node}
         if self._as_data:
             assert isinstance(parser, DataParser)
@@ -104,7 +109,7 @@ class FileValues:
         return self._fitting_json(file, texts, parser.encoded(texts, own, now_ms), own, most)
 
     def of_container(self, file: str, records: Sequence[Joined], most: int, now_ms: int) -> Sequence[Any]:
-        """The values of a container's records."""
+        """Parse a container's log records into values with its metadata. Split values above `most` bytes."""
         assert self._parser is not None
         fields = {"file": file, "stream": None, **self._container_fields(file), **self._node}
         by_stream = {stream: fields | {"stream": stream} for stream in ("stdout", "stderr", None)}
@@ -124,6 +129,7 @@ class FileValues:
         return self._with_long_lines(fitting, long_lines, most) if long_lines else fitting
 
     def _with_long_lines(self, values: Sequence[Any], long_lines: Mapping[int, Hashable], most: int) -> Sequence[Any]:
+        """Return the values as `SplitValues`, with `long_lines` marking the pieces of overlong lines."""
         if not isinstance(values, oversized.SplitValues):
             whole = list(map(msgspec.json.decode, values)) if self.are_encoded else values
             values = oversized.SplitValues(values, whole, most, text_field=UNPARSED if self._as_data else "message")
@@ -131,6 +137,10 @@ class FileValues:
         return values
 
     def _data(self, fields: dict[str, Any] | None, file: str, text: str, most: int) -> list[dict[str, Any]]:
+        """Return the values for one line of a data file, which is normally just `[fields]`.
+
+        If the line was not parsed or exceeds `most` bytes, return its raw text in `unparsed_line`, split as needed.
+        """
         if fields is not None and oversized.size_of(fields) <= most:
             return [fields]
         if fields is not None or oversized.size_of({UNPARSED: text}) > most:
@@ -153,6 +163,11 @@ class FileValues:
         *,
         measure_all: bool = False,
     ) -> list[dict[str, Any]]:
+        """Return the values, with each value above `most` bytes replaced by pieces of its line.
+
+        A piece keeps only the common log fields and the source's fields, `own`. The values of short lines are measured
+        only with `measure_all`.
+        """
         fitting, is_split = [], False
         short = -1 if measure_all else most // _GROWTH
         for text, value in zip(texts, values, strict=True):
@@ -161,13 +176,14 @@ class FileValues:
                 continue
             self._too_large(file)
             is_split = True
-            bare = {name: each for name, each in value.items() if name in COMMON or name in own} | {"message": ""}
+            bare = {name: field for name, field in value.items() if name in COMMON or name in own} | {"message": ""}
             fitting += [{**bare, "message": part} for part in oversized.pieces(text, most - oversized.size_of(bare))]
         return _split_values(fitting, texts, values, own, most) if is_split else fitting
 
     def _fitting_json(
         self, file: str, texts: Sequence[str], encoded: list[bytes], own: Mapping[str, Any], most: int
     ) -> list[bytes]:
+        """Return the JSON-encoded values, with each value above `most` bytes replaced by pieces of its line."""
         if max(map(len, encoded), default=0) <= most:
             return encoded
         fitting = []
@@ -194,13 +210,14 @@ def _repeated_name(cells: Sequence[str]) -> str | None:
 def _split_values(
     fitting: list[Any], texts: Sequence[str], values: list[dict[str, Any]], own: Mapping[str, Any], most: int
 ) -> list[Any]:
+    """Wrap the split values `fitting` together with the unsplit `values`, which transforms need."""
     pairs = zip(texts, values, strict=True)
     are_lines = all(value["message"] == text or oversized.size_of(value) <= most for text, value in pairs)
     return oversized.SplitValues(fitting, values, most, own=own, are_lines=are_lines)
 
 
 def _without_lines(texts: Sequence[str], count: int) -> Sequence[str]:
-    """The texts without their first `count` lines. A text may be a multiline record."""
+    """Return the texts without the first `count` lines in total. One text may have several lines."""
     for index, text in enumerate(texts):
         lines = text.split("\n", count)
         if len(lines) > count:

@@ -1,1 +1,1 @@
-"""Where the rotated and copied files of a log are, and which of them have unread lines."""
+"""Finds the rotated and copied files of a log, and decides which of them have unread lines."""

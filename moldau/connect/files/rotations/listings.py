@@ -1,15 +1,7 @@
-"""A log may be rotated into another directory, as with logrotate's `olddir`.
+"""Lists and indexes the folders into which a log may have been rotated.
 
-Such rotations are read once, even if `file` covers that directory. Those that exist at the first start have a key in
-that directory, such as `old/app.log`.
-
-A log that is rotated there before any of its lines was read may get such a key too. If `file` does not cover the
-directory, that rotation is noticed only if the connector was stopped meanwhile and the log exists again. It is then
-read from a subdirectory, but only reported in a sibling directory. The same applies if fewer than 32 bytes were read,
-such as a short CSV header.
-
-Implementation:
-The folders into which a file may have been rotated. Each is listed once and shared by all the files in it.
+A log may be rotated into another folder, as with logrotate's `olddir`. Each folder is listed once, and the searches for
+all logs share the listing.
 """
 
 from __future__ import annotations
@@ -46,14 +38,17 @@ class DirectoryListing:
     error: str | None = None
 
     def named_after(self, name: str) -> list[str]:
-        """The files whose names contain this one, with or without its extension."""
+        """Return the paths of the files whose names contain `name`, with or without its extension."""
         tokens = _TOKEN.findall(os.path.splitext(name)[0])
         paths = min((self.by_token.get(token, []) for token in tokens), key=len) if tokens else self.files
         return [path for path in paths if around_stem(os.path.basename(path), name)]
 
 
 class DirectoryListings:
-    """A snapshot: use a new one for each scan. `selected` has the paths that `file` matches."""
+    """A cache of folder listings. It is never refreshed, so create a new one for each scan.
+
+    `without` has the excluded folders, and `selected` has the paths that the setting `file` matches.
+    """
 
     def __init__(self, files: LogFiles, without: tuple[str, ...], selected: Iterable[str] = ()) -> None:
         self._files = files
@@ -63,7 +58,10 @@ class DirectoryListings:
         self._names: dict[str, list[str]] = {}  # by folder, sorted
 
     def has_rotations(self, path: str) -> bool:
-        """Return whether a file beside this one has a usual name of its rotations. It reads only the folder's names."""
+        """Return whether a log's folder has a file that is named like its rotation, such as `app.log.1`.
+
+        This check is cheap, because it reads only the names in the folder.
+        """
         folder, name = os.path.split(path)
         if folder not in self._names:
             self._names[folder] = []
@@ -80,13 +78,16 @@ class DirectoryListings:
         return self._listed[folder]
 
     def around(self, path: str, *, wide: bool) -> list[DirectoryListing]:
-        """A file's folder and its subfolders; with `wide` also its parent, the folders beside it, and `archives`."""
+        """Return the listings of a file's folder and its subfolders.
+
+        `wide` adds the parent folder, the sibling folders, and the folders in `archives` for this file name.
+        """
         folder, name = os.path.split(path)
         folders = [folder, *self.of(folder).folders[:_MAX_FOLDERS]]
         if wide:
             parent = os.path.dirname(folder)
             folders += [parent, *self.of(parent).folders[:_MAX_FOLDERS], *self.archives.get(name, [])[:_MAX_FOLDERS]]
-        return [self.of(each) for each in dict.fromkeys(folders)]
+        return [self.of(nearby) for nearby in dict.fromkeys(folders)]
 
     def rotations_around(self, key: str, *, wide: bool) -> Iterator[tuple[str, FileStat]]:
         """Yield the files in the folders around a log that have a usual name for its rotations."""
@@ -95,7 +96,7 @@ class DirectoryListings:
             yield from ((path, listing.files[path]) for path in paths if self.is_named_for(path, key))
 
     def is_rotated_nearby(self, key: str, *, wide: bool = False) -> bool:
-        """Return whether a log has rotations in its folder or a subfolder. `wide` adds folders, as for `around`."""
+        """Return whether a log has rotated files in its folder or a subfolder. `wide` searches more folders."""
         return any(self.rotations_around(key, wide=wide))
 
     def is_named_for(self, path: str, key: str) -> bool:
@@ -106,7 +107,7 @@ class DirectoryListings:
 
     @cached_property
     def archives(self) -> dict[str, list[str]]:
-        """By the name of a log: the folders with selected rotations of that name, but without such a log."""
+        """A map from a log's file name to the folders that have its selected rotations, but not the log itself."""
         selected = set(self._selected)
         archives: dict[str, list[str]] = {}
         for folder, name in map(os.path.split, sorted(set(map(original_path, selected)) - selected)):
@@ -114,6 +115,7 @@ class DirectoryListings:
         return archives
 
     def _list(self, folder: str) -> DirectoryListing:
+        """List a folder, and index its files by file id and by the words and numbers in their names."""
         listing = DirectoryListing()
         try:
             names = self._files.list(folder)
@@ -125,15 +127,15 @@ class DirectoryListings:
             if is_temporary_copy(path):
                 continue
             try:
-                found = self._files.stat(path)
+                stat = self._files.stat(path)
             except OSError:
                 continue
-            if found.kind == "directory" and not f"{path}/".startswith(self._without):
+            if stat.kind == "directory" and not f"{path}/".startswith(self._without):
                 listing.folders.append(path)
-            elif found.kind == "file":
-                listing.files[path] = found
-                if found.id not in listing.by_id or resolved(self._files, path) == path:
-                    listing.by_id[found.id] = path
+            elif stat.kind == "file":
+                listing.files[path] = stat
+                if stat.id not in listing.by_id or resolved(self._files, path) == path:
+                    listing.by_id[stat.id] = path
                 for token in set(_TOKEN.findall(name)):
                     listing.by_token.setdefault(token, []).append(path)
         return listing

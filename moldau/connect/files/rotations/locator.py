@@ -200,7 +200,10 @@ class GenerationLocator:
 
 
 def claim_copies(context: SearchContext, paths: list[str], keys: Iterable[str]) -> None:
-    """Track the files in `paths` that are copies of earlier generations of these logs, which no search looked for."""
+    """Resume reading in each of `paths` that is an archived copy of content read from a log in `keys`.
+
+    This finds copies of older generations, which the rotation searches did not look for.
+    """
     heads: dict[int, dict[int, list[str]]] = {}  # generations by the length and the CRC of their head
     for key in keys:
         held = {tracker.generation for tracker in context.trackers.of(key)}

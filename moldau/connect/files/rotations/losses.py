@@ -1,16 +1,10 @@
-"""If a file disappears while its last line waits for a line end, that line is read earlier.
+"""Handles file content that disappears before it is known to be fully read.
 
-- If the file was deleted, or is plain data and was replaced, the line is read once it has been unchanged for a second.
-- If another file was renamed over a log, the line is read after `files.copy.wait.ms`, because a copy may bring its
-  rest.
-- If the file was overwritten in place and no copy has the line, it is read from memory. The line must have at most 64
-  KiB, and must have been unchanged for a second.
+When no file holds a log's last generation any more, the follower first waits for a copy to arrive. If none arrives, it
+reports that lines may be lost.
 
-If the connector stops before that, the line is lost, with a warning. Lower `last.line.wait.ms` for exports that end
-without a line end.
-
-Implementation:
-Generations that no file holds any more: the wait for a copy, the report, and the last line that was held back.
+An overwritten file may have had a last line that was still waiting for its line end. If no copy has that line, it is
+sent from memory.
 """
 
 from __future__ import annotations
@@ -26,11 +20,14 @@ from moldau.connect.files.rotations.repeats import Copy
 from moldau.connect.files.rotations.replacements import Replacements
 from moldau.connect.files.rotations.search import RotationSearch
 
-_COMPRESSION_MS = 1_000  # by which a copy's time may change when it is compressed
+_COMPRESSION_MS = 1_000  # compressing a copy may change its time by this much
 
 
 class Losses:
-    """Methods that take a descriptor raise OSError."""
+    """Waits for copies of vanished file content, reports losses, and saves unterminated last lines.
+
+    Methods that take a descriptor may raise OSError.
+    """
 
     def __init__(self, context: FollowContext) -> None:
         self._context, options = context, context.options
@@ -38,17 +35,20 @@ class Losses:
             context.files, context.generations, 0 if options.once else options.copy_wait_ms
         )
         self._unreported: dict[str, str] = {}  # by key: a missing generation whose copy may still arrive
-        self._last_lines: dict[str, LineBlock] = {}  # by key: that of an overwritten file, while a copy may have it
+        self._last_lines: dict[str, LineBlock] = {}  # by key: an overwritten file's last line, while a copy is sought
         self._rescued: list[LineBlock] = []
         self._doubted: dict[str, tuple[int, int]] = {}  # by key: the size and the time of the last reported copy
 
     def take_rescued(self) -> list[LineBlock]:
-        """Return the last lines of overwritten files. They precede the lines of the files' new content."""
+        """Return and clear the last lines saved from overwritten files. Send them before the new content."""
         blocks, self._rescued = self._rescued, []
         return blocks
 
     def note_overwritten(self, tracker: TrackedFile) -> None:
-        """Save the unterminated last line of a file that no longer has it."""
+        """Save the unterminated last line of a file that was overwritten.
+
+        The line is held back if a copy of the file may still complete it. Otherwise it is queued for sending.
+        """
         if (block := tracker.held_line) is None:
             return
         if self.may_be_completed(block):
@@ -58,14 +58,21 @@ class Losses:
             self._rescue(block._replace(generation=name))
 
     def may_be_completed(self, last_line: LineBlock) -> bool:
-        """Return whether a copy of a log can be recognized, and may have the rest of this line."""
+        """Return whether a copy of the file could still supply the rest of an unterminated last line.
+
+        This applies only to logs, not data files. Earlier lines must have been read, so that the copy can be
+        recognized.
+        """
         return bool(last_line.generation) and self._context.generations.checksums is None
 
     def note_search(self, key: str, search: RotationSearch) -> None:
-        """Report the last generation if the search has not found it, unless a copy may still arrive."""
+        """Report a loss if a rotation search did not find the file that was read last.
+
+        If a copy of that file may still arrive, schedule another search instead.
+        """
         context, now_ms = self._context, self._context.clock.now_ms
         self._unreported.pop(key, None)
-        if search.replaced is not None and context.generations.checksums is None:  # rewritten data is news
+        if search.replaced is not None and context.generations.checksums is None:  # data files do not wait for a copy
             self._replacements.expect(key, search.replaced, now_ms)
             context.searches.expect_late_copy(key, search.replaced, now_ms)
         else:
@@ -81,7 +88,10 @@ class Losses:
             self._report(search.lost, path_exists=search.log.exists, is_final=not search.files.incomplete)
 
     def note_copies(self, key: str, copies: Iterable[Copy]) -> None:
-        """Report the copies after which the file may have been truncated and given the same lines again."""
+        """Add a warning notice for each rotated file that may have been mistaken for a mere copy of the log.
+
+        The log may instead have been truncated and rewritten with the same lines, which were then read only once.
+        """
         context, now_ms = self._context, self._context.clock.now_ms
         wait_ms = 0 if context.options.once else context.options.copy_wait_ms
         for copy in sorted(copies, key=lambda copy: copy.made_ms):
@@ -102,7 +112,7 @@ class Losses:
             del self._last_lines[key]
 
     def completed_copy(self, tracker: TrackedFile, handle: int) -> str | None:
-        """Return the generation that a new file continues, if it is the copy that was awaited."""
+        """Return the generation to resume if a new file is a complete copy of the file it replaced, or None."""
         generation = self._replacements.awaited(tracker.key) if tracker.path == tracker.key else None
         if generation is None or not self._context.generations.is_in(generation, handle):
             return None
@@ -111,13 +121,16 @@ class Losses:
         return generation
 
     def is_incomplete_copy(self, tracker: TrackedFile, handle: int) -> bool:
-        """Return whether a new file must wait, because it may become a copy of its predecessor."""
+        """Return whether a new file must wait, because it may be an unfinished copy of the file it replaced."""
         generation = self._replacements.awaited(tracker.key) if tracker.path == tracker.key else None
         is_early = self._context.clock.now_ms < self._replacements.deadline_ms(tracker.key)
         return generation is not None and is_early and self._replacements.is_partial_copy(generation, handle)
 
     def note_new_generation(self, tracker: TrackedFile, handle: int) -> None:
-        """End the wait for a copy, because a file is read from its start."""
+        """Stop waiting for a copy of a replaced file, because a new file is now read from its start.
+
+        Report the postponed loss, and note if the new file seems to repeat lines.
+        """
         generations = self._context.generations
         if tracker.path == tracker.key:
             if generations.checksums is None and self._replacements.repeats_lines(tracker.key, handle):
@@ -127,6 +140,10 @@ class Losses:
             self._report(missing, path_exists=True, is_final=True)
 
     def _report(self, generation: str, *, path_exists: bool, is_final: bool) -> None:
+        """Add a notice that a generation's file was not found, so that its unread lines are lost.
+
+        `is_final` also closes the generation and sends its saved last line.
+        """
         key = self._context.generations.positions[generation].key
         if is_final and (block := self._last_lines.pop(key, None)) is not None and block.generation == generation:
             self._rescue(block)
@@ -138,9 +155,11 @@ class Losses:
         )
 
     def _rescue(self, block: LineBlock) -> None:
+        """Queue a last line that was saved in memory, and advance its generation's position past it."""
         self._context.generations.remember(block.generation, block.position(self._context.clock.now_ms))
         self._rescued.append(block)
 
     def _place_of(self, generation: str) -> str:
+        """Return the text that names a generation's file and read position in a warning."""
         position = self._context.generations.positions[generation]
         return f"{position.key} after byte {position.end}"

@@ -1,11 +1,7 @@
-"""The source also finds the rotations of files that it has never seen.
+"""Finds rotated files that a normal scan does not notice.
 
-A file that is created and rotated between two polls is read if its rotation is named like `app.log.1` or
-`app.log-20261124`, with or without gzip. The source searches for those every second, or about once a minute with 50
-files or more. After a stop, it continues from its last search.
-
-Implementation:
-Finds the rotations that no scan notices: the file was not created again, or it seems only to have grown.
+A scan misses a rotation if the log was created and rotated between two polls, or if the log seems only to have grown.
+This module therefore looks periodically for names such as `app.log.1` and `app.log-20261124`, with or without gzip.
 """
 
 from __future__ import annotations
@@ -28,12 +24,12 @@ from moldau.connect.files.rotations.rotation_names import (
 from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder
 from moldau.connect.files.watching.globs import matches
 
-_PAUSE_MS, _MANY_FILES_PAUSE_MS = 1_000, 10_000  # a look costs as much as a scan
+_PAUSE_MS, _MANY_FILES_PAUSE_MS = 1_000, 10_000  # between searches, which cost as much as a scan
 _ROTATION_SUFFIX = "[.-][0-9o]*"  # a number, a date or "old"
 
 
 class OrphanedRotations:
-    """Reports each such file once."""
+    """Looks periodically for new rotated files that are not tracked, and reports each file once."""
 
     def __init__(self, context: FollowContext, finder: FileFinder) -> None:
         self.searched_ms: int | None = None
@@ -43,7 +39,7 @@ class OrphanedRotations:
         self._reported: set[FileStat] = set()
 
     def take_keys(self, listings: DirectoryListings) -> set[str]:
-        """After a full scan: return the keys that have a new rotation."""
+        """Return the keys of the logs that have a new, untracked rotated file. Call it after a full scan."""
         context, clock = self._context, self._context.clock
         if clock.running_since_ms is None or clock.now_ms < self._due_ms:
             return set()
@@ -62,7 +58,10 @@ class OrphanedRotations:
         return keys
 
     def _candidates(self, listings: DirectoryListings) -> Iterator[tuple[str, str]]:
-        """Each selected path, present or not, with a file that is named like its rotation and is not selected."""
+        """Yield (log key, path) for the files that are named like a rotation of a selected log.
+
+        The log itself need not exist.
+        """
         finder, selection = self._finder, self._finder.selection
         for name, key in ({path: path for path in selection.named} | finder.olddirs).items():
             if listings.has_rotations(name) and (self._is_followed(key) or finder.awaits(key)):
@@ -79,11 +78,14 @@ class OrphanedRotations:
                 yield finder.owner_of(key) or key, path
 
     def _is_followed(self, key: str) -> bool:
-        """A file with several selected names is followed under only one."""
+        """Return whether a log is followed under this path. A file with several paths is followed under only one."""
         return key in self._finder.matched and key in self._context.trackers.by_key
 
     def _is_of_namesake(self, key: str, path: str) -> bool:
-        """Whether a file has the lines of a log with the same name in another folder. Raises OSError."""
+        """Return whether a file has content that was read from a log with the same name in another folder.
+
+        Raise OSError if the file is unreadable.
+        """
         files, generations, suffix = self._context.files, self._context.generations, f"/{os.path.basename(key)}"
         others = (names for other, names in generations.by_key.items() if other != key and other.endswith(suffix))
         if not (theirs := [name for names in others for name in names]):
@@ -92,5 +94,6 @@ class OrphanedRotations:
             return bool(generations.held_by(theirs, handle))
 
     def _is_rotation(self, path: str) -> bool:
+        """Return whether a path is the path of a known log with a date inserted."""
         known = self._context.generations.by_key
         return is_dated(path) and any(key in known or key in self._finder.matched for key in without_numbers(path))

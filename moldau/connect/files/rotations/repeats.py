@@ -1,18 +1,10 @@
-"""The source tells rotations that repeat an earlier content, as a daily job's log may, from copies of that content.
+"""Distinguishes a mere copy of a log from a file in which the same content was written again.
 
-A log that is rotated and then gets the same content is read again, also after a stop.
+A daily job may write the same lines every day. Such a repeat must be read, but a copy must not. Only modification times
+tell them apart: if a log was only appended to and is newer than its copy, it must also be longer.
 
-`copytruncate` has one doubtful case: the log gets all its former lines and further ones before the connector looks at
-it. That looks the same as a log that was only copied, as with logrotate's `copy`. Only the further lines are read, with
-a warning and the counter `doubtful_copies`.
-
-The warning waits until an uncompressed copy is `files.copy.wait.ms` old. It can be missing for the first copy in an
-`olddir` that `file` does not cover, if the log was written within the minute before or there are 50 files or more.
-
-NUL bytes at the start of a truncated file are skipped.
-
-Implementation:
-Only their times tell them apart: a log that is appended to is longer than its copy if it is newer.
+One case cannot be decided. After `copytruncate`, the log may get all its former lines and more before the next poll.
+This looks the same as a log that was only copied. Only the additional lines are then read, with a warning.
 """
 
 from __future__ import annotations
@@ -30,16 +22,16 @@ from moldau.connect.files.rotations.rotation_names import uncompressed
 
 
 class Repeats(NamedTuple):
-    """What the files with equal content are."""
+    """The classification of a log's files that have equal content."""
 
-    paths: list[str]  # written after the last read
-    outdated: list[str]  # older than those that were read
+    paths: list[str]  # written after the last read, so they must be read
+    outdated: list[str]  # older than the files that were read
     original: str | None  # holds the last generation
-    lookalikes: list[str]  # have the head and the length of another file, whatever their content is
+    lookalikes: list[str]  # have the same first bytes and length as another file
 
 
 class Copy(NamedTuple):
-    """A rotation with which a later file begins."""
+    """A rotated file whose content equals the beginning of a newer file."""
 
     path: str
     made_ms: int
@@ -48,7 +40,11 @@ class Copy(NamedTuple):
 
 
 def prefix_size(files: LogFiles, path: str, later: str) -> tuple[int, bool] | None:
-    """If `later` begins with a file: its size, and whether `later` is longer. Raises OSError."""
+    """Check whether the file `later` begins with the content of the file `path`.
+
+    If so, return the size of `path` and whether `later` is longer. Otherwise return None. Raise OSError if a file is
+    unreadable.
+    """
     with open_file(files, path) as handle, open_file(files, later) as other:
         if not files.pread(other, HEAD_BYTES, 0).startswith(files.pread(handle, HEAD_BYTES, 0)):
             return None  # without uncompressing all of a gzip file
@@ -57,10 +53,15 @@ def prefix_size(files: LogFiles, path: str, later: str) -> tuple[int, bool] | No
 
 
 def may_be_copy(generations: FileGenerations, handle: int, stat: FileStat, current: int) -> bool:
-    """Return whether the current file begins with a rotation, and was not created after it. Raises OSError."""
+    """Return whether the rotated file `handle` may be a copy of the beginning of the log `current`.
+
+    The contents must match, and the log must not have been created after the rotated file was written. Raise OSError if
+    a file is unreadable.
+    """
     if not same_start(generations.files, handle, current, stat.size):
         return False
-    # A file that is older than its birth was copied here with its time, as rsync does it.
+    # Ignore a birth time that is later than the file's own modification time. Such a file was copied here with its time
+    # preserved, as rsync does.
     birth_ns = (generations.birth_of(current) or 0) * 1000
     return not stat.modified_ns < birth_ns <= generations.files.fstat(current).modified_ns
 
@@ -73,9 +74,10 @@ def find_repeats(
     since_ns: int,
     holder: str | None,
 ) -> Repeats:
-    """Find the new files among those with equal content.
+    """Among a log's files with equal content, find the files that were written after the last read.
 
-    `stats` has the key's rotations and its current file. `holder` is the rotation with the last generation, if known.
+    `stats` has the log's rotated files and its current file. `since_ns` is the time of the last read. `holder` is the
+    rotated file that was read last, if it is known.
     """
     names = list(generations.by_key.get(key, ()))
     repeats, outdated, original = list[str](), list[str](), None
@@ -104,7 +106,10 @@ def find_repeats(
 
 
 def _groups(files: LogFiles, paths: list[str], stats: Mapping[str, FileStat], *, is_whole: bool) -> list[list[str]]:
-    """The groups of two or more files with the same summary."""
+    """Return the groups of two or more files that have the same first bytes and length.
+
+    With `is_whole`, the CRC of the whole content must also be equal.
+    """
     groups: dict[tuple[bytes, int, int], list[str]] = {}
     for path in paths:
         is_unusable = path.endswith(COMPRESSED_NAMES) and (not path.endswith(GZIP) or uncompressed(path) in stats)
@@ -115,7 +120,7 @@ def _groups(files: LogFiles, paths: list[str], stats: Mapping[str, FileStat], *,
 
 
 def _summary(files: LogFiles, path: str, stat: FileStat, *, is_whole: bool) -> tuple[bytes, int, int]:
-    """The head, the length and, with `is_whole`, the CRC of a file's content."""
+    """Return the first bytes, length and CRC of a file's content. The CRC is 0 unless `is_whole` is set."""
     if path.endswith(GZIP):
         head, crc, length = peek_gzip(files, path)
     else:
@@ -128,7 +133,7 @@ def _summary(files: LogFiles, path: str, stat: FileStat, *, is_whole: bool) -> t
 
 
 def _examine(generations: FileGenerations, key: str, path: str, *, has_current: bool) -> tuple[int, list[str], bool]:
-    """A file's length, the generations that it holds, and whether it may be a copy of the current file."""
+    """Return a rotated file's length, the generations it holds, and whether it may be a copy of the log."""
     files = generations.files
     with open_file(files, path) as handle:
         stat, held = files.fstat(handle), generations.held_by(generations.by_key.get(key, ()), handle)
@@ -139,6 +144,7 @@ def _examine(generations: FileGenerations, key: str, path: str, *, has_current: 
 
 
 def _began_in(generations: FileGenerations, generation: str, path: str, stat: FileStat) -> bool:
+    """Return whether a generation was first read from this very file, judging by inode and birth time."""
     return stat.id == inode_of(generation) and not generations.has_reused_inode(generation, path)
 
 
@@ -151,12 +157,16 @@ def _original(
     current: FileStat | None,
     since_ns: int,
 ) -> str:
-    """Which of the equal files, of which the last is recent, holds the last generation."""
+    """Return the path in `equal` that holds the log's most recently read generation.
+
+    The files in `equal` have the same content and are ordered oldest first, so inodes and times decide. The newest file
+    must have been modified after `since_ns`.
+    """
     *earlier, last = generations.by_key[key]
     if renamed := [path for path, stat in equal.items() if path != key and _began_in(generations, last, path, stat)]:
         return renamed[0]
     if current is not None and _began_in(generations, last, key, current):  # the first copy after the last read
-        # If compression is delayed, a gzip header may have the time of that.
+        # If compression is delayed, a gzip header may have the time of the compression, not of the copy.
         is_delayed = not all(path == key or path.endswith(GZIP) for path in equal)
         times = {path: stat.modified_ns if is_delayed else copied_ns(files, path, stat) for path, stat in equal.items()}
         return next(path for path in equal if times[path] > since_ns)

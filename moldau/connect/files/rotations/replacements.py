@@ -1,19 +1,10 @@
-"""If a file is replaced by a longer copy of itself, as with rsync, scp or cp, only the further lines are read.
+"""Recognizes a file that is being replaced by a longer copy of itself, so that only new lines are read.
 
-- The file's rotations may be copied too, with or without gzip. Their last lines can then follow the first lines of the
-  new file. The source looks for such a rotation for about 15 minutes, and at each start. It may warn of a loss before
-  the rotation arrives.
-- rsync's temporary files (`.app.log.Xy12Ab`, `.~tmp~/`) are not read, unless `file` names one.
-- An unfinished copy that begins like the old file, for at least 128 bytes, has `files.copy.wait.ms` to reach the last
-  line that was read. `--once` does not wait.
-- With rsync's `--backup`, the old file must get the default name, `app.log~`.
-- If the copy takes longer, or the old file has another name, the copy is read from its beginning. The source warns and
-  counts `reread_files`, except for plain data.
+scp, cp and rsync with --inplace or --partial temporarily leave a file that is shorter than what was already read. With
+--backup, rsync first renames the old file to `app.log~`, as a rotation does.
 
-Implementation:
-scp, cp and rsync's --inplace and --partial leave a file that is shorter than what was read from its predecessor. With
---backup, rsync first renames the predecessor, as a rotation does. The new file continues the old generation if it
-comes to have that generation's head and last line. While it is too short to tell, it is not read, for a limited time.
+Reading resumes at the old position once the new file has the same first bytes and the last line that was read. While
+the file is too short to tell, it is not read. After a time limit, it is read from its beginning.
 """
 
 from __future__ import annotations
@@ -33,7 +24,10 @@ class _Awaited(NamedTuple):
 
 
 class Replacements:
-    """The generations that may return under their own path, by key. Methods that take a descriptor raise OSError."""
+    """Tracks the replaced logs for which a copy may still arrive at the same path.
+
+    Methods that take a descriptor may raise OSError.
+    """
 
     def __init__(self, files: LogFiles, generations: FileGenerations, wait_ms: int) -> None:
         self._files = files
@@ -42,23 +36,25 @@ class Replacements:
         self._awaited: dict[str, _Awaited] = {}
 
     def expect(self, key: str, generation: str, now_ms: int) -> None:
-        """Note that a generation has left its path, and that no rotation has it."""
+        """Start to wait for a copy of a replaced generation, if enough of it was read to recognize a copy."""
         if self.awaited(key) != generation and head_of(generation)[0] >= SHORTEST_HEAD:
             self._awaited[key] = _Awaited(generation, now_ms + self._wait_ms)
 
     def end(self, key: str) -> None:
+        """Stop waiting for a copy of a log."""
         self._awaited.pop(key, None)
 
     def awaited(self, key: str) -> str | None:
+        """Return the generation of which a copy is expected at this path, or None."""
         awaited = self._awaited.get(key)
         return awaited.generation if awaited and awaited.generation in self._generations.positions else None
 
     def deadline_ms(self, key: str) -> int:
-        """Return until when a copy may take to arrive; 0 if none is expected."""
+        """Return the time at which the wait for a log's copy ends, or 0 if no copy is expected."""
         return 0 if self.awaited(key) is None else self._awaited[key].until_ms
 
     def is_partial_copy(self, generation: str, handle: int) -> bool:
-        """Return whether a file begins like a generation, but ends before the last line that was read from that."""
+        """Return whether an open file begins like a generation, but ends before its read position."""
         is_shorter = self._files.fstat(handle).size < self._generations.positions[generation].end
         return is_shorter and self._begins_like(generation, handle)
 
@@ -70,5 +66,6 @@ class Replacements:
         return last == self.awaited(key) or self._generations.is_in(last, handle)
 
     def _begins_like(self, generation: str, handle: int) -> bool:
+        """Return whether an open file has a generation's first bytes, and these are long enough to be evidence."""
         is_telling = head_of(generation)[0] >= SHORTEST_HEAD
         return is_telling and has_head(generation, self._files.pread(handle, HEAD_BYTES, 0))

@@ -1,6 +1,6 @@
-"""What file names suggest about rotation: app.log.1, app.log-20261124 and app.log.2.gz were app.log.
+"""Recognizes and orders the names of rotated files, such as app.log.1, app.log-20261124 and app.log.2.gz.
 
-Names are only hints. They order a file's rotations and point to those that were never read.
+Names are only hints. They are used to sort a log's rotated files, and to find rotated files that were never read.
 """
 
 from __future__ import annotations
@@ -17,35 +17,36 @@ _MONTH = re.compile(r"(?<!\d)20\d\d[-_.]?[01]\d")
 _NUMBERS = re.compile(r"[-_.]?\d+(?:[-_.:T]\d+)*Z?")
 _CALENDAR = "jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec|mon|tue|wed|thu|fri|sat|sun"
 _WORD = re.compile(r"([A-Za-z0-9]+)")
-# rsync's six random characters. Digits or a word there are more likely a date or an extension, unless after ".log".
+# rsync appends six random characters. Six digits are more likely a date. Six lowercase letters are more likely an
+# extension, except after ".log".
 _TEMPORARY_COPY = re.compile(r"\.(?:.+\.(?![0-9]{6}|[a-z]{6})|.+\.log\.(?![0-9]{6}))[A-Za-z0-9]{6}|\.~tmp~")
 _CLEAR_GAP_NS = 2_000_000_000
 
 
 def original_path(path: str) -> str:
-    """app.log.1, app.log.2.gz -> app.log: the name a rotated file had."""
+    """Return a path without its rotation suffix: app.log.1 and app.log.2.gz become app.log."""
     folder, name = os.path.split(path)
     return os.path.join(folder, _ROTATED.sub("", name) or name)
 
 
 def age_order(path: str) -> int:
-    """Grows from the oldest rotated name to the newest: .9 .8 ... .1, and dates upward."""
+    """Return a key that sorts rotated files oldest first: numbers descending, and dates ascending."""
     digits = re.sub(r"\D", "", path[len(original_path(path)) :]) or "1"
     return int(digits) if len(digits) > 3 else -int(digits)
 
 
 def uncompressed(path: str) -> str:
-    """app.log.2.gz -> app.log.2"""
+    """Return a path without its compression extension: app.log.2.gz becomes app.log.2."""
     return os.path.splitext(path)[0] if path.endswith(COMPRESSED_NAMES) else path
 
 
 def is_temporary_copy(path: str) -> bool:
-    """Whether rsync writes a file, or several, under this name before it renames them: .app.log.Xy12Ab, .~tmp~"""
+    """Return whether a path is one of rsync's temporary names, such as `.app.log.Xy12Ab` or `.~tmp~`."""
     return "/." in path and _TEMPORARY_COPY.fullmatch(os.path.basename(path)) is not None
 
 
 def is_dated(path: str) -> bool:
-    """Whether the file's name has a date, or seconds since 1970."""
+    """Return whether a file's name contains a date or a Unix timestamp."""
     return _DATE.search(os.path.basename(path)) is not None
 
 
@@ -55,12 +56,15 @@ def has_month(name: str) -> bool:
 
 
 def without_numbers(path: str) -> Iterator[str]:
-    """app-2026-11-24.1.log -> app.log: the names that a file may have had, if numbers were inserted."""
+    """Yield the paths that a file may have had before rotation inserted a number or a date.
+
+    For example, app-2026-11-24.1.log gives app.log, among others.
+    """
     folder, name = os.path.split(uncompressed(path))
-    for found in _NUMBERS.finditer(name):
-        starts = [found.start() + at for at, character in enumerate(found[0]) if not at or character in "-_."]
+    for match in _NUMBERS.finditer(name):
+        starts = [match.start() + at for at, character in enumerate(match[0]) if not at or character in "-_."]
         for start in starts:
-            yield os.path.join(folder, (name[:start] + name[found.end() :]).lstrip("-_."))
+            yield os.path.join(folder, (name[:start] + name[match.end() :]).lstrip("-_."))
 
 
 def is_usual_rotation(path: str, originals: Collection[str]) -> bool:
@@ -74,13 +78,16 @@ def is_usual_rotation(path: str, originals: Collection[str]) -> bool:
 
 def looks_archived(path: str, original: str) -> bool:
     """Return whether a name suggests an archived log: it has another extension, a date, or extends the original."""
-    name, own = os.path.basename(path), os.path.basename(original)
-    other_extension = os.path.splitext(name)[1] != os.path.splitext(own)[1]
-    return name != own and (other_extension or is_dated(name) or around_stem(name, own) is not None)
+    name, log_name = os.path.basename(path), os.path.basename(original)
+    other_extension = os.path.splitext(name)[1] != os.path.splitext(log_name)[1]
+    return name != log_name and (other_extension or is_dated(name) or around_stem(name, log_name) is not None)
 
 
 def around_stem(name: str, original: str) -> tuple[str, str, str] | None:
-    """`name` split around the original name, or around that without its extension; None if it has neither."""
+    """Split `name` into (before, stem, after), where the stem is `original` with or without its extension.
+
+    Return None if `name` does not contain the stem between word boundaries.
+    """
     for part in (original, os.path.splitext(original)[0]):
         at = name.find(part)
         if at < 0:
@@ -92,14 +99,20 @@ def around_stem(name: str, original: str) -> tuple[str, str, str] | None:
 
 
 def scheme_of(rotated: str, original: str) -> re.Pattern[str]:
-    """The names that rotation gives to `original`, judged by one of them: numbers and dates vary, the rest does not."""
+    """Return a pattern for the names of a log's rotated files, derived from the example `rotated`.
+
+    Numbers and dates may vary, except within the log's own name, `original`.
+    """
     name = uncompressed(rotated)
     before, stem, after = around_stem(name, original) or (name, "", "")
     return re.compile(_varied(before) + re.escape(stem) + _varied(after))
 
 
 def oldest_first(modified_ns: Mapping[str, int], *, trust_times: bool) -> list[str]:
-    """The paths of one file's rotations in order. `trust_times`: even small differences in time are evidence."""
+    """Return the paths of a log's rotated files, oldest first, judging by names and modification times.
+
+    With `trust_times`, even small differences in time decide in which direction the files are numbered.
+    """
     by_name = sorted(modified_ns, key=lambda path: [int(run) for run in re.findall(r"\d+", os.path.basename(path))])
     if all(map(is_dated, by_name)):
         return by_name
@@ -112,11 +125,15 @@ def oldest_first(modified_ns: Mapping[str, int], *, trust_times: bool) -> list[s
 
 
 def _same_word(left: str, right: str) -> bool:
+    """Return whether two adjacent characters are both digits or both letters."""
     return (left.isdigit() and right.isdigit()) or (left.isalpha() and right.isalpha())
 
 
 def _varied(text: str) -> str:
+    """Return a regular expression for `text` in which numbers, counters, months and weekdays may vary."""
+
     def varied(word: str) -> str:
+        """Return a regular expression for the values that this word may have in other rotated names."""
         if word.isdigit():
             return r"\d+"
         if re.fullmatch(r"[0-9a-fA-F]{4,}", word) and not word.isalpha():

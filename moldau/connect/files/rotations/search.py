@@ -1,24 +1,11 @@
-"""The source searches for the rotated files of each log, and reads them oldest first.
+"""Searches for the rotated files of one log, and starts to track the files that have unread lines.
 
-- A partly read file is found by its inode or content, under any name. It may be next to the log or its symlink target,
-  in a subdirectory, or in a sibling directory. With a usual name, it may be in any directory that `file` covers.
-- If that file is not found, a warning gives the byte after which lines may be lost. Deleting a file that the running
-  connector has read completely causes no warning.
-- An unread rotation is found if its name differs from that file's name only in numbers and dates, or looks like
-  `app.log.1`, `app.log-20261124` or `app-2026-11-24.log`. It may be in a later directory with a date, such as
-  `2026-02/` after `2026-01/`.
-- A warning lists the rotations that are compressed with anything but gzip. If the partly read file has an unusual name,
-  the warning also lists the files next to it that changed meanwhile. These files are not read.
-- While a log's rotations are being renamed or compressed, its unread files wait for up to `files.copy.wait.ms`. That
-  keeps the order.
+1. A file that was read before is found by its inode, or by its content if it was copied or compressed.
+2. That file's new name shows the naming scheme. Newer files with such names were never read.
 
-Implementation:
-1. A generation that was read before is found by its inode, or by its content if it was copied or compressed.
-2. The name under which it is found shows the naming scheme. Newer files with such names were never read.
-
-The search covers the path's folder, that of a symbolic link's target, and their subfolders. If the last generation is
-not there, it also covers the folders beside them, and all with selected rotations of that name. If it is not there
-either, that is reported.
+The search covers the log's folder, the folder of its symlink target, and their subfolders. If the file that was read
+last is not there, the search extends to sibling folders, and to all folders with selected rotations of the same name.
+If the file is still missing, a possible loss is reported.
 """
 
 from __future__ import annotations
@@ -113,7 +100,7 @@ class RotationSearch:
         current = [file for file in context.trackers.of(self.log.key) if file.path == self.log.key and file.matched]
         for path in filter(self.log.may_be_rotation, sorted(stats)):
             stat = stats[path]
-            if path in known:  # an earlier generation with the same lines may have taken it
+            if path in known:  # it may have been assigned to an earlier generation with the same lines
                 later, after_ms = [self.log.key], current[0].began_ms if current else math.inf
             elif stat.id not in context.trackers.by_id and stat.size and not self.files.is_being_compressed(path):
                 newer = (other for other in sorted(known) if stats[other].modified_ns >= stat.modified_ns)
@@ -229,7 +216,10 @@ def was_copied_and_rewritten(
 
 
 def _is_unchanged(files: LogFiles, tracker: TrackedFile) -> bool:
-    """Return whether a file still has the state that the scan saw. A write in progress sets the time first."""
+    """Return whether a file still has the stat that the scan saw.
+
+    The scan may have seen a write in progress, which changes the time before the size.
+    """
     with suppress(OSError):
         return files.stat(tracker.path) == tracker.stat
     return False

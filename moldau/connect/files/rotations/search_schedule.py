@@ -1,4 +1,7 @@
-"""When the rotations of a key are searched for again, although none of its followed files has changed."""
+"""Schedules repeated searches for a log's rotated files.
+
+A search is repeated if files moved while it ran, or if a copy of a replaced file may still arrive.
+"""
 
 from __future__ import annotations
 
@@ -19,28 +22,36 @@ class _LateCopy(NamedTuple):
 
 
 class SearchSchedule:
+    """Keeps the time at which each log's rotated files must be searched for again."""
+
     def __init__(self) -> None:
-        self.has_moved = False  # whether a file was not where or what it had been, since the last scan ended
+        self.has_moved = False  # whether a file was found moved or overwritten since the last scan
         self._retry_ms: dict[str, int] = {}
-        self._layouts: dict[str, Layout] = {}  # what a search saw that no second one has confirmed yet
+        self._layouts: dict[str, Layout] = {}  # search results that a second search has yet to confirm
         self._late_copies: dict[str, _LateCopy] = {}
         self._unsettled: dict[str, int] = {}  # the keys whose last search saw files move, and until when they wait
 
     def note_settled(self, key: str) -> None:
+        """Record that no files moved during a log's last search, so that its unread files need not wait."""
         self._unsettled.pop(key, None)
 
     def note_unsettled(self, key: str, until_ms: int) -> None:
-        """Note that a search may have missed a rotation. The time of the first of several such searches counts."""
+        """Make a log's unread files wait until `until_ms`, because a search may have missed an older file.
+
+        An existing deadline is not extended.
+        """
         self._unsettled.setdefault(key, until_ms)
 
     def is_unsettled(self, key: str, now_ms: int) -> bool:
-        """Return whether no further file of this key may be begun, because an older one may be missing."""
+        """Return whether a log's unread files must wait, because a search may have missed an older file."""
         return key in self._unsettled and now_ms <= self._unsettled[key]
 
     def is_pending(self, key: str) -> bool:
+        """Return whether another search is scheduled for a log."""
         return key in self._retry_ms
 
     def is_any_due(self, now_ms: int) -> bool:
+        """Return whether any retry is scheduled, or a search for a late copy is due."""
         return bool(self._retry_ms) or any(late.due_ms <= now_ms for late in self._late_copies.values())
 
     def retries(self, now_ms: int) -> set[str]:
@@ -48,31 +59,43 @@ class SearchSchedule:
         return {key for key, due_ms in self._retry_ms.items() if due_ms <= now_ms}
 
     def retry_at(self, key: str, due_ms: int) -> None:
+        """Schedule a search for a log at `due_ms`, unless an earlier search is already scheduled."""
         self._retry_ms[key] = min(due_ms, self._retry_ms.get(key, due_ms))
 
     def note_move(self, key: str, now_ms: int) -> None:
-        """Ask for a scan and a search before any further file is read."""
+        """Record that a log's file has moved, so that a scan and a search run before the next read."""
         self._retry_ms[key], self.has_moved = now_ms, True
 
     def note_start(self, key: str) -> None:
+        """Clear a log's scheduled retry, because its search is starting."""
         self._retry_ms.pop(key, None)
 
     def note_result(self, key: str, layout: Layout, now_ms: int, *, is_incomplete: bool) -> None:
-        """Files that move during a search can escape it, so it is repeated until two in a row see the same."""
+        """Schedule another search if this search was incomplete or saw other files than the previous one.
+
+        A search can miss files that move while it runs, so it is repeated until two results agree.
+        """
         if self._layouts.pop(key, frozenset()) != layout or is_incomplete:
             self._layouts[key], self._retry_ms[key] = layout, now_ms + _RETRY_MS
 
     def expect_late_copy(self, key: str, generation: str, now_ms: int) -> None:
-        """Keep searching for a replaced generation: rsync delivers its rotation later, and no scan may see it."""
+        """Schedule repeated searches for the old content of a replaced log.
+
+        rsync delivers the rotated file after the new log, and a normal scan may not notice it.
+        """
         if key not in self._late_copies or self._late_copies[key].generation != generation:
             self._late_copies[key] = _LateCopy(generation, now_ms, now_ms + _RETRY_MS)
 
     def note_found(self, key: str, generation: str) -> None:
+        """Stop searching for a late copy of a generation, because the generation was found."""
         if key in self._late_copies and self._late_copies[key].generation == generation:
             del self._late_copies[key]
 
     def take_late(self, now_ms: int) -> set[str]:
-        """Return the keys whose search for a late copy is due. The pauses double, and end after some minutes."""
+        """Return the keys whose search for a late copy is due, and schedule their next search.
+
+        The interval doubles each time. The searches end once _LATE_COPY_MS has passed.
+        """
         due = {key: late for key, late in self._late_copies.items() if late.due_ms <= now_ms}
         for key, late in due.items():
             self._late_copies[key] = late._replace(due_ms=2 * now_ms - late.since_ms)

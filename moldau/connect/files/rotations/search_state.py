@@ -28,12 +28,13 @@ class SearchContext:
     track: Callable[[str, FileId, str, str | None], None]
     owner_of: Callable[[str], str | None]  # see `FileFinder.owner_of`
     left_out: dict[str, str]
-    finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # by generation: not to be uncompressed again
+    finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # fully read gzip files, by generation
     older_copies: dict[FileId, FileStat] = field(default_factory=dict)  # files with only lines that were read elsewhere
-    repeats: set[FileId] = field(default_factory=set)  # of the last search: files that are new despite a known content
+    # Files that the last search found to be new despite equal content.
+    repeats: set[FileId] = field(default_factory=set)
 
     def forget_except(self, present: Container[FileStat]) -> None:
-        """Forget the files that are gone."""
+        """Drop the cached state of forgotten generations, and of copies that are not in `present`."""
         self.finished_gzips = {
             name: gzip for name, gzip in self.finished_gzips.items() if name in self.generations.positions
         }

@@ -75,7 +75,7 @@ class UnreadRotations:
         schemes: dict[tuple[str, str, re.Pattern[str]], int] = {}  # with the time of the oldest file that has it
         for path in known:
             name = os.path.basename(path)
-            original = next((own for own in log.file_names if rotation_names.around_stem(name, own)), "\0")
+            original = next((stem for stem in log.file_names if rotation_names.around_stem(name, stem)), "\0")
             if log.exists or original != "\0":
                 naming = os.path.dirname(path), original, rotation_names.scheme_of(name, original)
                 schemes[naming] = min(stats[path].modified_ns, schemes.get(naming, stats[path].modified_ns))

@@ -1,1 +1,1 @@
-"""Which files are selected, and which of them have changed."""
+"""Finds the files that the settings select, and detects which of them have changed."""

@@ -13,11 +13,11 @@ from moldau.connect.files.watching.globs import MAX_DEPTH, TOO_DEEP, matches, ma
 from moldau.connect.files.watching.watched_files import Changes, WatchedFiles
 
 _COMPRESSED = "compressed"  # a reason in `left_out`
-MANY_FILES = 50  # a scan of fewer is cheap: if one is slow, something else caused it, such as garbage collection
+MANY_FILES = 50  # Scanning fewer files is cheap. A slow scan then has another cause, such as garbage collection.
 
 
 class FileSelection(NamedTuple):
-    """The `named` files, every text file in `folders`, and those that `patterns` match."""
+    """The files to follow: the `named` files, all text files in `folders`, and the matches of `patterns`."""
 
     named: Sequence[str] = ()
     folders: Sequence[str] = ()
@@ -27,9 +27,9 @@ class FileSelection(NamedTuple):
 
 
 class FileFinder:
-    """Knows the selected paths that exist. `left_out` receives the reasons why files are excluded.
+    """Finds the selected files that exist, and keeps them in `matched`.
 
-    `read_keys` has the keys of which lines were read.
+    `left_out` receives the reason for each skipped path. `read_keys` has the paths of the logs that were already read.
     """
 
     def __init__(
@@ -51,7 +51,10 @@ class FileFinder:
         self._is_first = True
 
     def scan(self, changes: Changes | None) -> tuple[dict[FileId, str], set[str]]:
-        """Update `matched`. Returns where the files that were seen are, and the paths that a partial scan covers."""
+        """Update `matched` from the file system. If `changes` is given, check only the changed paths.
+
+        Return the path of each file that was seen, by file id, and the set of paths that a partial scan covered.
+        """
         watched = self._watched
         with nullcontext() if watched is None else watched.scan(changes):
             seen = dict(self.find(None if watched is None else watched.is_in_scan))
@@ -72,11 +75,14 @@ class FileFinder:
         return places, paths
 
     def compressed(self) -> Iterator[str]:
-        """The selected paths that are left out because they are compressed."""
+        """Yield the selected paths that are skipped because they are compressed."""
         yield from (path for path, reason in self.left_out.items() if reason == _COMPRESSED)
 
     def key_of(self, path: str) -> str:
-        """app.log.1 belongs to app.log, but 10.0.0.1 and worker.2 are files of their own."""
+        """Return the path of the log that a file belongs to.
+
+        For example, app.log.1 belongs to app.log, but 10.0.0.1 and worker.2 are separate logs.
+        """
         family = original_path(path)
         if family == path or path in self.selection.named:
             return path
@@ -85,7 +91,10 @@ class FileFinder:
         return self.owner_of(family) or (family if family.endswith((".log", ".txt", ".out", ".err")) else path)
 
     def owner_of(self, path: str) -> str | None:
-        """Return the key whose rotations are named after a missing file of another folder, as with `olddir`."""
+        """Return the log that is rotated into the folder of the nonexistent file `path`, or None.
+
+        For example, if app.log is rotated to old/app.log.1, the owner of old/app.log is app.log.
+        """
         folder, name = os.path.split(path)
         above = os.path.join(os.path.dirname(folder), name)
         is_below = above in self._read_keys and path not in self._read_keys and path not in self.selection.named
@@ -95,15 +104,15 @@ class FileFinder:
         return self.olddirs.get(path) or (above if is_below and self.awaits(path) else None)
 
     def find(self, is_wanted: Callable[[str], bool] | None = None) -> Iterator[tuple[str, FileStat]]:
-        """The path and stat of each file. `is_wanted` selects among the named ones."""
+        """Yield the path and stat of each selected file. `is_wanted` filters only the explicitly named files."""
         # A file comes before its rotations: if two files hold the same content, the first one owns it.
         for path in filter(is_wanted, self.selection.named):
             yield from self._regular(path)
         walked = [path for folder in self.selection.folders for path in self._walk(folder, 0)]
         without = self.selection.excluded_folders
         for pattern in self.selection.patterns:
-            found = matches(self._files, pattern, self.left_out)
-            fitting = [path for path in found if not path.startswith(without) and not is_temporary_copy(path)]
+            paths = matches(self._files, pattern, self.left_out)
+            fitting = [path for path in paths if not path.startswith(without) and not is_temporary_copy(path)]
             if self._is_first and not fitting:
                 self.left_out[pattern] = "no file matches it"
             walked += fitting
@@ -113,7 +122,7 @@ class FileFinder:
         self._is_first = False
 
     def awaits(self, path: str) -> bool:
-        """Whether there is no such file, but one would probably be followed."""
+        """Return whether a path does not exist, but would probably be followed if it did."""
         if self._is_excluded(path):
             return False
         try:
@@ -125,15 +134,16 @@ class FileFinder:
         return False
 
     def forget_gone(self) -> None:
-        """Drop the reasons for deleted files, except for configured paths."""
-        given = {*self.selection.named, *self.selection.folders, *self.selection.patterns}
-        for path in self.left_out.keys() - given:
+        """Remove deleted files from `left_out`, except for paths that the settings name."""
+        configured = {*self.selection.named, *self.selection.folders, *self.selection.patterns}
+        for path in self.left_out.keys() - configured:
             try:
                 self._files.stat(path)
             except OSError:
                 del self.left_out[path]
 
     def _walk(self, folder: str, depth: int) -> Iterator[str]:
+        """Yield the regular files below a folder, recursively. Record in `left_out` what cannot be searched."""
         try:
             names = self._files.list(folder)
         except OSError as error:
@@ -159,17 +169,18 @@ class FileFinder:
                 self.left_out[path] = "a link to a folder: name it to have it read"
 
     def _regular(self, path: str) -> Iterator[tuple[str, FileStat]]:
+        """Yield (path, stat) if the path is an uncompressed regular file. Otherwise note why it is skipped."""
         if self._is_excluded(path):
             return
         try:
-            found = self._files.stat(path)
+            stat = self._files.stat(path)
         except OSError as error:
             if self._is_first or not isinstance(error, FileNotFoundError):
                 self.left_out[path] = error.strerror or "unreadable"
             return
-        if found.kind != "file":
+        if stat.kind != "file":
             self.left_out[path] = "not a regular file"
         elif path.endswith(COMPRESSED_NAMES):
             self.left_out[path] = _COMPRESSED  # read only as the rotation of a known generation
         else:
-            yield path, found
+            yield path, stat

@@ -1,7 +1,7 @@
-"""Patterns match files as in bash with `globstar`.
+"""Matches file patterns as bash does with `globstar`.
 
-They may have `*`, `?`, `[a-z]`, `[^a]`, `[[:digit:]]`, `{a,b}`, `~`, and `**` for any directories between. As in bash,
-a path may lead through a symbolic link to a directory.
+A pattern may have `*`, `?`, `[a-z]`, `[^a]`, `[[:digit:]]`, `{a,b}`, and `**` for any number of directories. As in
+bash, a path may lead through a symbolic link to a directory.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ _CLASSES = {
 
 
 def is_pattern(path: str) -> bool:
-    """Whether it contains a wildcard or braces."""
+    """Return whether a path contains a wildcard or braces."""
     return _SPECIAL.search(path) is not None or _BRACES.search(path) is not None
 
 
 def rejoin_braces(parts: Iterable[str]) -> list[str]:
-    """The entries of a list that was split at every comma, also at those in {a,b}."""
+    """Rejoin the entries of a comma-separated list that were wrongly split inside braces, as in `{a,b}`."""
     entries: list[str] = []
     pending: list[str] = []
     for part in parts:
@@ -59,24 +59,24 @@ def rejoin_braces(parts: Iterable[str]) -> list[str]:
 
 @lru_cache(256)
 def alternatives(pattern: str) -> tuple[str, ...]:
-    """The pattern with its braces expanded. Raises ValueError if that gives too many."""
+    """Return the patterns that result from expanding braces. Raise ValueError if there are too many."""
     done: dict[str, None] = {}
     pending = [pattern]
     while pending:
         text = pending.pop()
-        found = _BRACES.search(text)
-        if found is None:
+        braces = _BRACES.search(text)
+        if braces is None:
             done[text] = None
             continue
-        for choice in _choices(found):
-            pending.append(text[: found.start()] + choice + text[found.end() :])
+        for choice in _choices(braces):
+            pending.append(text[: braces.start()] + choice + text[braces.end() :])
             if len(done) + len(pending) > MAX_ALTERNATIVES:
                 raise ValueError(f"the braces in {pattern} give more than {MAX_ALTERNATIVES} names; use * or [0-9]")
     return tuple(sorted(done))
 
 
 def matches(files: LogFiles, pattern: str, left_out: dict[str, str] | None = None) -> Iterator[str]:
-    """The paths that an absolute pattern matches. `left_out` gets the folders that cannot be read, with the reason."""
+    """Yield the paths that an absolute pattern matches. Record unreadable folders in `left_out`."""
     walk = _GlobWalk(files, {} if left_out is None else left_out)
     for alternative in alternatives(pattern):
         parts = alternative.split("/")
@@ -85,23 +85,27 @@ def matches(files: LogFiles, pattern: str, left_out: dict[str, str] | None = Non
 
 
 def matches_path(pattern: str, path: str) -> bool:
-    return any(_fits(each.split("/"), path.split("/")) for each in alternatives(pattern))
+    return any(_fits(alternative.split("/"), path.split("/")) for alternative in alternatives(pattern))
 
 
 def exclusion(patterns: Sequence[str]) -> Callable[[str], bool]:
-    """A test whether a pattern matches a path or a folder above it. One without a slash matches the file's name."""
+    """Return a function that tests whether any of the patterns excludes a path.
+
+    A pattern without a slash matches the file's name. Other patterns match the path or a folder above it.
+    """
     names = [pattern for pattern in patterns if "/" not in pattern]
-    paths = [each for pattern in patterns if "/" in pattern for each in (pattern, f"{pattern}/**")]
+    paths = [glob for pattern in patterns if "/" in pattern for glob in (pattern, f"{pattern}/**")]
 
     @lru_cache(_CACHED_PATHS)
     def is_excluded(path: str) -> bool:
         name = os.path.basename(path)
-        return any(matches_path(each, name) for each in names) or any(matches_path(each, path) for each in paths)
+        return any(matches_path(glob, name) for glob in names) or any(matches_path(glob, path) for glob in paths)
 
     return is_excluded
 
 
 def _fits(parts: list[str], names: list[str]) -> bool:
+    """Return whether the components of a glob pattern, `parts`, match the components of a path, `names`."""
     if not parts or not names:
         return not parts and not names
     if parts[0] == "**":
@@ -110,11 +114,14 @@ def _fits(parts: list[str], names: list[str]) -> bool:
 
 
 class _GlobWalk:
+    """Walks the file system along a glob pattern, and records unreadable paths in `left_out`."""
+
     def __init__(self, files: LogFiles, left_out: dict[str, str]) -> None:
         self._files = files
         self._left_out = left_out
 
     def below(self, folder: str, parts: list[str], depth: int) -> Iterator[str]:
+        """Yield the paths below a folder that match the remaining pattern components, `parts`."""
         part, *rest = parts
         if part == "**":
             yield from self._at_any_depth(folder, rest, depth)
@@ -128,6 +135,7 @@ class _GlobWalk:
                 yield from self.below(path, rest, depth)
 
     def _at_any_depth(self, folder: str, rest: list[str], depth: int) -> Iterator[str]:
+        """Expand `**`: yield the matches of the pattern components `rest` in a folder and all its subfolders."""
         yield from self.below(folder, rest or ["*"], depth)
         for name in self._names(folder, "*"):
             path = os.path.join(folder, name)
@@ -140,6 +148,7 @@ class _GlobWalk:
                 yield from self.below(path, rest, depth)  # ** stops at a link, which may form a cycle
 
     def _names(self, folder: str, part: str) -> list[str]:
+        """Return the names in a folder that match one pattern component. Hidden names need an explicit dot."""
         try:
             names = self._files.list(folder)
         except OSError as error:
@@ -161,6 +170,7 @@ class _GlobWalk:
 
 
 def _choices(braces: re.Match[str]) -> Iterable[str]:
+    """Return the strings that a brace expression stands for, such as `{a,b}`, `{01..12}` or `{a..f}`."""
     listed, first, last, first_letter, last_letter = braces.groups()
     if listed is not None:
         return listed.split(",")
@@ -174,6 +184,7 @@ def _choices(braces: re.Match[str]) -> Iterable[str]:
 
 @lru_cache(256)
 def _compiled(part: str) -> re.Pattern[str]:
+    """Compile one path component of a glob pattern to a regular expression."""
     between_stars = [""]
     for escaped, negated, members, stars, other in _TOKEN.findall(part):
         if stars:
@@ -184,11 +195,12 @@ def _compiled(part: str) -> re.Pattern[str]:
             between_stars[-1] += "." if other == "?" else re.escape(escaped or other)
     first, *others = between_stars
     # Atomic groups keep a pattern with many stars from backtracking.
-    middle = "".join(f"(?>.*?{each})" for each in others[:-1])
+    middle = "".join(f"(?>.*?{segment})" for segment in others[:-1])
     return re.compile(first + middle + (f".*{others[-1]}" if others else ""), re.DOTALL)
 
 
 def _set(members: str, *, negated: bool) -> str:
+    """Translate the inside of a glob's bracket expression, such as `a-z`, to a regular expression."""
     inside = ""
     for name, low, high in _MEMBER.findall(members):
         if name:
