@@ -1,4 +1,7 @@
-"""A sink that stores with each offset the fingerprint of the record before it, for the worker to check."""
+"""Defines sinks that store a fingerprint of the last written record with each offset.
+
+The worker compares the fingerprint with the topic, to detect that a partition has lost records.
+"""
 
 from __future__ import annotations
 
@@ -21,21 +24,27 @@ class LastRecord(NamedTuple):
 
 
 class FingerprintingSink(SinkConnector, ABC):
-    """The worker stops such a sink if a partition has lost records that the sink has written."""
+    """The base class of sinks that store a fingerprint of the last written record with each offset.
+
+    The worker stops such a sink if a partition has lost records that the sink has already written.
+    """
 
     stores_offsets = True
     last_records: Mapping[TopicPartition, LastRecord] = {}  # set by the worker before each `put`
-    last_read: Mapping[TopicPartition, LastRecord] = {}  # the latest that the worker has read, even if it dropped them
+    last_read: Mapping[TopicPartition, LastRecord] = {}  # the last records that the worker read, including dropped ones
     origins = Origins()  # set by the worker before `open`
 
     @abstractmethod
     def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
-        """The fingerprints that the last `open` found with its offsets. An offset may have none."""
+        """Return the fingerprints that the last `open` loaded with the offsets. Some offsets may have none."""
 
     @abstractmethod
     def mark_lost(self, offsets: Offsets) -> None:
         """Store LOST as the fingerprint of these offsets, until the user changes them."""
 
     def differences(self) -> str:
-        """Describe where the target is known to differ from its source, if anywhere. Called even without records."""
+        """Describe known differences between the target and its source, or return "" if there are none.
+
+        The worker calls it even while no records arrive.
+        """
         return ""

@@ -1,4 +1,4 @@
-"""JSON numbers that a float would change, and floats that JSON does not have."""
+"""Handles JSON numbers that would lose digits as floats, and NaN and infinity, which JSON lacks."""
 
 from __future__ import annotations
 
@@ -12,14 +12,15 @@ import msgspec
 NON_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}  # as Kafka Connect writes them
 
 _DIGITS_AS_ZERO = bytes.maketrans(b"123456789.E+", b"0000000000e-")
-_SCANNED_BYTES_PER_CALL = 80  # `may_need_decimals` reads this much in the time of one `exact_number`
+_SCANNED_BYTES_PER_CALL = 80  # `may_need_decimals` scans this many bytes in the time of one `exact_number` call
 _TRAILING_ZERO = re.compile(rb"\.[0-9]+0(?![^,}\]\s])")
 
 
 def may_need_decimals(content: bytes) -> bool:
-    """Whether JSON may have a number with more than 15 digits, an extreme exponent, or a scale as in 12.50.
+    """Return whether JSON may have a number whose digits a float would change.
 
-    This is much faster than a call of `exact_number` for each number, unless there are few.
+    Such a number has more than 15 digits, an extreme exponent, or a trailing zero as in 12.50. If there are many
+    numbers, this check is much faster than calling `exact_number` for each.
     """
     outline = content.translate(_DIGITS_AS_ZERO)
     # Most batches have no exponent at all, which one search shows.
@@ -29,12 +30,18 @@ def may_need_decimals(content: bytes) -> bool:
 
 
 def has_few_fractions(content: bytes) -> bool:
-    """Estimate whether `exact_number` for each number with a fraction costs less than `may_need_decimals`."""
+    """Return whether JSON seems to have few fractional numbers for its size.
+
+    Calling `exact_number` for each of them is then cheaper than scanning the text with `may_need_decimals`.
+    """
     return content.count(b".") * _SCANNED_BYTES_PER_CALL < len(content)
 
 
 def exact_number(text: str) -> float | Decimal:
-    """A JSON number as a float if that keeps its digits, or else as a Decimal. Raises ValueError."""
+    """Parse a JSON number as a float if that keeps its digits, and otherwise as a Decimal.
+
+    Raise ValueError if the number is out of range.
+    """
     number = float(text)
     if len(text) < 16 and text[-1] != "0" and "e" not in text and "E" not in text:  # the usual case, decided faster
         return number
@@ -47,13 +54,16 @@ def exact_number(text: str) -> float | Decimal:
 
 
 def number_as_written(text: str) -> float | msgspec.Raw:
-    """A number whose digits a float would change stays as it was written. Converters write a Decimal as bytes."""
+    """Parse a JSON number as a float if that keeps its digits, and otherwise return it as raw JSON.
+
+    A Decimal would not work here, because converters write it as bytes.
+    """
     number = exact_number(text)
     return number if isinstance(number, float) else msgspec.Raw(text.encode())
 
 
 def with_non_finite_as_text(value: Any) -> Any:
-    """A copy in which NaN and the infinities are strings. msgspec would write them as null."""
+    """Return a copy of a value with NaN and infinities as strings, because msgspec writes them as null."""
     if isinstance(value, dict):
         return {name: with_non_finite_as_text(item) for name, item in value.items()}
     if isinstance(value, list | tuple):
@@ -62,5 +72,5 @@ def with_non_finite_as_text(value: Any) -> Any:
 
 
 def non_finite_text(value: float) -> str:
-    """The text for NaN or an infinity."""
+    """Return "NaN", "Infinity" or "-Infinity" for a float that is not finite."""
     return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"

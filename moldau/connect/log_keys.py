@@ -1,11 +1,10 @@
-"""The key of a log record names only its file or sender, so sinks do not use it as the record's id.
+"""Recognizes record keys that name only a log's file or sender, so that sinks do not use them as ids.
 
-A log record has the fields `timestamp`, `severity` and `message`, or the header `moldau.log`. The file source, the
-journal source and the listeners add that header if they have transforms or do not write those fields. The sink's own
-transforms may rename or drop any field.
+Such a key is recognized either by the value's log fields or by the header `moldau.log`. Log sources add this header if
+they have transforms, or do not write the log fields.
 
-The header holds the key's CRC-32, so it has no effect once a transform or a stream program has given the record another
-key. The same name in JSON, or as the only field of an object, does not count as another key.
+The header holds the key's CRC-32, so it no longer applies once the record gets a different key. Encoding the key as
+JSON or wrapping it in an object does not count as a change.
 """
 
 from __future__ import annotations
@@ -43,9 +42,9 @@ def is_log_line(key: Any, value: Any, headers: Sequence[tuple[str, bytes | None]
 
 
 def wrapped_name(key: Any) -> str | None:
-    """Return the string that is all of a key's content: in JSON text, in an envelope, or as an object's only field.
+    """Return the string that a key wraps in JSON, a schema envelope or a single-field object, or else None.
 
-    A sink gets such a key if its converter is not the source's, or after `HoistField$Key`.
+    A sink gets such a key if its converter differs from the source's, or after `HoistField$Key`.
     """
     if type(key) in (str, bytes, msgspec.Raw):
         text = key if type(key) is str else bytes(key).decode(errors="replace")

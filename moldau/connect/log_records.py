@@ -1,11 +1,11 @@
-"""Recognizes log records, which are the values that parsers write.
+"""Recognizes log records, which are the values that log parsers produce.
 
-A parser may gain fields in any release, also ones that the user names, so no list of them can be complete. Therefore
-a log record is not rejected for a field that its target lacks. The target stores the field if it can. Otherwise the
-field is left out, with a warning that names it and a counter.
+Sinks do not reject a log record because the target lacks one of its fields. Parsers can gain fields in any release, and
+users can name their own, so no target can know them all. A field that cannot be stored is left out, with a warning and
+a counter.
 
-A log record shows what it is by its fields. Transforms may rename or drop those, so the worker adds `PARSED_HEADER`
-where there are any. Whether the record's key is an id is another question, which `log_keys` answers.
+A log record is recognized by its standard fields. Transforms may rename or drop these fields, so the worker adds
+`PARSED_HEADER` if there are transforms. `log_keys` separately decides whether a record's key is an id.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from moldau.connect.records import SinkRecord
 logger = logging.getLogger("moldau.connect")
 
 PARSED_HEADER = ("moldau.parsed", b"1")
-UNPARSED = "unparsed_line"  # the only field of a line of plain data that does not have the format
+UNPARSED = "unparsed_line"  # the field that holds a data file's line if it cannot be parsed
 
 _WARNED_MAX = 1000
-_TARGET_WARNED_MAX = 20  # fields with ids in their names never end
+_TARGET_WARNED_MAX = 20  # field names that contain ids would cause endless warnings
 
 
 def has_log_fields(value: Any) -> bool:
-    """Return whether the value has the fields that every parser writes, or the one that only parsers write."""
+    """Return whether a value has a log parser's standard fields, or its marker `timestamp_missing`."""
     if not isinstance(value, dict):
         return False
     has_time = "timestamp" in value or "@timestamp" in value
@@ -41,10 +41,10 @@ def is_log_record(record: SinkRecord) -> bool:
 
 
 def may_hold_line(fields: Collection[Any]) -> bool:
-    """Return whether a value with these fields may have the text of a line, which repeats its other fields.
+    """Return whether a value with these fields may contain the raw line that it was parsed from.
 
-    This is wider than `has_log_fields` on purpose. It is asked within a chain, whose earlier steps may have removed
-    fields, and a wrong "no" would leave a copy of a removed secret in the record.
+    This test is deliberately looser than `has_log_fields`, because earlier transforms may have removed fields. A wrong
+    False would leave a copy of a removed secret in the raw line.
     """
     if "message" in fields:
         return "severity" in fields or "timestamp" in fields or "file" in fields or "sender" in fields
@@ -52,7 +52,7 @@ def may_hold_line(fields: Collection[Any]) -> bool:
 
 
 class OmissionWarnings:
-    """Warns once about each of the first fields that a target does not get."""
+    """Warns once about each log field that a target cannot store, up to a limited number of fields."""
 
     def __init__(self, advice: str, problem: str = "lacks", effect: str = ", so it is left out") -> None:
         self._effect = effect

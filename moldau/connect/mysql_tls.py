@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     import pymysql
 
-# The parameter of MySQL's driver, its name since 8.0.28, and that of MariaDB's driver.
+# The parameter's names in MySQL's driver before and since 8.0.28, and in MariaDB's driver.
 VERSION_PARAMETERS = ("enabledTLSProtocols", "tlsVersions", "enabledSslProtocolSuites")
 
 _VERSIONS = {"tlsv1.2": TLSVersion.TLSv1_2, "tlsv1.3": TLSVersion.TLSv1_3}
@@ -17,7 +17,10 @@ _OBSOLETE = ("tlsv1", "tlsv1.0", "tlsv1.1")
 
 
 def parse_tls_versions(text: str) -> tuple[TLSVersion, ...]:
-    """The versions of a list such as TLSv1.1,TLSv1.2, without the obsolete ones. Raises ValueError."""
+    """Parse a list of TLS versions such as `TLSv1.1,TLSv1.2`, ignoring the obsolete ones.
+
+    Raise ValueError if a name is unknown or no version remains.
+    """
     names = set(text.lower().replace(",", " ").replace(";", " ").split()).difference(_OBSOLETE)
     if not names or not names <= _VERSIONS.keys():
         raise ValueError(f"{text!r} is not a list of supported TLS versions: use TLSv1.2, TLSv1.3 or both")
@@ -25,10 +28,13 @@ def parse_tls_versions(text: str) -> tuple[TLSVersion, ...]:
 
 
 def connect_with_versions(versions: Sequence[TLSVersion], **arguments: Any) -> pymysql.Connection[Any]:
-    """`pymysql.connect`, with only these TLS versions if there are any. Raises MySQLError."""
+    """Connect with PyMySQL, allowing only the given TLS versions. Raise MySQLError on failure.
+
+    If `versions` is empty, the driver's defaults apply.
+    """
     import pymysql  # settings are validated without the driver
 
-    # A context among the arguments would make TLS required, so the limit goes into the one that the driver has chosen.
+    # Passing our own SSL context would make TLS mandatory, so change the context that the driver creates.
     connection: pymysql.Connection[Any] = pymysql.connect(defer_connect=True, **arguments)
     if versions and (context := getattr(connection, "ctx", None)):
         context.minimum_version, context.maximum_version = min(versions), max(versions)

@@ -1,4 +1,4 @@
-"""What a sink can ask the worker about the topics that it reads."""
+"""Defines the interface through which a sink asks the worker about the topics that it reads."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class Origins(NamedTuple):
-    """Without a worker, no transform renames a topic.
+    """Answers a sink's questions about the topics that it reads. The defaults apply without a worker.
 
     Attributes:
         route: Returns the name that the connector's routers give a topic, as far as it depends only on that name.

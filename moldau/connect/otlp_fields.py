@@ -1,7 +1,8 @@
-"""The fields with which the OTLP sink restores what a record of the OTLP listener does not show by itself.
+"""Defines the marker fields that let the OTLP sink restore a log record from the OTLP listener.
 
-The source writes an attribute under its own name, so `resource.type` may be the record's or the resource's. It lists
-the record's in one more field, which the sink reads. Another field lists the texts that were bytes.
+The listener flattens each record, which loses information. For example, the field `resource.type` could be an attribute
+of the record or of its resource. One marker therefore lists the record's ambiguous attributes. Others say which strings
+were originally bytes or JSON.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import Any
 
 RECORD_ATTRIBUTES = "otlp_attributes"
 PRECISE_TIME = "time_unix_nano"  # only if it is finer than `timestamp`
-BODY_FORMAT = "otlp_body"  # "json" if `message` is the JSON of a body that is no text, or the form of its bytes
+BODY_FORMAT = "otlp_body"  # how a non-string body is stored in `message`: "json", "bytes" or "escaped_bytes"
 BYTES_PATHS = "otlp_bytes"  # the JSON pointers of the values that are bytes in base64
 _PARTS = {"severity_number", "severity_text", "event_name", "trace_id", "span_id", "trace_flags"}
 _PARTS |= {RECORD_ATTRIBUTES, PRECISE_TIME, BODY_FORMAT, BYTES_PATHS}
@@ -23,12 +24,15 @@ _ESCAPE = re.compile(rb"\\x(5c|[89a-f][0-9a-f])")
 
 
 def is_ambiguous(name: str) -> bool:
-    """Return whether a field with this name would be taken for something else than an attribute of the record."""
+    """Return whether an attribute's name could be mistaken for a resource, scope or standard OTLP field."""
     return name.startswith(("resource.", "scope.")) or name.rstrip("_") in _PARTS
 
 
 def take_record_attributes(fields: dict[str, Any]) -> dict[str, Any]:
-    """Remove the list and the fields that it names. Return those under their names as attributes."""
+    """Remove the fields that `otlp_attributes` lists, and return them under their original names.
+
+    The field `otlp_attributes` is removed too.
+    """
     listed = fields.get(RECORD_ATTRIBUTES)
     if type(listed) is not list or not all(type(name) is str for name in listed):
         return {}
@@ -40,14 +44,14 @@ def take_record_attributes(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def body_as_text(body: bytes) -> tuple[str, str]:
-    """Return a body of bytes as a text that parsers and transforms can read, and its `BODY_FORMAT`."""
+    """Decode a binary log body reversibly, and return the text with its value for `BODY_FORMAT`."""
     with suppress(UnicodeDecodeError):
         return body.decode(), _UTF_8
     return _ESCAPE.sub(rb"\\x5cx\1", body).decode(errors="backslashreplace"), _ESCAPED
 
 
 def body_as_bytes(text: Any, body_format: Any) -> bytes | None:
-    """Undo `body_as_text`. Return None for any other body."""
+    """Restore the binary log body that `body_as_text` decoded. Return None if the body was not binary."""
     if type(text) is not str or body_format not in (_UTF_8, _ESCAPED):
         return None
     body = text.encode(errors="backslashreplace")
@@ -64,7 +68,10 @@ def paths_of_bytes(value: Any, path: str = "") -> Iterator[str]:
 
 
 def with_bytes(fields: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields without `BYTES_PATHS`, and with the bytes that it names. A masked value stays text."""
+    """Return the fields with the base64 strings that `BYTES_PATHS` lists decoded to bytes.
+
+    The list itself is dropped. A value that is no longer valid base64, as after masking, stays a string.
+    """
     listed = fields.get(BYTES_PATHS)
     if type(listed) is not list or not all(type(path) is str for path in listed):
         return fields
@@ -83,4 +90,5 @@ def with_bytes(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def _child_path(path: str, name: object) -> str:
+    """Append a name to a JSON pointer, with the necessary escapes."""
     return f"{path}/{str(name).replace('~', '~0').replace('/', '~1')}"

@@ -1,9 +1,7 @@
-"""Docker's `journald` driver splits a line above 16 KiB. The source joins the parts if one poll finds them all.
+"""Joins the parts of long lines, which Docker's `journald` driver splits after 16 KiB.
 
-Otherwise it stores the pieces, warns, and counts `incomplete_lines`.
-
-Implementation:
-Only the entries of one batch are joined, because the batch's offset says that all of them are stored.
+Only entries within one batch are joined, because the batch's offset declares that all its entries are stored. Parts
+that cannot be joined are stored as separate pieces.
 """
 
 from __future__ import annotations
@@ -19,7 +17,10 @@ _PREFIX = "CONTAINER_PARTIAL_"
 
 
 class ContainerParts:
-    """Holds at most `capacity` bytes. `report` is called for each piece of a line that is not whole."""
+    """Joins the journal entries that are parts of one container log line.
+
+    It holds at most `capacity` bytes. `report` is called for each piece of a line that could not be completed.
+    """
 
     def __init__(self, capacity: int, report: Callable[[], None]) -> None:
         self._lines = PartialLines(capacity, 0)
@@ -30,7 +31,10 @@ class ContainerParts:
         return self._lines.size > 0
 
     def add(self, entry: dict[str, Any]) -> list[dict[str, Any]]:
-        """Take an entry. Returns those that are ready: itself if it is no part."""
+        """Add a journal entry, and return the entries that are now ready to be stored.
+
+        A normal entry is returned at once. A part of a long line is held until the line is complete.
+        """
         if f"{_PREFIX}ID" not in entry:
             return [entry]
         names = ("id", "ordinal", "last")
@@ -45,10 +49,11 @@ class ContainerParts:
         return self._entries(self._lines.add("", marks, text, msgspec.json.encode(others)))
 
     def flush(self) -> list[dict[str, Any]]:
-        """What there is of the incomplete lines."""
+        """Stop waiting for missing parts, and return the incomplete lines as journal entries."""
         return self._entries(self._lines.flush())
 
     def _entries(self, lines: list[JoinedLine]) -> list[dict[str, Any]]:
+        """Convert joined lines back to journal entries, and report each incomplete line."""
         for line in lines:
             if not line.is_whole:
                 self._report()

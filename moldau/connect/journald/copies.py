@@ -1,11 +1,12 @@
-"""An entry that journald has written to two files is read only once.
+"""Recognizes entries that journald has written to two files, so that they are read only once.
 
-journald copies its runtime journal to `/var/log/journal` at boot, or when storage becomes persistent. The source
-recognizes the entries that it has read or skipped by their content, so the directories may be mounted under any name.
-Some versions of journald also repeat a file's last entry as the first entry of the next file.
+journald copies (flushes) its runtime journal to `/var/log/journal` at boot, or when storage becomes persistent. Some
+versions also repeat a file's last entry as the first entry of the next file.
 
-Implementation:
-A copy has another sequence number, but the same boot, times and hash.
+A copy has a different sequence number, but the same boot id, times and hash. Directory names are not used, because the
+journals may be mounted anywhere.
+
+In this module, a sequence is a series of journal files that share their sequence numbers.
 """
 
 from __future__ import annotations
@@ -22,7 +23,10 @@ _CURSOR = re.compile(r"s=(\w+);i=[0-9a-f]+;b=(\w+);m=([0-9a-f]+);t=[0-9a-f]+;x=\
 
 
 class LastEntries:
-    """For each sequence of files, the last entry that was read or skipped. Any of them may be a runtime journal."""
+    """Remembers the last entry that was read or skipped in each series of journal files.
+
+    Any series may be a runtime journal, whose entries can later appear again as copies.
+    """
 
     def __init__(self, cursors: Iterable[str] = ()) -> None:
         self._entries: dict[str, tuple[str, int, str]] = {}  # by the sequence's id: boot, monotonic time and cursor
@@ -33,13 +37,13 @@ class LastEntries:
         return [cursor for _, _, cursor in self._entries.values()]
 
     def note(self, cursor: str) -> None:
-        """A cursor that a user has shortened is ignored."""
+        """Remember a cursor as the last entry of its file series. Ignore a cursor that lacks fields."""
         if fields := _CURSOR.fullmatch(cursor):
             self._entries.pop(fields[1], None)
             self._entries[fields[1]] = fields[2], int(fields[3], 16), cursor
 
     def not_before(self, cursor: str) -> list[str]:
-        """Return those that are of an entry's boot, and not earlier than it."""
+        """Return the remembered cursors that are from the same boot as `cursor`, and not earlier."""
         if not (fields := _CURSOR.fullmatch(cursor)):
             return []
         boot, monotonic_us = fields[2], int(fields[3], 16)
@@ -48,7 +52,7 @@ class LastEntries:
         ]
 
     def forget_ended(self, files: Collection[JournalFile]) -> None:
-        """Of the sequences that no longer have an open file, only the latest are kept."""
+        """Forget the file series that journald no longer writes to, except for the most recent ones."""
         active = {file.sequence_id for file in files if not file.is_archived}
         for sequence_id in [name for name in self._entries if name not in active][:-_ENDED_SEQUENCES_MAX]:
             del self._entries[sequence_id]
@@ -57,11 +61,15 @@ class LastEntries:
 class _Mark(NamedTuple):
     boot: str
     monotonic_us: int
-    hash: str = ""  # several entries can have one time; empty means all of them
+    hash: str = ""  # distinguishes entries with the same time; if empty, the mark covers all of them
 
 
 class RuntimeMarks:
-    """For each sequence that got a flush, the last entry read from the original. Raises ValueError for invalid text."""
+    """Remembers which entries of a persistent journal were already read from the runtime journal.
+
+    For each series of persistent files, a mark identifies the last such entry. The constructor raises ValueError if
+    `stored` is not valid.
+    """
 
     def __init__(self, stored: str = "") -> None:
         self._marks: dict[str, _Mark] = {}
@@ -70,12 +78,12 @@ class RuntimeMarks:
             self._marks[name] = _Mark(boot, int(monotonic, 16), entry_hash)
 
     def text(self) -> str:
-        """The stored form."""
+        """Return the marks as text for the source offset."""
         marks = self._marks.items()
         return ",".join(f"{name}:{mark.boot}:{mark.monotonic_us:x}:{mark.hash}".rstrip(":") for name, mark in marks)
 
     def note(self, name: str, cursor: str) -> None:
-        """A sequence repeats what was read up to this entry."""
+        """Record that the file series `name` repeats entries that were already read, up to `cursor`."""
         fields = cursor_fields(cursor)
         self._marks.pop(name, None)
         self._marks[name] = _Mark(fields["b"], int(fields["m"], 16), fields["x"])
@@ -83,7 +91,7 @@ class RuntimeMarks:
             del self._marks[next(iter(self._marks))]
 
     def covers(self, name: str, cursor: str) -> bool:
-        """Return whether an entry is not later than a sequence's mark."""
+        """Return whether an entry is at or before the mark up to which the file series `name` has copies."""
         mark = self._marks.get(name)
         return mark is not None and mark.boot in cursor and int(cursor_fields(cursor)["m"], 16) <= mark.monotonic_us
 
@@ -104,7 +112,10 @@ def is_same_entry(cursor: str, other: str) -> bool:
 
 
 def is_flushed_copy(cursor: str, other: str) -> bool:
-    """As `is_same_entry`, but not for the entry itself, or for its repetition at a rotation."""
+    """Return whether two cursors belong to a runtime journal entry and its persistent copy.
+
+    Equal or adjacent sequence numbers do not count. They mean the entry itself, or its repetition after a rotation.
+    """
     fields, other_fields = cursor_fields(cursor), cursor_fields(other)
     is_adjacent = fields["s"] == other_fields["s"] and abs(int(fields["i"], 16) - int(other_fields["i"], 16)) <= 1
     return not is_adjacent and is_same_entry(cursor, other)

@@ -1,17 +1,7 @@
-r"""Each journal entry becomes a value with `timestamp`, `severity` and `message`.
+r"""Converts a journal entry, as `journalctl -o json` prints it, to a record value.
 
-- `host`, `unit`, `app` and `pid` are `_HOSTNAME`, `_SYSTEMD_UNIT`, `SYSLOG_IDENTIFIER` and `_PID`. All other fields
-  keep their names. `node` is the setting of that name, or else the host.
-- Bytes that are not UTF-8 are escaped, as in `\xff`. A repeated field is a list.
-- `truncated_fields` names the fields that were truncated, and has `...` if some were dropped. The counter is
-  `truncated_entries`.
-- In an entry of many megabytes, such as a core dump, each field above 4 kB is null.
-
-Implementation:
-From a journal entry, as `journalctl -o json` prints it, to a record's value.
-
-There a field is a string, a list of bytes if it is not printable text, a list of these if it is repeated, or null if it
-is too large.
+In journalctl's output, a field is normally a string. It is a list of bytes if it is not printable, a list of values if
+it is repeated, and null if it is too large.
 """
 
 from __future__ import annotations
@@ -31,10 +21,13 @@ _MAX_NAMES = 20
 
 
 def entry_value(entry: dict[str, Any], node: str | None, parser: ValueParser, now_ms: int) -> dict[str, Any]:
-    """The value, in which `truncated_fields` names those that journalctl has left out."""
+    """Return the record value for a journal entry.
+
+    The value's `truncated_fields` lists the fields that journalctl omitted because of their size.
+    """
     # Names with two underscores are the entry's address in the journal, not its data.
-    fields = {name: each if type(each) is str else _text(each) for name, each in entry.items() if name[:2] != "__"}
-    missing = [name for name, each in fields.items() if each is None or (type(each) is list and None in each)]
+    fields = {name: raw if type(raw) is str else _text(raw) for name, raw in entry.items() if name[:2] != "__"}
+    missing = [name for name, text in fields.items() if text is None or (type(text) is list and None in text)]
     own: dict[str, Any] = {name: _first(fields.pop(field, None)) for name, field in _RENAMED.items()}
     own = {"node": node or own["host"], **own}
     message = fields.pop("MESSAGE", None) or ""
@@ -47,7 +40,7 @@ def entry_value(entry: dict[str, Any], node: str | None, parser: ValueParser, no
     value = parser.value(message, own | fields, now_ms, time_ms, severity)
     if LAST_MARK in fields:
         value["message"] = message
-    if "truncated_fields" in value:  # a parsed message has it
+    if "truncated_fields" in value:  # the parsed message has a field of that name
         value |= renamed({"truncated_fields": value["truncated_fields"]}, value)
         del value["truncated_fields"]
     if missing:
@@ -56,16 +49,16 @@ def entry_value(entry: dict[str, Any], node: str | None, parser: ValueParser, no
 
 
 def shorten(value: dict[str, Any], most: int) -> None:
-    """Make a value fit in `most` bytes: cut its largest fields, or drop fields if none is large."""
+    """Shrink a value in place to `most` bytes. Truncate its largest fields first, and then drop fields."""
     names = value.setdefault("truncated_fields", [])
-    sizes = {name: size_of(each) for name, each in value.items() if each is not names}
+    sizes = {name: size_of(field) for name, field in value.items() if field is not names}
     while (excess := size_of(value) - most) > 0:
         name = max(sizes, key=sizes.__getitem__)
         if sizes[name] <= _SHORT:
             break
-        each = value[name]
+        field = value[name]
         kept = max(sizes[name] - excess - _SHORT, sizes[name] // 4) / sizes[name]
-        value[name] = each[: int(len(each) * kept)] if isinstance(each, str | list) else None
+        value[name] = field[: int(len(field) * kept)] if isinstance(field, str | list) else None
         sizes[name] = size_of(value[name])
         if name not in names and len(names) < _MAX_NAMES:
             names.append(name)
@@ -79,6 +72,7 @@ def shorten(value: dict[str, Any], most: int) -> None:
 
 
 def _text(field: Any) -> Any:
+    """Decode the byte lists in a field of journalctl's JSON to text."""
     if not isinstance(field, list):
         return field
     if not field or isinstance(field[0], int):
@@ -87,6 +81,7 @@ def _text(field: Any) -> Any:
 
 
 def _first(field: Any) -> str | None:
+    """Return a journal field's value, or its first value if the field is repeated."""
     return field[0] if isinstance(field, list) else field  # type: ignore[no-any-return]
 
 

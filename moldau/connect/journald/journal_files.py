@@ -23,7 +23,10 @@ _MACHINE_FOLDER = re.compile(r"/([0-9a-f]{32}(?:\.[\w.-]+)?)/[^/]+\Z")  # a name
 
 
 class JournalFile(NamedTuple):
-    """A file when its header was read. Its `id` stays when it is rotated or copied. Sequence numbers may have gaps."""
+    """A snapshot of a journal file's header.
+
+    The `id` survives rotation and copying. `first` and `last` are sequence numbers, which may have gaps between them.
+    """
 
     path: str
     id: str
@@ -34,35 +37,38 @@ class JournalFile(NamedTuple):
     is_archived: bool  # nothing is added any more
     last_us: int = 0
     inode: int = 0
-    machine: str = ""  # the name of its folder, if that is a machine's
+    machine: str = ""  # the name of its folder, if that is a machine id
 
     def cursor_at(self, sequence: int) -> str:
-        """Of the first entry with at least this sequence number."""
+        """Return a cursor for the first entry whose sequence number is at least `sequence`."""
         return f"s={self.sequence_id};i={sequence:x}"
 
 
 class JournalLocation(NamedTuple):
-    """Files that `patterns` match, or else those in `folders`."""
+    """Where the journal is: in the files that `patterns` match or, without patterns, in `folders`."""
 
     patterns: Sequence[str]
     folders: Sequence[str]
 
     def paths(self) -> list[str]:
-        """The journal files, and the folders that may not be listed."""
+        """Return the paths of the journal files, and of folders that the process has no permission to list."""
         if self.patterns:
             return [path for pattern in self.patterns for path in glob.glob(pattern)]
         folders = (*self.folders, *(os.path.join(folder, REMOTE_FOLDER) for folder in self.folders))
         return [path for folder in folders for path in _paths_in(folder)]
 
     def unread_folders(self) -> list[str]:
-        """The subfolders that have journal files, and whose names are not those that are read."""
+        """Return the subfolders that contain journal files, but are skipped because of their names."""
         patterns = [os.path.join(glob.escape(folder), "*", "*.journal") for folder in self.folders]
         paths = {path for pattern in patterns for path in glob.iglob(pattern)} if not self.patterns else set()
         read = set(map(os.path.dirname, self.paths()))
         return sorted(set(map(os.path.dirname, paths)) - read)
 
     def scan(self) -> tuple[dict[str, JournalFile], dict[str, str]]:
-        """The files by id, and by path why others cannot be read. Of several copies, the longest counts."""
+        """Return the journal files by id, and an error message by path for each unreadable file.
+
+        Among copies with the same id, the longest one is used.
+        """
         files: dict[str, JournalFile] = {}
         problems = {}
         for path in self.paths():
@@ -80,7 +86,7 @@ class JournalLocation(NamedTuple):
 
 
 def open_file(path: str) -> tuple[int, JournalFile]:
-    """A descriptor and the header. Raises OSError."""
+    """Open a journal file, and return its descriptor and header. Raise OSError if that fails."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     try:
         header = os.pread(descriptor, _HEADER.size, 0).ljust(_HEADER.size, b"\0")
@@ -100,12 +106,18 @@ def open_file(path: str) -> tuple[int, JournalFile]:
 
 
 def cursor_fields(cursor: str) -> dict[str, str]:
-    """s: the id of the sequence numbers, i: the number, b: the boot, m: the time since then, t: the time."""
+    """Split a journal cursor into its fields.
+
+    The keys are s (sequence id), i (sequence number), b (boot id), m (time since boot), t (wall time) and x (hash).
+    """
     return {field[:1]: field[2:] for field in cursor.split(";")}
 
 
 def _paths_in(folder: str, depth: int = 0) -> Iterator[str]:
-    """As journalctl finds them: in the folder, and in its subfolders that are named after a machine."""
+    """Yield the journal files in a folder and in its subfolders that are named after a machine id.
+
+    journalctl searches the same places. If permission to list a folder is denied, yield the folder itself.
+    """
     try:
         entries = list(os.scandir(folder))
     except PermissionError:

@@ -1,4 +1,4 @@
-"""`journalctl -o json` as a child process, read without blocking and within bounded memory.
+"""Runs `journalctl -o json` as a child process, and reads its output with bounded memory.
 
 When the worker is killed, its end of the pipe closes, and journalctl ends at its next write.
 """
@@ -30,7 +30,7 @@ class Oversized(NamedTuple):
 
 
 class Journalctl:
-    """One run over the open journal file `descriptor`. Raises JournalError."""
+    """A journalctl process that reads one open journal file. Failures raise JournalError."""
 
     def __init__(self, descriptor: int, arguments: Sequence[str], most_bytes: int) -> None:
         self.has_ended = False
@@ -41,7 +41,7 @@ class Journalctl:
         self._errors = b""
         environment = {**os.environ, "LC_ALL": "C", "SYSTEMD_COLORS": "0", "SYSTEMD_LOG_TARGET": "console"}
         try:
-            # Its own session: Ctrl-C must reach only the worker, which then ends it.
+            # Use a new session, so that Ctrl-C reaches only the worker. The worker then ends journalctl.
             self._process = subprocess.Popen(
                 ["journalctl", "--output=json", "--no-pager", "--quiet", f"--file=/dev/fd/{descriptor}", *arguments],
                 stdin=subprocess.DEVNULL,
@@ -63,7 +63,10 @@ class Journalctl:
             self._selector.register(pipe, selectors.EVENT_READ)
 
     def read(self, wait_s: float, most: int) -> list[bytes | Oversized]:
-        """The entries that are ready, or the first within `wait_s`. It stops reading after `most`."""
+        """Return the entries that journalctl has printed, waiting up to `wait_s` for the first one.
+
+        Reading stops once there are at least `most` entries.
+        """
         entries: list[bytes | Oversized] = []
         deadline, size = time.monotonic() + wait_s, 0
         while not self.has_ended and not (entries and (len(entries) >= most or size >= self._most_bytes)):
@@ -85,17 +88,17 @@ class Journalctl:
         return entries
 
     def check(self) -> None:
-        """After its end: raises JournalError if it has failed."""
+        """Wait for journalctl to exit, and raise JournalError if it has failed."""
         if status := self._process.wait():
             raise JournalError(f"journalctl ended with status {status}: {self.take_messages() or 'no message'}")
 
     def take_messages(self) -> str:
-        """What it has written to standard error since the last call."""
+        """Return what journalctl has written to standard error since the last call."""
         text, self._errors = self._errors.decode(errors="replace"), b""
         return " ".join(text.split())
 
     def kill(self) -> None:
-        """May be called from another thread."""
+        """Kill the journalctl process. This method may be called from another thread."""
         self._process.kill()
 
     def close(self) -> None:
@@ -106,12 +109,16 @@ class Journalctl:
             pipe.close()
 
     def _entries(self, data: bytes) -> list[bytes | Oversized]:
+        """Add a chunk of journalctl's output, and return the entries that it completes.
+
+        If an entry exceeds the size limit, only its cursor is kept.
+        """
         first, *others = data.split(b"\n")
         self._pending += first
         self._is_discarding |= len(self._pending) > self._most_bytes
         if self._is_discarding:
-            if found := _CURSOR.search(self._pending):
-                self._cursor = bytes(found[1])
+            if match := _CURSOR.search(self._pending):
+                self._cursor = bytes(match[1])
             del self._pending[:-_CURSOR_BYTES]
         if not others:
             return []

@@ -1,17 +1,22 @@
-"""The source offset of a journal: how far each of its files is read.
+"""Encodes and decodes the journal source's offset, which says how far each journal file was read.
 
     {"cursor": "s=...;i=...", "files": "ID:SEQUENCE::TIME,ID:SEQUENCE:complete,ID:SEQUENCE:MS", "last": "..."}
 
-`files` has the beginning of each file's id and its last sequence number that was read; then `complete` if nothing more
-can come, or the time since which the file is missing; then, if it is known, that entry's time in hexadecimal
-microseconds. `cursor` is that of the last entry. An offset that has only `cursor` means
-everything up to that entry, in journalctl's order.
+`cursor` identifies the last entry that was read. An offset with only `cursor` covers everything up to that entry, in
+journalctl's order.
 
-`last` is optional. It has the cursors of the last entries of the other sequences of files, separated by commas.
+`files` has up to four parts for each file:
 
-`runtime` is optional. For each flush, it has `NAME:BOOT:MONOTONIC_TIME:HASH` of the last entry that was read from the
-runtime journal, separated by commas. The hash is optional. NAME is the id of the persistent files' sequence numbers;
-earlier releases wrote the machine's id, or nothing.
+1. The beginning of the file's id.
+2. The last sequence number that was read.
+3. `complete` if no more entries can come, or the time since which the file has been missing, or nothing.
+4. The time of the last entry that was read, in hexadecimal microseconds.
+
+`last` is optional. It lists the last cursor of each other series of files, separated by commas.
+
+`runtime` is optional. It has `NAME:BOOT:MONOTONIC_TIME:HASH` for each flush of the runtime journal, separated by
+commas. Each element identifies the last entry that was read from the runtime journal. HASH is optional. NAME is the
+sequence id of the persistent files. Earlier releases wrote the machine id there, or nothing.
 """
 
 from __future__ import annotations
@@ -25,26 +30,26 @@ from moldau.connect.records import Position
 
 _ID_DIGITS = 16
 _COMPLETE = "complete"
-# A file that returns sooner, as on a network mount, is not read again.
+# A missing file is forgotten after this time. If it returns sooner, as on a network mount, it is not read again.
 _MISSING_MS = 24 * 3_600_000
 _MISSING_MAX = 200
 
 
 @dataclass(slots=True)
 class FileOffset:
-    """How far a file is read."""
+    """The read position in one journal file."""
 
     sequence: int = 0
     is_complete: bool = False
     missing_ms: int | None = None
-    time_us: int = 0  # of the entry `sequence`, if it is known: a restored file gives that number to another entry
+    time_us: int = 0  # the time of the entry `sequence`, or 0; it reveals a restored file that reuses the number
 
     def move_to_end(self, file: JournalFile) -> None:
         self.sequence, self.time_us = file.last, file.last_us
 
 
 class JournalOffset:
-    """Raises ValueError for an invalid `stored` offset."""
+    """The read positions in all files of a journal. The constructor raises ValueError if `stored` is invalid."""
 
     def __init__(self, stored: Position | None = None) -> None:
         stored = stored or {}
@@ -58,6 +63,7 @@ class JournalOffset:
             self._files[file_id] = FileOffset(int(sequence), state == _COMPLETE, missing_ms, int(time_us or "0", 16))
 
     def position(self) -> Position:
+        """Return the read positions encoded as a source offset."""
         files = []
         for file_id, file in self._files.items():
             state = file.missing_ms or (_COMPLETE if file.is_complete else "")
@@ -71,12 +77,15 @@ class JournalOffset:
         return self._files.setdefault(file.id[:_ID_DIGITS], FileOffset())
 
     def lacks_any(self, present: Collection[str]) -> bool:
-        """Whether a file is newly missing among these ids."""
+        """Return whether a known file is absent from the ids in `present`, and is not yet marked as missing."""
         ids = {file_id[:_ID_DIGITS] for file_id in present}
         return any(file.missing_ms is None and file_id not in ids for file_id, file in self._files.items())
 
     def note_present(self, present: Collection[str], now_ms: int) -> int:
-        """Forget the files that have been missing for long. Returns how many are newly missing and incomplete."""
+        """Mark the files whose ids are not in `present` as missing, and forget long-missing files.
+
+        Return the number of newly missing files that may have had unread entries.
+        """
         ids, lost = {file_id[:_ID_DIGITS] for file_id in present}, 0
         for file_id, file in self._files.items():
             if file_id in ids:

@@ -1,15 +1,7 @@
-"""Each journal file is read separately, so a problem in one file does not stop the others.
+"""Reads the new entries of a journal, with a separate journalctl process for each file.
 
-- If a file is deleted before it is archived and read to its end, the source warns and counts `lost_cursors`. A file
-  that returns within a day continues at its offset.
-- If a file goes back to an earlier state, as after a restore, the source also warns and counts `lost_cursors`. It
-  continues with the first entry that is later than the last one that it read.
-- A file that is damaged or still being copied is counted as `unreadable_files`, and tried again later.
-
-Implementation:
-Reads the new entries of a journal's files, with one run of journalctl for each file.
-
-One run over all files would skip what arrives late: it never returns an entry that is older than its last one.
+A single process over all files would skip entries that arrive late, because journalctl never returns an entry that is
+older than its last one. Separate processes also keep a damaged file from stopping the others.
 """
 
 from __future__ import annotations
@@ -32,7 +24,7 @@ from moldau.connect.journald.journal_files import JournalFile, cursor_fields, op
 from moldau.connect.journald.journalctl import Journalctl, JournalError, Oversized
 from moldau.connect.journald.offsets import JournalOffset
 
-_RUNS_MAX = 8  # at once
+_RUNS_MAX = 8  # concurrent journalctl processes
 _READ_ENTRIES = 500
 _LOOKUP_S = 120.0
 _RETRY_S = 60.0
@@ -42,7 +34,7 @@ _NOT_ABOUT_THE_FILE = re.compile(r"status -|Failed to add|unrecognized option|ca
 
 
 class Entry(NamedTuple):
-    """`size` is that of its JSON."""
+    """A journal entry. `size` is the length of its JSON in bytes."""
 
     sequence: int
     fields: dict[str, Any]
@@ -51,10 +43,10 @@ class Entry(NamedTuple):
 
 @dataclass
 class JournalReader:
-    """Moves `offset` as it returns entries. `report(path, what)` gets the problems of single files, and
-    `report_loss(count, what)` the offsets that no longer exist.
+    """Reads unread journal entries, and advances `offset` as it returns them.
 
-    `filters` are arguments of journalctl.
+    `filters` are arguments for journalctl. `report(path, message)` is called for an unreadable file, and
+    `report_loss(count, message)` for stored offsets that no longer exist.
     """
 
     offset: JournalOffset
@@ -65,14 +57,17 @@ class JournalReader:
 
     def __post_init__(self) -> None:
         self._verified: dict[str, int] = {}  # by file id: the inode in which the entry at its offset was found
-        self._unrelated: set[tuple[str, str]] = set()  # in this round: a file, and a sequence that it does not repeat
+        self._unrelated: set[tuple[str, str]] = set()  # (file id, sequence id) pairs with no copies in this round
         self._running: set[Journalctl] = set()
         self._is_interrupted = False
-        # By file id: its last sequence number at the last run, and when to run again although that has not changed.
+        # By file id: the file's last sequence number when it was last read, and when to retry even if it has not grown.
         self._tried: dict[str, tuple[int, float | None]] = {}
 
     def entries(self, files: Collection[JournalFile]) -> Generator[Entry, None, None]:
-        """The unread entries up to the files' `last`, in the order of their times. Raises JournalError."""
+        """Yield the unread entries of all files, merged in time order. Raise JournalError on failure.
+
+        Each file is read up to the last entry that its header showed at the scan.
+        """
         self._tried = {file.id: self._tried[file.id] for file in files if file.id in self._tried}
         self._verified = {file.id: self._verified[file.id] for file in files if file.id in self._verified}
         for file in files:
@@ -81,7 +76,7 @@ class JournalReader:
         self._unrelated.clear()
         waiting = sorted(filter(self._is_due, files), key=lambda file: file.first_us)
         waiting.reverse()
-        # Of entries with one time, those of a rotated file come before those of its successor.
+        # If times are equal, the entries of the older file come first.
         heads: list[tuple[int, tuple[int, str], Entry, JournalFile, Iterator[Entry]]] = []
 
         def advance(file: JournalFile, run: Iterator[Entry]) -> None:
@@ -101,7 +96,10 @@ class JournalReader:
         self.offset.last.forget_ended(files)
 
     def skip_to(self, cursor: str, files: Collection[JournalFile]) -> bool:
-        """Treat everything up to a cursor as read. Returns whether its entry exists. Raises JournalError."""
+        """Mark all entries up to a cursor as read, and return whether the cursor's entry still exists.
+
+        Raise JournalError if the journal cannot be searched.
+        """
         fields, exists = cursor_fields(cursor), False
         for file in files:
             if fields.get("s") == file.sequence_id and "i" in fields:
@@ -120,17 +118,17 @@ class JournalReader:
         self._note_skipped(files)
 
     def interrupt(self) -> None:
-        """May be called from another thread."""
+        """Kill all journalctl processes, so that reading fails. This may be called from another thread."""
         self._is_interrupted = True
         for child in list(self._running):
             child.kill()
 
     def _take(self, file: JournalFile, entry: Entry, time_us: int, files: Collection[JournalFile]) -> bool:
-        """Move the offset past an entry. Returns False for a copy of one that was read."""
+        """Advance the offset past an entry, and return False if it is a copy of an entry that was already read."""
         offset, cursor, marks = self.offset.of(file), entry.fields["__CURSOR"], self.offset.runtime
         is_copy = False
         for last in self.offset.last.not_before(cursor):
-            if last.startswith(f"{file.cursor_at(offset.sequence)};"):  # this file's own
+            if last.startswith(f"{file.cursor_at(offset.sequence)};"):  # the previous entry of this same file
                 continue
             pair = file.id, cursor_fields(last)["s"]
             if is_same_entry(cursor, last):
@@ -148,9 +146,12 @@ class JournalReader:
         return not is_copy
 
     def _is_flush(self, file: JournalFile, entry: Entry, last: str, files: Collection[JournalFile]) -> bool:
-        """Return whether the file repeats, from `entry` on, what was read from other files up to the cursor `last`.
+        """Return whether `file` has flushed copies of entries that were already read, from `entry` up to `last`.
 
-        Either `last` follows in this file or a successor, or the entry was read in the sequence of `last`.
+        Either of two findings proves this:
+
+        - A copy of the entry at the cursor `last` follows in this file, or in a later file.
+        - `entry` itself was already read from the series of files that `last` belongs to.
         """
         cursor, fields = entry.fields["__CURSOR"], cursor_fields(last)
         for other in files:
@@ -169,7 +170,7 @@ class JournalReader:
         )
 
     def _sequence_of_copy(self, cursor: str, file: JournalFile) -> int:
-        """Return the sequence number under which a file has an entry's copy, or 0."""
+        """Return the sequence number of an entry's flushed copy in a file, or 0 if the file has no such copy."""
         moment = "b={b};m={m};t={t}".format_map(cursor_fields(cursor))
         with (
             suppress(JournalError, OSError),  # reading the file reports it
@@ -182,7 +183,10 @@ class JournalReader:
         return 0
 
     def _note_skipped(self, files: Collection[JournalFile]) -> None:
-        """Skipped entries must stay skipped when journald flushes them."""
+        """Remember the last skipped entry of each active file series.
+
+        If journald later copies the skipped entries to the persistent journal, they are then skipped there too.
+        """
         for sequence_id in {file.sequence_id for file in files if not file.is_archived}:
             skipped = [file for file in files if file.sequence_id == sequence_id]
             skipped = [file for file in skipped if 0 < file.first <= self.offset.of(file).sequence]
@@ -192,7 +196,11 @@ class JournalReader:
                         self.offset.last.note(entry["__CURSOR"])
 
     def _follow_restore(self, file: JournalFile) -> None:
-        """A file that went back to a snapshot repeats sequence numbers. Then the entries of a later time are unread."""
+        """Rewind a file's offset if the file was restored from a snapshot, and report a possible loss.
+
+        A restored file reuses sequence numbers. Reading continues at the first entry that is newer than the last entry
+        that was read.
+        """
         offset = self.offset.of(file)
         if not self._has_other_history(file):
             return
@@ -206,6 +214,7 @@ class JournalReader:
         )
 
     def _has_other_history(self, file: JournalFile) -> bool:
+        """Return whether a file's entries no longer agree with its stored offset, as after a restore."""
         offset = self.offset.of(file)
         if not offset.time_us:
             self._verified[file.id] = file.inode
@@ -225,6 +234,7 @@ class JournalReader:
         return entry is not None
 
     def _is_due(self, file: JournalFile) -> bool:
+        """Return whether a journal file should be read now. Mark an archived, fully read file as complete."""
         offset = self.offset.of(file)
         if offset.sequence >= file.last:
             offset.is_complete = file.is_archived
@@ -235,8 +245,9 @@ class JournalReader:
         return file.is_archived if again_s is None else time.monotonic() >= again_s
 
     def _unread(self, file: JournalFile) -> Generator[Entry, None, None]:
+        """Run journalctl on one file, and yield the entries after the file's stored offset."""
         offset = self.offset.of(file)
-        # The header counts an entry before the indexes have it, so a run that does not reach it is repeated once.
+        # The header counts an entry before it is indexed, so journalctl may miss it. The read is then repeated once.
         is_repeated = self._tried.get(file.id, (None, None))[0] == file.last
         self._tried[file.id] = file.last, None if is_repeated else 0.0
         try:
@@ -265,13 +276,17 @@ class JournalReader:
             offset.is_complete = True
 
     def _give_up(self, file: JournalFile, error: Exception) -> None:
-        """One damaged file must not stop the others."""
+        """Report an unreadable file and schedule a retry, so that the other files can still be read.
+
+        Raise the error instead if it is not specific to this file.
+        """
         if _NOT_ABOUT_THE_FILE.search(str(error)):
             raise error
         self._tried[file.id] = file.last, time.monotonic() + _RETRY_S
         self.report(file.path, str(error))
 
     def _sequence_before(self, cursor: str, file: JournalFile) -> int:
+        """Return the sequence number in `file` up to which entries are at or before a cursor."""
         try:
             with self._opened(file) as descriptor:
                 following = self._look_up(descriptor, cursor)
@@ -286,6 +301,7 @@ class JournalReader:
         return sequence if is_same_entry(cursor, following["__CURSOR"]) else sequence - 1
 
     def _entry(self, line: bytes | Oversized, descriptor: int) -> Entry:
+        """Decode a line of journalctl's output. Fetch an oversized entry again without its large fields."""
         if isinstance(line, Oversized):
             fields = self._look_up(descriptor, line.cursor) or {"__CURSOR": line.cursor, "MESSAGE": None}
         else:
@@ -295,11 +311,12 @@ class JournalReader:
         return Entry(int(sequence[1], 16), fields, self.most_bytes if isinstance(line, Oversized) else len(line))
 
     def _look_up(self, descriptor: int, cursor: str) -> dict[str, Any] | None:
+        """Return the first entry at or after a cursor, or None."""
         with closing(self._entries_from(descriptor, cursor)) as entries:
             return next(entries, None)
 
     def _entries_from(self, descriptor: int, cursor: str) -> Generator[dict[str, Any], None, None]:
-        """The entries from a cursor on, without filters. Their fields of more than 4 kB are null."""
+        """Yield a file's entries from a cursor on, without filters. Fields above 4 kB are null."""
         with self._run(descriptor, [f"--cursor={cursor}"]) as child:
             while lines := child.read(_LOOKUP_S, 1):
                 for line in lines:
@@ -309,7 +326,10 @@ class JournalReader:
 
     @contextmanager
     def _opened(self, file: JournalFile) -> Iterator[int]:
-        """journalctl gets a descriptor, because a rotation may give the path to another file at any time."""
+        """Yield a descriptor for a journal file. Raise FileNotFoundError if the file was rotated away.
+
+        journalctl is given this descriptor, because a rotation may assign the path to another file at any time.
+        """
         descriptor, now = open_file(file.path)
         try:
             if now.id != file.id:
@@ -320,6 +340,7 @@ class JournalReader:
 
     @contextmanager
     def _run(self, descriptor: int, arguments: Sequence[str]) -> Iterator[Journalctl]:
+        """Start journalctl on an open file, yield the process, and end it afterwards."""
         child = Journalctl(descriptor, arguments, self.most_bytes)
         self._running.add(child)
         try:
@@ -332,7 +353,7 @@ class JournalReader:
 
 
 def _time_us(fields: dict[str, Any]) -> int:
-    """An entry that is too large to be read has only its cursor."""
+    """Return an entry's time in microseconds. For an oversized entry, take the time from its cursor."""
     text = fields.get("__REALTIME_TIMESTAMP")
     return int(text) if text else int(cursor_fields(fields["__CURSOR"]).get("t", "0"), 16)
 

@@ -1,15 +1,7 @@
-"""`JournaldSource` reads the entries of systemd's journal, each file from its stored offset on.
+"""Implements `JournaldSource`, which reads the entries of systemd's journal into a topic.
 
-The key is the entry's host name. An entry that arrives late, as from another machine after an outage, is read too.
-Entries that are found together are ordered by their times.
-
-- The source also takes the parser settings. A time or level in the message then replaces that of the journal.
-- The task fails at its start if it may not read a journal file, or if `journalctl` is missing.
-- A change of the filters applies in each file from its last record on. Archived files are not read again.
-- To start at a certain entry, set the offset to `{"cursor": CURSOR}`, with the cursor of the entry before it.
-
-Implementation:
-The source partition is {"journal": LOCATION}.
+Each journal file has its own read position, so entries that arrive late are read too. All positions are stored in one
+offset, whose source partition is {"journal": LOCATION}.
 """
 
 from __future__ import annotations
@@ -40,7 +32,7 @@ logger = logging.getLogger("moldau.connect")
 RUNTIME_FOLDER, PERSISTENT_FOLDER = "/run/log/journal", "/var/log/journal"
 _PRIORITIES = ("emerg", "alert", "crit", "err", "warning", "notice", "info", "debug")
 _MATCH = re.compile(r"\+|(?!__|\d)[A-Z0-9_]{1,64}=[^\0]*", re.DOTALL)
-_LINE_RECORDS = 16  # an entry's JSON is kept up to this many times the largest record
+_LINE_RECORDS = 16  # an entry's JSON may be this many times as large as `record.max.bytes`
 _LEAST_LINE_BYTES = 1 << 20
 _SCAN_SHARE = 20  # the pause after a scan of many files is this many times its cost
 _VACUUMED = "If later entries were vacuumed too, they are lost"
@@ -108,7 +100,7 @@ class JournaldSource(ParserSettings, SourceConnector):
 
     @property
     def split_topic(self) -> str | None:
-        """Entries that exceed the topic's limit are shortened."""
+        """The topic whose size limit decides when an entry is shortened."""
         return self.topic
 
     def check(self) -> None:
@@ -127,9 +119,9 @@ class JournaldSource(ParserSettings, SourceConnector):
             raise BadSettings(problems)
 
     def start(self, positions: Positions) -> None:
-        """Continue each file after its stored offset. Raises JournalError."""
+        """Prepare to resume each file at its stored offset. Raise JournalError if the journal cannot be read."""
         patterns, is_system = list(map(_absolute, self.files or ())), self.directory is None and not self.files
-        # /run comes first: what it has is newer than everything that a later look at /var can miss.
+        # Scan /run first. Entries move from /run to /var, so the later scan of /var cannot miss older entries.
         system = [RUNTIME_FOLDER, PERSISTENT_FOLDER]
         self._location = JournalLocation(patterns, system if self.directory is None else [_absolute(self.directory)])
         self._partition = {"journal": "system" if is_system else ",".join(patterns or self._location.folders)}
@@ -149,7 +141,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         self._find_beginning(self._reader, stored)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
-        """The next entries. It may exceed `wait_s` while journalctl searches a file."""
+        """Return the next batch of entries, or None. It may exceed `wait_s` while journalctl searches a file."""
         deadline = time.monotonic() + wait_s
         while True:
             if self._round is None:
@@ -176,9 +168,11 @@ class JournaldSource(ParserSettings, SourceConnector):
 
     @property
     def _line_bytes(self) -> int:
+        """The size limit for one entry's JSON, which also bounds the size of a batch."""
         return max(_LEAST_LINE_BYTES, _LINE_RECORDS * self.most_bytes)
 
     def _require_readable(self) -> None:
+        """Raise JournalError if the journal is missing or unreadable, or if journalctl is not installed."""
         patterns, folders = self._location
         for pattern in patterns:
             if not glob.glob(pattern):
@@ -186,7 +180,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         if self.directory is not None and not os.path.isdir(folders[0]):
             raise JournalError(f"journal.directory: {folders[0]} is not a folder, or may not be entered")
         paths = self._location.paths()
-        # This folder often belongs to the receiver alone, so it only warns.
+        # Often only systemd-journal-remote may read this folder, so a lack of permission causes only a warning.
         remote = tuple(os.path.join(folder, REMOTE_FOLDER, "") for folder in folders)
         for path in paths:
             is_optional = not patterns and os.path.join(path, "").startswith(remote)
@@ -205,6 +199,7 @@ class JournaldSource(ParserSettings, SourceConnector):
             raise JournalError("journalctl cannot be started; install systemd or add it to PATH")
 
     def _find_beginning(self, reader: JournalReader, stored: Position | None) -> None:
+        """Set the starting positions for `read.from=end`, or for a stored offset that has only a cursor."""
         if stored is None and self.read_from == "end":
             reader.skip_all(self._scan())
         cursor = self._offset.cursor
@@ -212,6 +207,7 @@ class JournaldSource(ParserSettings, SourceConnector):
             self._report_loss(1, f"the last entry that was read is no longer in the journal ({cursor}). {_VACUUMED}")
 
     def _scan(self) -> list[JournalFile]:
+        """Return the current journal files, and report the files that are unreadable or have disappeared."""
         files, problems = self._location.scan()
         if self._offset.lacks_any(files):  # a scan can miss a file that is being renamed
             files = files | self._location.scan()[0]
@@ -223,6 +219,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         return list(files.values())
 
     def _begin_round(self) -> None:
+        """Scan the journal, start to iterate over its unread entries, and schedule the next scan."""
         assert self._reader is not None
         began_s = time.thread_time()
         self._round = self._reader.entries(self._scan())
@@ -230,6 +227,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         self._scan_s = None if self.once else time.monotonic() + pause_s
 
     def _next_records(self) -> list[SourceRecord]:
+        """Return the records for the next batch. A batch may grow beyond its limit to complete a split line."""
         assert self._round is not None
         records: list[SourceRecord] = []
         room, now_ms = self._line_bytes, time.time_ns() // 1_000_000
@@ -262,6 +260,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         logger.warning("%s: %s. Reading continues.", self.name, what)
 
     def _record(self, entry: dict[str, Any], now_ms: int) -> SourceRecord:
+        """Convert a journal entry to a record that is keyed by its host and fits the size limit."""
         value = entry_value(entry, self.node, self._parser, now_ms)
         key = value["host"] and value["host"][:255]
         most = self.most_bytes

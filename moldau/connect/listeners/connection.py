@@ -1,7 +1,7 @@
-"""A sender's TCP or TLS connection.
+"""Reads from and writes to a sender's TCP or TLS connection.
 
-It reads straight from the socket, only when asked: asyncio's transports read ahead, and that would be memory outside
-the limits, and data that a stop loses.
+The socket is read directly, and only on request. asyncio's transports are not used because they read ahead. Their
+buffers would be outside the memory limits, and would be lost at a stop.
 """
 
 from __future__ import annotations
@@ -17,12 +17,15 @@ from typing import TypeVar
 T = TypeVar("T")
 
 _READ_BYTES = 256 << 10
-_FREE_BYTES = 64 << 10  # a connection may hold this much of a request without the budget
-_QUIET_S = 0.1  # during a stop, a sender that is silent for so long has nothing more on its way
+_FREE_BYTES = 64 << 10  # a request up to this size does not count against the budget
+_QUIET_S = 0.1  # during a stop, a sender that is silent for this long is considered finished
 
 
 class ReceiveBudget:
-    """Bounds the bytes of incomplete requests. Their oldest may always continue, so they cannot block each other."""
+    """Limits the total memory that the incomplete requests of all connections take.
+
+    The oldest request may always continue, so that requests cannot deadlock.
+    """
 
     def __init__(self, capacity: int) -> None:
         self._capacity = capacity
@@ -31,6 +34,7 @@ class ReceiveBudget:
         self._released = asyncio.Event()
 
     def hold(self, connection: Connection, size: int) -> None:
+        """Record that a connection now holds `size` bytes of an incomplete request."""
         before = self._held.get(connection, 0)
         if size > _FREE_BYTES:
             self._held[connection] = size
@@ -41,13 +45,17 @@ class ReceiveBudget:
             self._released.set()
 
     async def wait(self, connection: Connection) -> None:
+        """Wait until the memory budget allows a connection to read more."""
         while self._total > self._capacity and connection in self._held and connection is not next(iter(self._held)):
             self._released.clear()
             await self._released.wait()
 
 
 class Connection:
-    """Methods raise OSError, which is a TimeoutError if a request made them wait for `timeout_s` in all."""
+    """A sender's connection, with non-blocking reads and writes.
+
+    Methods raise OSError. They raise TimeoutError if the waits for one request add up to `timeout_s`.
+    """
 
     def __init__(self, accepted: socket.socket, sender: str, budget: ReceiveBudget, timeout_s: float) -> None:
         accepted.setblocking(False)
@@ -56,7 +64,7 @@ class Connection:
             accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         self.sender = sender
         self.active_s = time.monotonic()  # when it last completed a request or a message
-        self.is_reading = False  # it waits for its sender, not for us
+        self.is_reading = False  # whether it is waiting for data from the sender
         self.only_reads = False  # its protocol has no responses
         self.was_cut = False  # it was ended while its sender was still sending
         self._socket = accepted
@@ -66,7 +74,7 @@ class Connection:
         self._ready: asyncio.Future[bool] | None = None
 
     async def start_tls(self, context: ssl.SSLContext) -> None:
-        # A sender that never reads would reset the connection when it closes with unread tickets, and lose data.
+        # Send no session tickets. A sender that closes without reading them would reset the connection and lose data.
         context.num_tickets = 0
         self._socket = secured = context.wrap_socket(self._socket, server_side=True, do_handshake_on_connect=False)
         self.is_reading = True
@@ -74,7 +82,11 @@ class Connection:
         self.is_reading = False
 
     async def read(self, *, timed: bool = True, may_read: asyncio.Event | None = None) -> bytes:
-        """The next bytes, read while `may_read` is set; none at the end. Only `timed` reads use up the timeout."""
+        """Return the next bytes from the sender, or b"" when the connection ends.
+
+        Reading pauses while `may_read` is not set. The wait for data counts toward the request timeout only if `timed`
+        is true.
+        """
         await asyncio.sleep(0)  # a fast sender must not starve the others
         await self._budget.wait(self)
         while True:
@@ -98,22 +110,25 @@ class Connection:
             data = data[await self._retried(lambda: self._socket.send(data), writes=True) :]  # noqa: B023
 
     def hold(self, size: int) -> None:
-        """This many bytes of a request are in memory."""
+        """Record that `size` bytes of this connection's request are in memory."""
         self._budget.hold(self, size)
 
     def completed(self) -> None:
-        """A request or a message is complete, so the next has the whole timeout."""
+        """Record that a request or message is complete, and reset the timeout for the next one."""
         self.active_s, self._patience_s = time.monotonic(), self._timeout_s
 
     def end_by(self, deadline_s: float) -> None:
-        """Reads end when the sender pauses, or at the deadline."""
+        """Begin to shut down: reading ends as soon as the sender pauses, or at the deadline."""
         self._end_s = deadline_s
         if self.only_reads:
             self.end_writing()  # rsyslog checks for this before it sends, and then keeps its messages
         self._wake(True)
 
     def end_writing(self) -> None:
-        """Tell the sender that the connection ends. With TLS this would also end decryption."""
+        """Shut down the socket's sending side, to tell the sender that the connection is ending.
+
+        A TLS socket is left as it is, because the shutdown would also stop decryption.
+        """
         if not isinstance(self._socket, ssl.SSLSocket):
             with suppress(OSError):
                 self._socket.shutdown(socket.SHUT_WR)
@@ -126,6 +141,7 @@ class Connection:
         self._socket.close()
 
     async def _retried(self, call: Callable[[], T], *, writes: bool) -> T:
+        """Repeat a non-blocking socket call until it succeeds, waiting for the socket between attempts."""
         while True:
             try:
                 return call()
@@ -135,7 +151,7 @@ class Connection:
                 raise ConnectionAbortedError("the listener stops")
 
     async def _wait(self, *, writes: bool, timed: bool) -> bool:
-        """Wait for the socket. Returns False if the connection is ending and its sender is silent."""
+        """Wait until the socket is ready. Return False if the listener is stopping and the sender is silent."""
         loop, descriptor, began_s = asyncio.get_running_loop(), self._socket.fileno(), time.monotonic()
         is_ending = self._end_s is not None
         wait_s = _QUIET_S if is_ending else self._patience_s if timed else None

@@ -1,4 +1,4 @@
-"""Reads the datagrams of a UDP socket, and the number that the kernel dropped."""
+"""Reads datagrams from a UDP socket, and counts the datagrams that the kernel dropped."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ _LARGEST = 1 << 16
 _ROUND_DATAGRAMS, _ROUND_BYTES = 2000, 256 << 10
 _SO_MEMINFO, _MEMINFO = 55, struct.Struct("9I")  # Linux; the last number is the drops
 
-# `socket.recvfrom` releases the GIL, and beside a busy task it takes 5 ms to get it back: 200 datagrams a second.
-# A call through PyDLL keeps it, which is harmless for a socket that never blocks.
+# `socket.recvfrom` releases the GIL. While the task is busy, getting it back takes 5 ms, which allows only 200
+# datagrams a second. A call through PyDLL keeps the GIL, which is harmless for a non-blocking socket.
 _recvfrom = ctypes.PyDLL(None).recvfrom
 _recvfrom.argtypes = (ctypes.c_int, ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_void_p, ctypes.c_void_p)
 _recvfrom.restype = ctypes.c_ssize_t
 
 
 class DatagramReader:
-    """For a non-blocking socket."""
+    """Reads datagrams in batches from a non-blocking UDP socket."""
 
     def __init__(self, bound: socket.socket, buffer_bytes: int) -> None:
         with suppress(OSError):  # Linux lowers a size above its limit; macOS rejects it
@@ -34,19 +34,19 @@ class DatagramReader:
         self._drops = 0
 
     def read(self) -> dict[str, list[bytes]]:
-        """Some of the datagrams that have arrived, by sender."""
-        found: defaultdict[bytes, list[bytes]] = defaultdict(list)
+        """Return a limited batch of the waiting datagrams, grouped by the sender's address."""
+        by_host: defaultdict[bytes, list[bytes]] = defaultdict(list)
         data, address, room = memoryview(self._data), memoryview(self._address)[self._host], _ROUND_BYTES
         arguments = self.socket.fileno(), self._data, _LARGEST, 0, self._address, ctypes.byref(self._address_size)
         for _ in range(_ROUND_DATAGRAMS):
             if room <= 0 or (size := _recvfrom(*arguments)) < 0:
                 break
-            found[address.tobytes()].append(data[:size].tobytes())
+            by_host[address.tobytes()].append(data[:size].tobytes())
             room -= size
-        return {socket.inet_ntop(self.socket.family, host): datagrams for host, datagrams in found.items()}
+        return {socket.inet_ntop(self.socket.family, host): datagrams for host, datagrams in by_host.items()}
 
     def new_drops(self) -> int:
-        """The datagrams that found the socket's buffer full since the last call. Only Linux reports them."""
+        """Return how many datagrams the kernel has dropped since the last call. Only Linux reports this."""
         before = self._drops
         if sys.platform == "linux":
             with suppress(OSError, struct.error):

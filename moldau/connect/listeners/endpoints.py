@@ -1,4 +1,4 @@
-"""The addresses of the setting `listeners` and their sockets."""
+"""Parses the addresses in the setting `listeners`, and binds sockets to them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _HINTS = {
 
 
 class Endpoint(NamedTuple):
-    """An element of `listeners`."""
+    """One address in the setting `listeners`."""
 
     scheme: str
     host: str
@@ -38,7 +38,7 @@ class Endpoint(NamedTuple):
 
 
 def parse_endpoint(text: str, schemes: Sequence[str]) -> Endpoint:
-    """Without a host it is 127.0.0.1. Raises ValueError."""
+    """Parse `SCHEME://HOST:PORT`, where the host defaults to 127.0.0.1. Raise ValueError if it is invalid."""
     with suppress(ValueError):
         url = urlsplit(text)
         has_more = url.path not in ("", "/") or url.query or url.fragment or url.username is not None
@@ -48,14 +48,14 @@ def parse_endpoint(text: str, schemes: Sequence[str]) -> Endpoint:
 
 
 def bind(endpoint: Endpoint) -> socket.socket:
-    """A non-blocking socket that listens. Raises ConfigError."""
+    """Return a non-blocking socket that listens on an endpoint. Raise ConfigError if that fails."""
     family = socket.AF_INET6 if ":" in endpoint.host else socket.AF_INET
     bound = None
     try:
         bound = socket.socket(family, socket.SOCK_DGRAM if endpoint.is_udp else socket.SOCK_STREAM)
         if family == socket.AF_INET6:  # so that [::] and 0.0.0.0 can be listed together
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        if not endpoint.is_udp:  # with UDP it would let two programs share the port unnoticed
+        if not endpoint.is_udp:  # with UDP, SO_REUSEADDR would let two programs share the port unnoticed
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         bound.bind((endpoint.host, endpoint.port))
         if not endpoint.is_udp:

@@ -1,22 +1,8 @@
-r"""Each event of an HTTP, OTLP or Forward request becomes a value by itself. One event never fails its request.
+r"""Converts the events of HTTP, OTLP and Forward requests to JSON record values.
 
-A sender would drop or resend a rejected request as a whole. So these events are repaired, and counted as
-`irregular_events`:
-
-| Event | Result |
-|---|---|
-| Half a surrogate pair or an unknown escape in JSON | It is escaped in the text: `\ud83d` |
-| More than 64 levels of nesting | The deeper levels become one string |
-| An invalid time in Forward or OTLP | The time of arrival, with the given value in `timestamp_` |
-| A field of the wrong type in OTLP's JSON | An attribute with its text |
-| Anything else that cannot be decoded, or is not an object | Its text is the `message` |
-
-NaN, an infinity, a number out of range and a MessagePack key of another type become strings, and are not counted.
-
-An event is **not stored** if it exceeds `queue.max.bytes`, or has more than one value for each 16 bytes of that limit.
-It is counted as `rejected_events`, and HTTP and OTLP report it in the response. An event may always have 10,000 values.
-
-The content fails a request only if it is too large or its events cannot be separated, as in a truncated array.
+One bad event must not fail its request, because the sender would drop or resend the whole request. An invalid event is
+therefore repaired or kept as text, and counted as `irregular_events`. An event that is too large is not stored, and is
+counted as `rejected_events`.
 """
 
 from __future__ import annotations
@@ -45,7 +31,10 @@ _ENCODE = msgspec.json.Encoder().encode
 
 
 class Items(NamedTuple):
-    """The record values of a request in JSON, and its rejected events with the reason for the last."""
+    """The result of decoding a request: its JSON record values, and the number of rejected events.
+
+    `reason` explains the last rejection.
+    """
 
     accepted: list[bytes]
     rejected: int
@@ -53,9 +42,10 @@ class Items(NamedTuple):
 
 
 class EventValues:
-    """For one thread. The methods `of_...` return a record value in JSON, or None if the event is rejected.
+    """Converts received events to record values. It is not thread-safe.
 
-    `own` are the listener's fields, with `sender`. The setting `parser` applies to lines and to messages.
+    The `of_...` methods return the value as JSON, or None if the event is rejected. Their argument `own` has the fields
+    that the listener adds, including `sender`.
     """
 
     def __init__(self, settings: ParserSettings, counts: Counter[str], counters: EventCounters, most: int) -> None:
@@ -70,12 +60,17 @@ class EventValues:
         self._rejected, self._reason = 0, ""
 
     def of_line(self, line: str, own: Mapping[str, Any], received_ms: int) -> bytes | None:
+        """Parse a line of text into a JSON record value. Return None if it is too large."""
         return self._item(self._parser.value(line, own, received_ms), own)
 
     def of_json(
         self, text: bytes, own: Mapping[str, Any], received_ms: int, time_ms: int | None = None
     ) -> bytes | None:
-        """An object is read as by parser=json, and a string as a line. Any other text is a line as it is."""
+        """Convert a JSON event to a JSON record value. Return None if it is too large.
+
+        An object is read as with parser=json, and is repaired if necessary. A string is decoded and treated as a log
+        line. Any other text is treated as a log line without decoding.
+        """
         if not self.admits_json(text, own):
             return None
         line = text.decode(errors="backslashreplace")
@@ -102,6 +97,10 @@ class EventValues:
     def of_event(
         self, event: ParsedLine, own: Mapping[str, Any], received_ms: int, time_ms: int | None = None
     ) -> bytes | None:
+        """Convert a decoded event to a JSON record value, applying the configured parser to its message.
+
+        Return None if the value is too large.
+        """
         value = value_of(event, own, received_ms, time_ms)
         if self._has_parser:
             timestamp = None if value.pop("timestamp_missing", False) else value["timestamp"]
@@ -112,7 +111,10 @@ class EventValues:
         return self._item(value, own)
 
     def collect(self, items: Iterable[bytes | None], most: int) -> Items:
-        """The items of a request that is stored as a whole. Raises TooLarge, also if all its events are rejected."""
+        """Collect the record values of one request, and count its rejected events.
+
+        Raise TooLarge if the values exceed `most` bytes in total, or if every event was rejected.
+        """
         accepted, room, self._rejected = [], most, 0
         for item in filter(None, items):
             room -= len(item) + ITEM_BYTES
@@ -124,7 +126,7 @@ class EventValues:
         return Items(accepted, self._rejected, self._reason if self._rejected else "")
 
     def admits_json(self, text: bytes, own: Mapping[str, Any]) -> bool:
-        """Rejects an event that has too many values to be decoded."""
+        """Return whether a JSON event has few enough values to be decoded. If not, count it as rejected."""
         try:
             if not self._budget.covers_json(text):
                 ValueBudget(self.most_bytes).spend_on_json(text)
@@ -141,10 +143,12 @@ class EventValues:
         self._counters.report("rejected_events", f"an event of {own['sender']} is rejected: {error}")
 
     def _object(self, line: str, time_ms: int | None) -> ParsedLine | None:
+        """Parse a line as a JSON object. Return None if it is not one, or is nested too deeply."""
         event = parse_json(self._common, without_colours(line) if "\x1b" in line else line, time_ms)
         return None if event is None or is_deeper(event.fields, line, DEPTH_MAX) else event
 
     def _string(self, text: bytes, own: Mapping[str, Any]) -> str | None:
+        """Decode a JSON string, repairing invalid characters if necessary. Return None if that fails."""
         for is_repaired in (False, True):
             try:
                 string = msgspec.json.decode(repaired(text, 0) if is_repaired else text, type=str)
@@ -156,6 +160,7 @@ class EventValues:
         return None
 
     def _item(self, value: dict[str, Any], own: Mapping[str, Any]) -> bytes | None:
+        """Encode a record value as JSON. If it is too large, count it as rejected and return None."""
         item = _ENCODE(value)
         if len(item) <= self.most_bytes:
             return item

@@ -1,18 +1,13 @@
-"""The MessagePack entries of Fluentd, Fluent Bit and Docker are read as by `parser=json`.
+"""Decodes the MessagePack log entries of Fluentd, Fluent Bit and Docker.
 
-- Without `message`, the field `log` is the message. The listener adds `tag`, and Fluent Bit's `metadata`.
-- Fluent Bit's group markers are not stored. Each event gets its group's fields, such as `resource.service.name`.
-- The severity, trace context and event name in `metadata.otlp` become the fields of `OtlpSource`, unless the record has
-  fields of those names. The attributes stay in `metadata`.
-- `timestamp` is the event's time, which may be only the time when the sender read the line. So a time field of the
-  record replaces it, if that field has a zone or differs by at most 14 minutes. `date` and `t` never replace it. A
-  field that does not replace it stays in the record.
+An entry has one of these forms:
 
-Implementation:
-[time, record]
-[[time, metadata], record]      Fluent Bit 2.1 and later
-[[-1, metadata], attributes]    begins a group of Fluent Bit, whose events share a resource and a scope
-[[-2, metadata], {}]            ends it
+    [time, record]
+    [[time, metadata], record]      Fluent Bit 2.1 and later
+    [[-1, metadata], attributes]    begins a Fluent Bit group, whose events share a resource and a scope
+    [[-2, metadata], {}]            ends the group
+
+Group markers are not stored. Instead, each event gets its group's fields, such as `resource.service.name`.
 """
 
 from __future__ import annotations
@@ -39,7 +34,7 @@ _OTLP_ID_BYTES = {"trace_id": 16, "span_id": 8}
 
 
 class FluentEvent(NamedTuple):
-    """`own` are the fields that do not come from the record."""
+    """A decoded Fluent event. `own` has the fields from outside the record, such as the sender and the tag."""
 
     time_ms: int | None
     own: dict[str, Any]
@@ -54,14 +49,17 @@ class FluentEvents:
         self._group: dict[str, Any] = {}
 
     def of_entries(self, reader: Reader, own: dict[str, Any], count: int | None = None) -> Iterator[FluentEvent]:
-        """The events of the next `count` entries, or of all."""
+        """Yield the events in the next `count` entries, or in all remaining entries if `count` is None."""
         self._group = {}
         while reader.has_more if count is None else (count := count - 1) >= 0:
             if (event := self.next_event(reader, own)) is not None:
                 yield event
 
     def next_event(self, reader: Reader, own: dict[str, Any], *, is_bare: bool = False) -> FluentEvent | None:
-        """None for a group marker or a rejected event. `is_bare`: the time and the record are not in an array."""
+        """Read one Fluent entry and return its event, or None for a group marker or a rejected event.
+
+        A malformed entry is kept as text. With `is_bare`, the time and the record are not enclosed in an array.
+        """
         try:
             entry = reader.next_value(bare_size=2 if is_bare else None)
         except TooLarge as error:
@@ -106,7 +104,7 @@ class FluentEvents:
         return FluentEvent(time_ms, own, record)
 
     def item(self, event: FluentEvent, received_ms: int) -> bytes | None:
-        """The record value in JSON; None if it is rejected."""
+        """Return an event's record value as JSON, or None if the event is rejected."""
         time_ms, own, record = event
         if "message" not in record and isinstance(record.get("log"), str):  # Docker, and Fluent Bit's tail input
             record["message"] = record.pop("log")
@@ -114,7 +112,10 @@ class FluentEvents:
 
 
 def _with_attributes_inline(part: Any) -> Any:
-    """A group's resource or scope, so that its fields get the names that the OTLP listener and sink use."""
+    """Return a group's resource or scope with the entries of its `attributes` moved up one level.
+
+    The fields then get the same names as in the OTLP listener and sink.
+    """
     if type(part) is not dict or type(part.get("attributes")) is not dict:
         return part
     others = {name: value for name, value in part.items() if name != "attributes"}
@@ -122,7 +123,10 @@ def _with_attributes_inline(part: Any) -> Any:
 
 
 def _add_otlp_fields(record: dict[str, Any], otlp: dict[str, Any], reader: Reader) -> None:
-    """Fluent Bit has the parts of an OpenTelemetry log record in the metadata. Its binary ids become hexadecimal."""
+    """Copy the OpenTelemetry fields in Fluent Bit's metadata into a record, keeping its existing fields.
+
+    Binary trace and span ids are converted to hexadecimal.
+    """
     for name, size in _OTLP_ID_BYTES.items():
         if type(otlp.get(name)) is str and len(binary := reader.undecoded(otlp[name])) == size:
             otlp[name] = binary.hex() if any(binary) else ""

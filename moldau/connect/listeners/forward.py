@@ -1,20 +1,11 @@
-"""`ForwardSource` receives version 1 of Fluent's Forward protocol, with the schemes `tcp` and `tls`.
+"""Implements `ForwardSource`, which receives logs over version 1 of Fluent's Forward protocol.
 
-It works with Fluentd, Fluent Bit, Docker's `fluentd` driver and the fluent-logger libraries. The modes are Message,
-Forward, PackedForward and CompressedPackedForward with gzip. User names and passwords, UDP heartbeats, zstd, JSON
-instead of MessagePack, metrics and traces are not supported.
+A request with the option `chunk` is acknowledged when all its events are committed. If such a request is invalid, the
+connection is closed, because the protocol has no error response.
 
-- A request with the option `chunk` is acknowledged when all its events are committed. It may have any number of events.
-- A sender that stops waiting resends the chunk, and each copy is stored. Set its timeout (`ack_response_timeout` in
-  Fluentd) above the outages that you expect.
-- An invalid request is skipped and counted. If it has `chunk`, the connection is closed, because the protocol has no
-  error response.
-- The default of `request.max.bytes` fits a full chunk of Fluentd's file buffer. A request is held in memory, so lower
-  the limit on a small machine, together with the senders' `chunk_limit_size`.
-
-Implementation:
-A chunk with a part of a line is acknowledged when the line is committed. Fluentd and Fluent Bit send the next chunk
-meanwhile. Docker, which sends one event in each request, does not, so its part is stored at once.
+A chunk may contain only a part of a long line. Its acknowledgement then waits until the whole line is committed, while
+Fluentd or Fluent Bit sends the next chunk. Docker sends one event per request and waits for each acknowledgement, so
+its parts are stored at once, without joining.
 """
 
 from __future__ import annotations
@@ -78,11 +69,13 @@ class ForwardSource(ListenerSource):
 
 @dataclass
 class _ForwardProtocol:
+    """Serves Forward connections: it queues their events, and acknowledges chunks after the commit."""
+
     requests: ForwardRequests
     shared_key: bytes | None
-    # Both change only under the server's `decoding` lock.
+    # These two fields change only under the server's `decoding` lock.
     _held_acks: dict[asyncio.Event, list[WaitingLine]] = field(default_factory=dict)  # set when the lines are queued
-    _last_commit: asyncio.Event | None = None  # of the last entry that a sender waits for
+    _last_commit: asyncio.Event | None = None  # set when the last entry that a sender waits for is committed
 
     async def serve(self, server: Server, connection: Connection) -> None:
         stream = StreamSplitter(_PING_BYTES)
@@ -95,7 +88,10 @@ class _ForwardProtocol:
             server.report("rejected_requests", f"{connection.sender} is disconnected for its request: {error}")
 
     async def release(self, server: Server, elapsed_ms: int | None) -> None:
-        """Queue the parts whose rest has not come in time. A stop queues first those that hold an ack, then all."""
+        """Queue the incomplete lines whose remaining parts have not arrived in time.
+
+        During a stop, also queue the lines that delay an acknowledgement. If `elapsed_ms` is None, queue all lines.
+        """
         lines = self.requests.lines
 
         def due() -> Batch:
@@ -111,6 +107,7 @@ class _ForwardProtocol:
             self._put(server, await server.decoded(due))
 
     async def _receive(self, server: Server, connection: Connection, stream: StreamSplitter) -> None:
+        """Read and store a connection's requests until it ends. Raise Malformed if the last one is incomplete."""
         events = FluentEvents(self.requests.values)
         while True:
             while stream.may_have_value and await self._store_next(server, connection, stream, events):
@@ -125,7 +122,10 @@ class _ForwardProtocol:
     async def _store_next(
         self, server: Server, connection: Connection, stream: StreamSplitter, events: FluentEvents
     ) -> bool:
-        """Returns False if no request is complete."""
+        """Decode and queue the next buffered requests. Return False if no request is complete yet.
+
+        If the sender asks for an acknowledgement, wait for the commit and send it.
+        """
         batches = self.requests.batches(stream, connection.sender, events)
         async with server.decoding:
             try:
@@ -142,7 +142,7 @@ class _ForwardProtocol:
             is_queued = asyncio.Event() if batch.waiting else None
             if is_queued is not None:
                 self._held_acks[is_queued] = batch.waiting
-        batches.close()  # it holds the request
+        batches.close()  # frees the request's memory
         if batch.error is not None:
             raise batch.error
         connection.hold(len(stream.buffer))
@@ -155,12 +155,13 @@ class _ForwardProtocol:
         return True
 
     def _put(self, server: Server, batch: Batch) -> None:
+        """Queue a batch's records, and wake the connections whose partial lines are now all queued."""
         for sender, items in batch.items.items():
             if batch.chunk is None and not self._held_acks:
                 server.put(items, sender)
             else:
                 _, self._last_commit = server.put_awaited(items, sender, is_resent=batch.chunk is not None)
-        if batch.is_last:  # until then, the decoder may have released lines whose items are still to come
+        if batch.is_last:  # before the last batch, a released line may not be queued yet
             for is_queued, waiting in list(self._held_acks.items()):
                 if all(line.is_released for line in waiting):
                     del self._held_acks[is_queued]
@@ -168,7 +169,10 @@ class _ForwardProtocol:
 
 
 async def _shake_hands(connection: Connection, stream: StreamSplitter, key: bytes) -> bool:
-    """HELO, PING, PONG. Returns False if the sender left. Raises Malformed."""
+    """Authenticate a sender with the Forward protocol's handshake: HELO, PING, PONG.
+
+    Return False if the sender disconnects. Raise Malformed if its PING or its shared key is wrong.
+    """
     nonce = secrets.token_hex(8)
     await connection.write(msgspec.msgpack.encode(["HELO", {"nonce": nonce, "auth": "", "keepalive": True}]))
     while (ping := stream.next_value()) is None:
@@ -178,15 +182,15 @@ async def _shake_hands(connection: Connection, stream: StreamSplitter, key: byte
     reader = Reader(ping, _PING_BYTES)
     if not reader.is_at_array or reader.array_size() != 6 or reader.raw() != b"PING":
         raise Malformed("shared.key is set, so it must begin with the handshake")
-    hostname, salt, given = reader.raw(), reader.raw(), reader.raw()
+    hostname, salt, proof = reader.raw(), reader.raw(), reader.raw()
 
     def digest(name: bytes) -> str:
         return hashlib.sha512(salt + name + nonce.encode() + key).hexdigest()
 
-    if not hmac.compare_digest(given, digest(hostname).encode()):
+    if not hmac.compare_digest(proof, digest(hostname).encode()):
         await connection.write(msgspec.msgpack.encode(["PONG", False, "shared_key mismatch", "", ""]))
         raise Malformed("its shared key is wrong")
-    own_name = f"moldau.{socket.gethostname()}"  # Fluentd rejects a server that has its own name
+    own_name = f"moldau.{socket.gethostname()}"  # Fluentd rejects a server with the same host name as itself
     await connection.write(msgspec.msgpack.encode(["PONG", True, "", own_name, digest(own_name.encode())]))
     connection.completed()
     return True

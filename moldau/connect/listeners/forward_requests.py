@@ -1,10 +1,10 @@
-"""From the requests of the Forward protocol, version 1, to batches of record values.
+"""Decodes requests of the Forward protocol, version 1, into batches of record values.
 
     [tag, time, record, options?]              Message
     [tag, [[time, record], ...], options?]     Forward
     [tag, packed entries, options?]            PackedForward; with {"compressed": "gzip"}, CompressedPackedForward
 
-A sender cannot split a chunk, and its records can be many times larger than the queue. So it is decoded in batches.
+A request is decoded in batches, because the sender cannot split it and its records may be much larger than the queue.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ _TIME_AS_TEXT = re.compile(rb"[ -~]+")  # packed entries never begin with such a
 
 @dataclass
 class Batch:
-    """Items by sender. Only the last batch of a call may have a `chunk`, or an `error` about the next request."""
+    """Decoded record values, grouped by sender.
+
+    Only a batch with `is_last` may have a `chunk` id to acknowledge, or an `error` from the request after it.
+    """
 
     items: defaultdict[str, list[bytes]] = field(default_factory=lambda: defaultdict(list))
     size: int = 0
@@ -58,10 +61,11 @@ class ForwardRequests:
     queue_bytes: int
 
     def batches(self, stream: StreamSplitter, sender: str, events: FluentEvents) -> Generator[Batch, None, None]:
-        """Remove complete requests from the stream, until one needs an acknowledgement or a batch is full.
+        """Take complete requests from the stream, and yield their record values in batches.
 
-        The last batch is empty only if there is no other, so that its commit stands for all. Without a complete
-        request there is no batch.
+        Stop after a request that needs an acknowledgement or fills a batch. Yield nothing if no request is complete.
+
+        The last batch is empty only if it is the only one. Its commit therefore implies that all batches are committed.
         """
         batch, taken, most = Batch(), 0, self.queue_bytes // _BATCHES_PER_QUEUE
         try:
@@ -82,7 +86,7 @@ class ForwardRequests:
             yield batch
 
     def joined_items(self, lines: list[JoinedLine], why: str = _NOT_TOGETHER) -> Iterator[tuple[str, bytes]]:
-        """The sender and the item of each line. `why` explains those that are not whole."""
+        """Yield (sender, JSON record value) for each joined line. Report incomplete lines with the reason `why`."""
         events, now_ms = FluentEvents(self.values), time.time_ns() // 1_000_000
         for line in lines:
             if not line.is_whole:
@@ -95,12 +99,12 @@ class ForwardRequests:
 
 
 class _Request:
-    """`chunk` and `waiting` are known after the last item."""
+    """Decodes one Forward request. `chunk` and `waiting` are valid only after `items` is exhausted."""
 
     def __init__(self, decoder: ForwardRequests, sender: str, events: FluentEvents) -> None:
         self.chunk: str | None = None
         self.waiting: list[WaitingLine] = []
-        self._line_names: dict[tuple[str, ...], None] = {}  # of which it has parts
+        self._line_names: dict[tuple[str, ...], None] = {}  # the long lines of which the request has parts
         self._is_single = False  # whether it has the mode Message
         self._decoder = decoder
         self._sender = sender
@@ -108,17 +112,21 @@ class _Request:
         self._now_ms = time.time_ns() // 1_000_000
 
     def items(self, data: bytearray) -> Iterator[tuple[str, bytes]]:
-        """Each with its sender. Raises Malformed to end the connection."""
+        """Decode a Forward request, and yield (sender, JSON record value) for its events.
+
+        Raise Malformed if the connection must be closed.
+        """
         if data == _HEARTBEAT:
             return
         reader = Reader(data, self._decoder.queue_bytes)
-        size = reader.array_size()  # what fails here is another protocol
+        size = reader.array_size()  # if this fails, the sender speaks another protocol
         try:
             yield from self._items(reader, size)
         except Malformed as error:
             if self.chunk is not None:
                 raise
-            # Its sender would not notice the end of the connection, and the requests after this one would be lost.
+            # Skip only this request. Without acknowledgements, the sender would not notice a disconnect and would lose
+            # its next requests.
             self._decoder.counters.report("rejected_requests", f"a request of {self._sender} is skipped: {error}")
         lines = self._decoder.lines
         if not lines.wait_ms:
@@ -131,6 +139,7 @@ class _Request:
                 self.waiting = waiting
 
     def _items(self, reader: Reader, size: int) -> Iterator[tuple[str, bytes]]:
+        """Read a request's tag, entries and options in any Forward mode, and yield (sender, record value)."""
         tag = reader.next_value()
         if type(tag) is not str or len(tag) > _NAME_MAX:
             tag = (tag if type(tag) is str else msgspec.json.encode(tag).decode())[:_NAME_MAX]
@@ -151,6 +160,7 @@ class _Request:
         self._read_options(reader)
 
     def _read_options(self, reader: Reader) -> dict[str, Any]:
+        """Read and return a request's options, and remember its chunk id. Raise Malformed if they are invalid."""
         options = reader.next_value() if reader.has_more else None
         if type(options) is not dict:
             return {}
@@ -171,7 +181,10 @@ class _Request:
         return Reader(gunzip(entries.rest(), self._decoder.request_bytes), self._decoder.queue_bytes)
 
     def _of_events(self, events: Iterable[FluentEvent], reader: Reader) -> Iterator[tuple[str, bytes]]:
-        """Each event must be the last that `reader` has read."""
+        """Yield (sender, JSON record value) for events, joining the parts of Docker's long lines.
+
+        `events` must not read ahead, because `reader` keeps the raw bytes of only its last value.
+        """
         for event in events:
             if "partial_id" in event.record and (marks := marks_of(event.record)) is not None:
                 self._line_names[marks.line] = None

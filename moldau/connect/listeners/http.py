@@ -1,16 +1,7 @@
-"""`HttpSource` receives JSON, lines of text and Fluent Bit's MessagePack, by POST or PUT to any path.
+"""Implements `HttpSource`, which receives JSON, lines of text and Fluent Bit's MessagePack over HTTP.
 
-| `Content-Type` | Body |
-|---|---|
-| `application/json`, `application/x-ndjson` | An object, an array, one object per line, or consecutive objects |
-| `application/msgpack` | The entries of Fluent Bit's `http` output, read as by `ForwardSource` |
-| `text/*` | Lines of text |
-| None, or curl's default | JSON if it begins like JSON, otherwise lines |
-
-- Objects are read as by `parser=json`, and a string is a line of text.
-- In Fluent Bit's JSON, `date` is the event's time. If there is no message, `log` is copied to it.
-- A body that is not UTF-8 is read in its `charset`, if that is UTF-16, ISO-8859-x or Windows-125x.
-- The response has `accepted`. If events were rejected, it also has `rejected` and `message`.
+The `Content-Type` selects the format. If the type is missing or generic, the beginning of the body decides between JSON
+and lines.
 """
 
 from __future__ import annotations
@@ -35,13 +26,15 @@ from moldau.connect.parsing.json_repair import is_json, repaired
 
 _JSON = "application/json"
 _MESSAGE_PACK = ("application/msgpack", "application/x-msgpack")
-_UNDECLARED = ("", "application/x-www-form-urlencoded", "application/octet-stream")  # curl sends the second
+_UNDECLARED = ("", "application/x-www-form-urlencoded", "application/octet-stream")  # the second is curl's default
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 _OTHER_CHARSET = re.compile(r"utf-16(?:le|be)?|iso-8859-1?[0-9]|windows-125[0-8]")
 _ARRAY_OF_EVENTS = re.compile(rb'\[\s*+[{"]')
 
 
 class _Events(BodyFormat):
+    """The request and response formats of `HttpSource`."""
+
     def check_request(self, request: Request) -> None:
         media_type = request.media_type
         if not ("json" in media_type or media_type.startswith("text/") or media_type in _UNDECLARED + _MESSAGE_PACK):
@@ -61,6 +54,7 @@ class _Events(BodyFormat):
         return _JSON, msgspec.json.encode({"message": why})
 
     def _items(self, request: Request, body: bytes) -> Iterator[bytes | None]:
+        """Split a body into events by its media type, and return their record values (None if rejected)."""
         own, now_ms = self.own_fields(request.sender), time.time_ns() // 1_000_000
         if request.media_type in _MESSAGE_PACK:
             events = FluentEvents(self.values)
@@ -81,7 +75,10 @@ class HttpSource(HttpListenerSource):
 
 
 def _as_utf8(body: bytes, charset: str) -> bytes:
-    """Valid UTF-8 stays as it is, because some HTTP libraries declare ISO-8859-1 whatever they send."""
+    """Convert a request body from its declared charset to UTF-8.
+
+    Valid UTF-8 is left unchanged, because some HTTP libraries always declare ISO-8859-1.
+    """
     if not _OTHER_CHARSET.fullmatch(charset):
         return body
     if not (charset.startswith("utf") and b"\0" in body):
@@ -95,13 +92,16 @@ def _as_utf8(body: bytes, charset: str) -> bytes:
 
 
 def _looks_like_json(body: bytes) -> bool:
-    """A line of text may also begin with "[", as in "[error] ..."."""
+    """Return whether a body begins like JSON events, as opposed to a text line such as `[error] ...`."""
     start = body[:256].translate(None, b" \t\r\n")
     return start.startswith((b'{"', b"{}", b"[{", b'["')) or start == b"[]"
 
 
 def _json_records(body: bytes, budget: ValueBudget, media_type: str) -> Iterable[bytes]:
-    """The elements of an array, a value per line, or consecutive objects. Raises Malformed if it is none of these."""
+    """Split a JSON body into its events.
+
+    The body may be an array, one value per line, or consecutive objects. Raise Malformed if it is none of these.
+    """
     is_array = body.startswith(b"[")
     if is_array and budget.covers_json(body):
         with suppress(ValueError, RecursionError):
@@ -113,7 +113,7 @@ def _json_records(body: bytes, budget: ValueBudget, media_type: str) -> Iterable
     try:
         count = sum(1 for _ in lenient_json.values(body))
     except Malformed as error:
-        # A truncated array is not taken for lines, although some of its lines may be objects.
+        # Do not treat a truncated array as JSON lines, even if some of its lines are objects.
         is_cut = _ARRAY_OF_EVENTS.match(body) and not io.BytesIO(body).readline().rstrip().endswith(b"]")
         is_lines = not is_cut or media_type.endswith(("ndjson", "jsonl", "jsonlines"))
         if is_lines and any(line.startswith((b"{", b'"')) and _is_event(line) for line in _lines(body)):
@@ -127,4 +127,5 @@ def _lines(body: bytes) -> Iterator[bytes]:
 
 
 def _is_event(line: bytes) -> bool:
+    """Return whether a line is valid JSON, or can be repaired to be."""
     return is_json(line) or is_json(repaired(line, 1))

@@ -1,4 +1,4 @@
-"""The settings that the listeners over HTTP share."""
+"""Holds the base class and the common settings of the HTTP and OTLP listeners."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from moldau.connect.listeners.server import Handlers
 from moldau.connect.listeners.source import ListenerSource, request_bytes_setting
 from moldau.connect.settings import Secret, Setting
 
-_RECORDS_PER_REQUEST_BYTE = 4  # small events grow most, because each gets the common fields
+_RECORDS_PER_REQUEST_BYTE = 4  # how much larger records may be than their request, as each gets the common fields
 
 
 class HttpListenerSource(ListenerSource):
-    """A subclass supplies the format of the bodies."""
+    """The base class of listeners that receive HTTP requests. A subclass sets `body_format`."""
 
     body_format: ClassVar[type[BodyFormat]]
     schemes = ("http", "https")
@@ -45,4 +45,4 @@ class HttpListenerSource(ListenerSource):
         return {} if all(self._tokens()) else {"tokens": "a token must not be empty"}
 
     def _tokens(self) -> list[bytes]:
-        return [] if self.tokens is None else [each.strip().encode() for each in self.tokens.value.split(",")]
+        return [] if self.tokens is None else [token.strip().encode() for token in self.tokens.value.split(",")]

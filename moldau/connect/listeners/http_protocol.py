@@ -1,18 +1,10 @@
-"""The HTTP and OTLP listeners speak HTTP/1.1, with the schemes `http` and `https`, and accept gzip and deflate.
+"""Serves HTTP/1.1 connections for the HTTP and OTLP listeners.
 
-| Status | Cause |
-|---|---|
-| 200 | The records are committed |
-| 400 | The body as a whole is not valid JSON, protobuf or gzip |
-| 401 | The request has no valid token |
-| 403 | The request is from a browser (it has `Origin`), and `tokens` is not set |
-| 413 | The body is too large, or all its events are rejected |
-| 413 | The records exceed `queue.max.bytes` plus four times `request.max.bytes` |
-| 415 | The content type or encoding is not supported |
-| 429 | The queue is full |
-| 503 | The connector is paused, or there was no commit within `ack.timeout.ms` |
+A request is authenticated, decompressed, decoded by a `BodyFormat` and queued. It gets status 200 only after its
+records are committed.
 
-429 and 503 have `Retry-After: 1`. If a commit was in progress at a 503, resending can cause duplicates.
+If the queue is full, the status is 429. If the connector is paused or the commit takes too long, it is 503. A commit
+that is in progress may still succeed after a 503, so resending can cause duplicates.
 """
 
 from __future__ import annotations
@@ -40,7 +32,7 @@ _GZIP = ("gzip", "x-gzip", "deflate")
 
 
 class Request(NamedTuple):
-    """What a format needs to know of a request. `media_type` is in lower case, without parameters."""
+    """The request details that a `BodyFormat` needs. `media_type` is lowercase and has no parameters."""
 
     path: str
     media_type: str
@@ -49,7 +41,7 @@ class Request(NamedTuple):
 
 
 class Rejected(Exception):
-    """A request that gets an error response."""
+    """Raised to answer a request with an HTTP error status."""
 
     def __init__(self, status: int, why: str, headers: Sequence[tuple[str, str]] = ()) -> None:
         super().__init__(why)
@@ -59,7 +51,7 @@ class Rejected(Exception):
 
 @dataclass(frozen=True)
 class BodyFormat(ABC):
-    """The bodies of requests and responses. A response body comes with its media type."""
+    """Decodes a listener's request bodies, and builds its responses as (media type, body)."""
 
     values: EventValues
     own_fields: Callable[[str], dict[str, Any]]
@@ -68,11 +60,11 @@ class BodyFormat(ABC):
 
     @abstractmethod
     def check_request(self, request: Request) -> None:
-        """Raises Rejected, before the body is read."""
+        """Raise Rejected if the request's path or media type is not supported. The body is not read yet."""
 
     @abstractmethod
     def items_of(self, request: Request, body: bytes) -> Items:
-        """Raises Malformed."""
+        """Decode a request body into record values. Raise Malformed if the body is invalid."""
 
     @abstractmethod
     def success(self, request: Request, items: Items, /) -> tuple[str, bytes]: ...
@@ -83,7 +75,7 @@ class BodyFormat(ABC):
 
 @dataclass(frozen=True)
 class HttpProtocol:
-    """Without `tokens`, no request needs one."""
+    """Serves a listener's HTTP connections. If `tokens` is empty, requests need no authentication."""
 
     format: BodyFormat
     tokens: Sequence[bytes]
@@ -97,7 +89,7 @@ class HttpProtocol:
             connection.completed()
 
     async def _exchange(self, server: Server, connection: Connection, parser: h11.Connection) -> bool:
-        """One request and its response. Returns whether another may follow."""
+        """Read one request, store its records and respond. Return whether the connection can be used again."""
         request, status = Request("", "", connection.sender), 200
         headers: Sequence[tuple[str, str]] = ()
         head = None
@@ -105,12 +97,12 @@ class HttpProtocol:
             head = await _next_event(connection, parser)
             if not isinstance(head, h11.Request):
                 return False
-            given = {name.decode(): value.decode("latin-1") for name, value in head.headers}
-            media_type = given.get("content-type", "").partition(";")[0].strip().lower()
-            charset = given.get("content-type", "").lower().partition("charset=")[2].partition(";")[0].strip(' "')
+            fields = {name.decode(): value.decode("latin-1") for name, value in head.headers}
+            media_type = fields.get("content-type", "").partition(";")[0].strip().lower()
+            charset = fields.get("content-type", "").lower().partition("charset=")[2].partition(";")[0].strip(' "')
             request = Request(head.target.decode("latin-1").partition("?")[0], media_type, connection.sender, charset)
-            self._check(server, head.method, request, given)
-            is_gzip = given.get("content-encoding", "").lower() in _GZIP
+            self._check(server, head.method, request, fields)
+            is_gzip = fields.get("content-encoding", "").lower() in _GZIP
             items = await self._store(server, connection, request, await self._body(connection, parser), is_gzip)
             media_type, body = self.format.success(request, items)
         except (Rejected, Malformed, h11.RemoteProtocolError) as error:
@@ -134,9 +126,13 @@ class HttpProtocol:
         return parser.our_state is h11.DONE and parser.their_state is h11.DONE
 
     def _check(self, server: Server, method: bytes, request: Request, headers: dict[str, str]) -> None:
+        """Check a request's token, method and headers, and that the queue has room, before the body is read.
+
+        Raise Rejected or TooLarge if the request cannot be accepted.
+        """
         if self.tokens:
             scheme, _, token = headers.get("authorization", "").partition(" ")
-            matches = [hmac.compare_digest(token.strip().encode("latin-1"), each) for each in self.tokens]
+            matches = [hmac.compare_digest(token.strip().encode("latin-1"), valid) for valid in self.tokens]
             if scheme.lower() != "bearer" or not any(matches):
                 why = "it needs the header `Authorization: Bearer TOKEN` with a valid token"
                 raise Rejected(401, why, [("www-authenticate", "Bearer")])
@@ -154,6 +150,7 @@ class HttpProtocol:
         _require_room(server)
 
     async def _body(self, connection: Connection, parser: h11.Connection) -> bytearray:
+        """Read a request's whole body. Raise TooLarge if it exceeds `request.max.bytes`."""
         if parser.they_are_waiting_for_100_continue:
             await connection.write(parser.send(h11.InformationalResponse(status_code=100, headers=[])))
         body, chunks = bytearray(), 0
@@ -169,6 +166,11 @@ class HttpProtocol:
     async def _store(
         self, server: Server, connection: Connection, request: Request, body: bytearray, is_gzip: bool
     ) -> Items:
+        """Decode a request body, queue its records, and wait until they are committed.
+
+        Raise Rejected if the queue cannot take the records, or if the commit takes too long.
+        """
+
         def decode() -> Items:
             data = bytes(body)
             body.clear()
@@ -204,18 +206,22 @@ def _status_of(error: Rejected | Malformed | h11.RemoteProtocolError) -> int:
 
 
 async def _next_event(connection: Connection, parser: h11.Connection) -> object:
+    """Return the HTTP parser's next event, reading from the connection as needed."""
     while (event := parser.next_event()) is h11.NEED_DATA:
         is_idle = parser.their_state is h11.IDLE and not parser.trailing_data[0]
         data = await connection.read(timed=not is_idle)
         if not data and not is_idle:
-            # No response: a sender retries after a disconnect, and a 400 would make it drop its records.
+            # Send no response. A sender retries after a disconnect, but drops its records after a 400.
             raise ConnectionAbortedError("its request is incomplete")
         parser.receive_data(data)
     return event
 
 
 async def _linger(connection: Connection) -> None:
-    """Closing with unread data resets the connection, and the sender would not see the response."""
+    """Read and discard the rest of a request for a short time before the connection is closed.
+
+    Closing with unread data would reset the connection, and the sender would not see the response.
+    """
     connection.end_writing()
     with suppress(TimeoutError):
         async with asyncio.timeout(_LINGER_S):

@@ -1,4 +1,4 @@
-"""JSON that a strict decoder rejects as a whole: finds the values in it, so that each is repaired by itself.
+"""Splits JSON that a strict decoder rejects into its values, so that each can be repaired separately.
 
 Only quotes, brackets and commas are examined, in one pass without recursion. This is the slow path of the listeners.
 """
@@ -19,7 +19,7 @@ _COMMA = ord(",")
 
 
 def values(text: bytes) -> Iterator[bytes]:
-    """The objects and arrays that follow each other in the text. Raises Malformed, also for any other value."""
+    """Yield each top-level object or array in the text. Raise Malformed if the text has anything else."""
     depth, start = 0, 0
     for token in _STRUCTURE.finditer(text):
         first = text[token.start()]
@@ -36,7 +36,7 @@ def values(text: bytes) -> Iterator[bytes]:
 
 
 def elements(container: bytes) -> Iterator[bytes]:
-    """What is between the commas of an array or an object whose brackets match."""
+    """Yield the comma-separated parts of a JSON array or object. Its brackets must be balanced."""
     depth, start = 0, 1
     for token in _STRUCTURE.finditer(container):
         first = container[token.start()]
@@ -48,7 +48,7 @@ def elements(container: bytes) -> Iterator[bytes]:
 
 
 def members(container: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """The names, without their quotes, and the values of an object whose brackets match. Raises Malformed."""
+    """Yield (name, undecoded value) for each member of a JSON object. Raise Malformed if a name is missing."""
     for element in elements(container):
         if (name := _NAME.match(element)) is None:
             raise Malformed("it has an object with a value that has no name")

@@ -1,4 +1,4 @@
-"""The limits on what a request or an event may expand to, and decompression within them."""
+"""Limits the memory that a request or an event may take when it is decompressed and decoded."""
 
 from __future__ import annotations
 
@@ -17,15 +17,18 @@ _SLICE = 1 << 12  # zlib copies the rest of its input after each member
 
 
 class Malformed(ValueError):
-    """A request that can never be accepted."""
+    """Raised for an invalid request, which would fail again if it were resent."""
 
 
 class TooLarge(Malformed):
-    """A request or an event that can be accepted in smaller parts."""
+    """Raised for a request or an event that exceeds a size limit."""
 
 
 class ValueBudget:
-    """Bounds the values that are decoded at once, and so their memory. `most_bytes` is the value of `setting`."""
+    """Limits the number of values that are decoded at once, to bound their memory.
+
+    The limit is derived from `most_bytes`. `setting` names the corresponding setting in error messages.
+    """
 
     def __init__(self, most_bytes: int, setting: str = "queue.max.bytes") -> None:
         self._left = self._most = max(_FEWEST_VALUES, most_bytes // _BYTES_PER_VALUE)
@@ -40,11 +43,14 @@ class ValueBudget:
             raise TooLarge(f"it has more than {self._most} values; send less at once, or raise {self._setting}")
 
     def covers_json(self, text: bytes) -> bool:
-        """By an upper bound that needs no parsing."""
+        """Return whether a JSON text certainly fits the budget, using a quick upper bound for its values."""
         return len(text) <= self._left or _separators(text) <= self._left
 
     def spend_on_json(self, text: bytes) -> None:
-        """Slower than `covers_json`, because commas and brackets within strings do not count."""
+        """Deduct the values in a JSON text from the budget. Raise TooLarge if there are too many.
+
+        This is slower but more exact than `covers_json`, because it ignores commas and brackets within strings.
+        """
         self.spend(_separators(_JSON_STRINGS.sub(b"", text)))
 
 
@@ -61,14 +67,14 @@ def event_too_large(most: int) -> TooLarge:
 
 
 def gunzip(data: bytes | memoryview, most: int) -> bytearray:
-    """Decompress one or more gzip members. Raises Malformed."""
-    found, member, is_inside = bytearray(), zlib.decompressobj(_GZIP), False
+    """Decompress gzip or zlib data. Raise Malformed if it is invalid, or TooLarge above `most` bytes."""
+    output, member, is_inside = bytearray(), zlib.decompressobj(_GZIP), False
     try:
         for at in range(0, len(data), _SLICE):
             rest = data[at : at + _SLICE]
             while rest:
-                found += member.decompress(rest, most + 1 - len(found))
-                if len(found) > most:
+                output += member.decompress(rest, most + 1 - len(output))
+                if len(output) > most:
                     raise TooLarge(f"it decompresses to more than request.max.bytes={most}")
                 rest, is_inside = member.unused_data, not member.eof
                 if member.eof:
@@ -77,4 +83,4 @@ def gunzip(data: bytes | memoryview, most: int) -> bytearray:
         raise Malformed(f"it is not valid gzip: {error}") from None
     if is_inside:
         raise Malformed("its gzip data is incomplete")
-    return found
+    return output

@@ -1,7 +1,7 @@
-"""MessagePack as Fluent's senders write it.
+"""Splits and decodes the MessagePack streams of Fluentd, Fluent Bit and Docker.
 
-msgspec cannot find the end of a value in a stream, and rejects strings that are not UTF-8. Log lines often are not,
-and Fluentd sends packed entries and salts as strings.
+msgspec is not used, because it cannot find the end of a value in a stream, and rejects strings that are not UTF-8. Log
+lines often have invalid UTF-8, and Fluentd sends binary data (packed entries and salts) as strings.
 """
 
 from __future__ import annotations
@@ -18,40 +18,46 @@ _SHORT_BYTES = 64
 
 
 class Extension(NamedTuple):
-    """A value of an application's type."""
+    """A MessagePack extension value, such as Fluent's event time."""
 
     code: int
     data: bytes
 
 
 def _formats() -> list[tuple[int, Any, struct.Struct | None]]:
-    """By first byte: the kind, and its value or size, or else the format of the number that follows."""
-    found: dict[int, tuple[int, Any, struct.Struct | None]] = {0xC1: (_INVALID, 0, None)}
-    found |= {byte: (_CONSTANT, value, None) for byte, value in ((0xC0, None), (0xC2, False), (0xC3, True))}
-    found |= {value & 0xFF: (_CONSTANT, value, None) for value in range(-32, 128)}
+    """Build the table that maps a MessagePack value's first byte to (kind, value or size, number format).
+
+    The number format is set if the value or size follows in the next bytes.
+    """
+    table: dict[int, tuple[int, Any, struct.Struct | None]] = {0xC1: (_INVALID, 0, None)}
+    table |= {byte: (_CONSTANT, value, None) for byte, value in ((0xC0, None), (0xC2, False), (0xC3, True))}
+    table |= {value & 0xFF: (_CONSTANT, value, None) for value in range(-32, 128)}
     for kind, first, count in ((_MAP, 0x80, 16), (_ARRAY, 0x90, 16), (_BYTES, 0xA0, 32)):
-        found |= {first + size: (kind, size, None) for size in range(count)}
-    found |= {0xD4 + power: (_EXTENSION, 1 << power, None) for power in range(5)}
+        table |= {first + size: (kind, size, None) for size in range(count)}
+    table |= {0xD4 + power: (_EXTENSION, 1 << power, None) for power in range(5)}
     for kind, first, codes in (
         *((_BYTES, 0xC4, "BHI"), (_EXTENSION, 0xC7, "BHI"), (_NUMBER, 0xCA, "fdBHIQbhiq")),
         *((_BYTES, 0xD9, "BHI"), (_ARRAY, 0xDC, "HI"), (_MAP, 0xDE, "HI")),
     ):
-        found |= {first + index: (kind, 0, struct.Struct(f">{code}")) for index, code in enumerate(codes)}
-    return [found[byte] for byte in range(256)]
+        table |= {first + index: (kind, 0, struct.Struct(f">{code}")) for index, code in enumerate(codes)}
+    return [table[byte] for byte in range(256)]
 
 
 _FORMATS = _formats()
 
 
 class StreamSplitter:
-    """Cuts a stream into values of at most `most` bytes. Each byte is examined once, however the stream arrives."""
+    """Splits a byte stream into MessagePack values of at most `most` bytes.
+
+    It remembers its progress, so a value that arrives in pieces is not scanned again.
+    """
 
     def __init__(self, most: int) -> None:
         self.buffer = bytearray()
         self.reset(most)
 
     def reset(self, most: int) -> None:
-        """Begin the next value, with this limit."""
+        """Reset the scan for the next value, which may have at most `most` bytes."""
         self._most = most
         self._at = 0  # may be after the buffer's end, within a string
         self._missing = 1  # values until the outermost is complete
@@ -61,7 +67,10 @@ class StreamSplitter:
         return bool(self.buffer) and len(self.buffer) >= self._at + self._missing
 
     def next_value(self) -> bytearray | None:
-        """Remove the first value from `buffer`; None if it is incomplete. Raises Malformed."""
+        """Remove and return the first encoded value in `buffer`, or return None if it is incomplete.
+
+        Raise Malformed if the value is invalid or too large.
+        """
         data = self.buffer
         at, missing = _skip(data, self._at, len(data), self._missing)
         if at + missing > self._most:
@@ -80,7 +89,10 @@ class StreamSplitter:
 
 
 def _skip(data: bytes | bytearray, at: int, end: int, missing: int) -> tuple[int, int]:
-    """Skip values up to `end`. Returns the position, which may be after it, and the values that are still missing."""
+    """Skip `missing` MessagePack values from offset `at`, stopping early if the data ends at `end`.
+
+    Return the new offset and the number of values still to skip. The offset is beyond `end` if a string is incomplete.
+    """
     while missing and at < end:
         kind, size, number = _FORMATS[data[at]]
         if number is not None:
@@ -99,9 +111,9 @@ def _skip(data: bytes | bytearray, at: int, end: int, missing: int) -> tuple[int
 
 
 class Reader:
-    """Reads consecutive values, each of at most `most` bytes. Its methods raise Malformed.
+    """Decodes consecutive MessagePack values of at most `most` bytes each. Invalid data raises Malformed.
 
-    Strings and binary values are both text, and so are NaN, the infinities, keys, and what is nested too deeply.
+    Binary values, NaN, infinities, map keys and values that are nested too deeply are all returned as strings.
     """
 
     def __init__(self, data: bytes | bytearray, most: int, start: int = 0, end: int | None = None) -> None:
@@ -126,7 +138,7 @@ class Reader:
         return self.has_more and _FORMATS[self._data[self._at]][0] == _BYTES
 
     def array_size(self) -> int:
-        """Enter an array."""
+        """Read an array's header and return the number of its elements."""
         kind, size = self._head()
         if kind != _ARRAY:
             raise Malformed("it has another value where the Forward protocol has an array")
@@ -143,11 +155,11 @@ class Reader:
         return Reader(self._data, self._most, start, self._at)
 
     def raw(self) -> bytes:
-        """A string or a binary value, as it is."""
+        """Read a string or binary value, and return its undecoded bytes."""
         return bytes(self.within_bytes().rest())
 
     def short_bytes(self) -> bytes:
-        """The beginning of the next string or binary value, which stays unread."""
+        """Return the first bytes of the next string or binary value, without consuming it."""
         start = self._at
         content, self._at = self.within_bytes().rest(), start
         return bytes(content[:_SHORT_BYTES])
@@ -156,16 +168,22 @@ class Reader:
         return memoryview(self._data)[self._at : self._end]
 
     def rest_as_text(self) -> str:
-        """Everything from the beginning of the last value on. If that exceeds the limit, so does the text."""
+        """Consume the remaining data and return it as text, starting at the value that was read last.
+
+        The data is cut one byte above the size limit, so that oversized data is still rejected later.
+        """
         self._at = self._end
         return self._text(self._start, min(self._end, self._start + self._most + 1))
 
     def undecoded(self, text: str) -> bytes:
-        """The bytes of a string in the last value."""
+        """Return the original bytes of a string in the last decoded value, even if they were not valid UTF-8."""
         return self._undecoded.get(text) or text.encode()
 
     def next_value(self, bare_size: int | None = None) -> Any:
-        """One value, or a list of the next `bare_size`. After TooLarge, the reader is at the value that follows."""
+        """Decode the next value. With `bare_size`, decode that many values and return them as a list.
+
+        If the value exceeds a limit, skip it and raise TooLarge, so that reading can continue.
+        """
         self._start, self._stop, self.was_too_deep = self._at, min(self._end, self._at + self._most), False
         self._budget.renew()
         self._undecoded.clear()
@@ -178,7 +196,8 @@ class Reader:
             self._stop = self._end
 
     def _value(self, depth: int) -> Any:
-        # `_head` and `_take` are repeated here, because this runs for each value.
+        """Decode one MessagePack value at the given nesting depth."""
+        # `_head` and `_take` are inlined here for speed.
         start = self._at
         if start >= self._end:
             raise _incomplete()
@@ -216,7 +235,11 @@ class Reader:
         return self._map(size, depth + 1)
 
     def _map(self, size: int, depth: int) -> dict[str, Any]:
-        """Of two equal strings as keys the last counts, as in JSON. 1 and "1" are different keys, so both are kept."""
+        """Decode a map with `size` entries into a dict with string keys.
+
+        If a string key is repeated, the last value wins. Other keys are converted to strings. They get a suffix if the
+        name is taken, so both 1 and "1" are kept.
+        """
         fields: dict[str, Any] = {}
         others, value_at = [], self._value
         for _ in range(size):
@@ -225,7 +248,7 @@ class Reader:
             if type(key) is str:
                 fields[key] = value_at(depth)
                 continue
-            # With keys within keys, each level of `str` would double the backslashes.
+            # If maps are nested as keys, each call of `str` would double the backslashes.
             name = str(key)
             name = self._text(start, self._at) if "\\" in name else name
             others.append((name, self._value(depth)))
@@ -245,6 +268,7 @@ class Reader:
         return self._data[start:end].decode(errors="backslashreplace")
 
     def _head(self) -> tuple[int, Any]:
+        """Read the next value's header, and return its kind with its size or scalar value."""
         if self._at >= self._end:
             raise _incomplete()
         kind, size, number = _FORMATS[self._data[self._at]]
@@ -252,6 +276,7 @@ class Reader:
         return kind, size if number is None else number.unpack(self._take(number.size))[0]
 
     def _take(self, size: int) -> bytes | bytearray:
+        """Consume and return `size` bytes. Raise Malformed if they pass the end of the data or the size limit."""
         start, self._at = self._at, self._at + size
         if self._at > self._stop:
             raise _incomplete() if self._at > self._end else event_too_large(self._most)

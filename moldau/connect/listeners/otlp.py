@@ -1,17 +1,7 @@
-"""`OtlpSource` receives OpenTelemetry logs at `/v1/logs`, in protobuf or JSON, with the specification's responses.
+"""Implements `OtlpSource`, which receives OpenTelemetry logs over HTTP, in protobuf or JSON.
 
-JSON may also have the names of the `.proto` file, such as `log_records`. Unknown fields are ignored, but a request that
-has unknown fields and no log record gets status 400.
-
-- The time, or else the observed time, becomes `timestamp`. A time finer than milliseconds is also in `time_unix_nano`.
-- The body becomes `message`. Bytes are read as UTF-8 and marked with `otlp_body=bytes`, or `escaped_bytes` if some must
-  be escaped. Any other body that is not a string becomes JSON, with `otlp_body=json`.
-- The severity becomes `severity`, `severity_number` and `severity_text`.
-- The trace context becomes `trace_id` and `span_id` in hexadecimal, and `trace_flags`. The event name is `event_name`.
-- Attributes keep their names. Bytes are in base64, and `otlp_bytes` lists their JSON pointers.
-- `otlp_attributes` lists the attributes that are named like another field, such as `trace_id` or `resource.type`. The
-  OTLP sink then exports them as attributes again.
-- The resource and the scope become `resource.KEY`, `scope.name`, `scope.version` and `scope.KEY`.
+Each log record becomes one value with its attributes as fields. The fields of its resource and scope get the prefixes
+`resource.` and `scope.`. The markers in `moldau.connect.otlp_fields` let the OTLP sink restore the original record.
 """
 
 from __future__ import annotations
@@ -63,6 +53,8 @@ _HEXADECIMAL = "0123456789abcdefABCDEF"
 
 
 class _OtlpLogs(BodyFormat):
+    """The request and response formats of OTLP/HTTP for logs."""
+
     def check_request(self, request: Request) -> None:
         if request.path != _PATH:
             raise Rejected(404, f"this listener receives only logs, at {_PATH}")
@@ -76,7 +68,7 @@ class _OtlpLogs(BodyFormat):
         return self.values.collect(events.items(export), self.records_bytes)
 
     def success(self, request: Request, items: Items, /) -> tuple[str, bytes]:
-        """An ExportLogsServiceResponse, with `partial_success` if log records were rejected."""
+        """Return the media type and body of a successful response, which also reports rejected log records."""
         if request.media_type == _JSON:
             partial = {"rejectedLogRecords": str(items.rejected), "errorMessage": items.reason}
             return _JSON, msgspec.json.encode({"partialSuccess": partial} if items.rejected else {})
@@ -96,16 +88,17 @@ class OtlpSource(HttpListenerSource):
 
 
 class _Events:
-    """The log records of one request."""
+    """Converts the log records of one OTLP request to record values."""
 
     def __init__(self, values: EventValues, own: dict[str, Any], *, is_json: bool) -> None:
         self._values = values
         self._own = own
         self._is_json = is_json
-        self._has_bytes = False  # whether any value so far was
+        self._has_bytes = False  # whether any value so far had the type bytes
         self._budget = ValueBudget(values.most_bytes)
 
     def items(self, request: ExportRequest) -> Iterator[bytes | None]:
+        """Yield the JSON record value of each log record in a request, or None if the value is too large."""
         now_ms = time.time_ns() // 1_000_000
         for of_resource in request.resource_logs or ():
             resource = self._attributes(of_resource.resource.attributes if of_resource.resource else None, "resource.")
@@ -118,7 +111,7 @@ class _Events:
                         yield self._values.of_event(self._event(record, shared), self._own, now_ms)
 
     def _record(self, data: bytes) -> LogRecord | None:
-        """None if it is rejected."""
+        """Decode one log record, keeping invalid parts as text. Return None if it is rejected for its size."""
         try:
             if self._is_json:
                 return otlp_json.record_of(data) if self._values.admits_json(data, self._own) else None
@@ -137,6 +130,7 @@ class _Events:
         return _joined(named, self._attributes(scope.attributes, "scope."))
 
     def _event(self, record: LogRecord, shared: dict[str, Any]) -> ParsedLine:
+        """Convert an OTLP log record to a parsed line. `shared` has the fields of its resource and scope."""
         number = _NUMBERS.get(record.severity_number)
         stated = {
             "severity_number": number,
@@ -180,6 +174,7 @@ class _Events:
         return {prefix + (pair.key or ""): self._plain(pair.value, depth) for pair in pairs or ()}
 
     def _plain(self, value: AnyValue | None, depth: int) -> Any:
+        """Convert an OTLP AnyValue to a Python value. Levels that are nested too deeply become JSON text."""
         if value is None:
             return None
         if value.string_value is not None:
@@ -188,7 +183,7 @@ class _Events:
             self._values.note_irregular(self._own, TOO_DEEP)
             return msgspec.json.encode(value).decode()
         if value.array_value is not None:
-            return [self._plain(each, depth + 1) for each in value.array_value.values or ()]
+            return [self._plain(item, depth + 1) for item in value.array_value.values or ()]
         if value.kvlist_value is not None:
             return self._attributes(value.kvlist_value.values, "", depth + 1)
         if value.bytes_value is not None:
@@ -200,12 +195,15 @@ class _Events:
 
 
 def _joined(fields: dict[str, Any], attributes: dict[str, Any]) -> dict[str, Any]:
-    """An attribute whose name is taken gets a "_" suffix."""
+    """Merge attributes into a copy of `fields`. An attribute whose name is taken gets the suffix "_"."""
     return fields | {f"{name}_" if name in fields else name: value for name, value in attributes.items()}
 
 
 def _id(text: str | None) -> str | None:
-    """Zeros mean that there is none. One that is not hexadecimal is kept as it is."""
+    """Normalize a trace or span id to lowercase, or return None if it is empty or all zeros.
+
+    An id that is not hexadecimal is returned unchanged.
+    """
     if not text or not text.strip("0"):
         return None
     return text if text.strip(_HEXADECIMAL) else text.lower()

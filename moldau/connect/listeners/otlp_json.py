@@ -1,4 +1,8 @@
-"""OTLP's messages from JSON. Where the strict decoder fails, each part is read by itself."""
+"""Decodes OTLP log requests from JSON.
+
+If the fast decoder rejects a request, its parts are decoded separately, so that one invalid value does not fail the
+rest.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,8 @@ _JSON_DEPTH_MAX = 4 * (DEPTH_MAX + 2)  # a level of a map is four levels of JSON
 # Not strict: 64-bit numbers, NaN and the infinities come as strings.
 _REQUEST = msgspec.json.Decoder(ExportRequest, strict=False)
 _RECORD = msgspec.json.Decoder(LogRecord, strict=False)
-# Protobuf's JSON parsers also take the names of the .proto file. A user's names are values in OTLP, and never keys.
+# Protobuf's JSON parsers also accept the snake_case names of the .proto file. Replacing these keys is safe, because
+# OTLP has user-defined names only as values.
 _CAMEL_CASE = {
     field.name.encode(): field.encode_name.encode()
     for kind in (ExportRequest, ResourceLogs, ScopeLogs, LogRecord, AnyValue)
@@ -36,11 +41,11 @@ _CAMEL_CASE = {
     if "_" in field.name
 }
 _PROTO_NAME = re.compile(rb'(?<=")(?:%b)(?="\s*+:)' % b"|".join(_CAMEL_CASE))
-_PROTO_NAME_END = re.compile(rb'_[a-z]++"\s*+:')  # it is found much faster
+_PROTO_NAME_END = re.compile(rb'_[a-z]++"\s*+:')  # a much faster test for whether such a name may occur
 
 
 def request_of(data: bytes, budget: ValueBudget) -> ExportRequest:
-    """Raises Malformed."""
+    """Decode an OTLP logs request from JSON, leaving its log records encoded. Raise Malformed if invalid."""
     if _PROTO_NAME_END.search(data):
         data = _PROTO_NAME.sub(lambda name: _CAMEL_CASE[name[0]], data)
     request = _decoded_request(data, budget)
@@ -50,7 +55,11 @@ def request_of(data: bytes, budget: ValueBudget) -> ExportRequest:
 
 
 def _require_known_fields(data: bytes, array: bytes, *inner_arrays: bytes) -> None:
-    """Unknown fields are ignored. But if a request has no log record, they probably hold what the sender meant."""
+    """Raise Malformed if a request without log records has an unknown field.
+
+    Unknown fields are normally ignored. In such a request they probably hold the sender's logs, which would be lost
+    silently.
+    """
     for name, value in lenient_json.members(data):
         if name not in (array, b"resource", b"scope", b"schemaUrl", b"schema_url"):
             unknown = name[:100].decode(errors="replace")
@@ -60,6 +69,7 @@ def _require_known_fields(data: bytes, array: bytes, *inner_arrays: bytes) -> No
 
 
 def _decoded_request(data: bytes, budget: ValueBudget) -> ExportRequest:
+    """Decode an OTLP request with the fast decoder, or part by part if that is not possible."""
     try:
         if budget.covers_json(data):
             return _REQUEST.decode(data or b"{}")
@@ -71,13 +81,13 @@ def _decoded_request(data: bytes, budget: ValueBudget) -> ExportRequest:
         if next(requests, None) is not None:
             raise Malformed("it has several values")
         parts = _members(request, b"resourceLogs")
-        return ExportRequest([_resource_logs(each, budget) for each in _elements(parts.get(b"resourceLogs"), budget)])
+        return ExportRequest([_resource_logs(part, budget) for part in _elements(parts.get(b"resourceLogs"), budget)])
     except Malformed as error:
         raise type(error)(f"it is not an OTLP logs request in JSON: {error}") from None
 
 
 def record_of(data: bytes) -> LogRecord:
-    """Raises Malformed."""
+    """Decode one OTLP log record from JSON. Raise Malformed if it is invalid."""
     try:
         return _RECORD.decode(data)
     except (ValueError, RecursionError):
@@ -85,23 +95,26 @@ def record_of(data: bytes) -> LogRecord:
 
 
 def salvaged(kind: type[M], data: bytes) -> M | None:
-    """A LogRecord, Resource or Scope, if it is an object. An invalid value is text, an invalid field an attribute."""
+    """Decode a LogRecord, Resource or Scope from JSON that may have errors. Return None if it is no object.
+
+    An invalid value becomes text, and a field of the wrong type becomes an attribute.
+    """
     try:
-        given = msgspec.json.decode(repaired(data, _JSON_DEPTH_MAX), type=dict[str, Any])
+        fields = msgspec.json.decode(repaired(data, _JSON_DEPTH_MAX), type=dict[str, Any])
     except (ValueError, RecursionError):
         return None
-    pairs = given.pop("attributes") if type(given.get("attributes")) is list else []
+    pairs = fields.pop("attributes") if type(fields.get("attributes")) is list else []
     attributes = list(map(_key_value, pairs))
-    if kind is LogRecord and "body" in given:
-        given["body"] = msgspec.to_builtins(_any_value(given["body"]))
-    invalid = [name for name, value in given.items() if _converted({name: value}, kind) is None]
-    attributes += [KeyValue(name, AnyValue(_as_text(given.pop(name)))) for name in invalid]
-    return msgspec.structs.replace(msgspec.convert(given, prepared(kind), strict=False), attributes=attributes)
+    if kind is LogRecord and "body" in fields:
+        fields["body"] = msgspec.to_builtins(_any_value(fields["body"]))
+    invalid = [name for name, value in fields.items() if _converted({name: value}, kind) is None]
+    attributes += [KeyValue(name, AnyValue(_as_text(fields.pop(name)))) for name in invalid]
+    return msgspec.structs.replace(msgspec.convert(fields, prepared(kind), strict=False), attributes=attributes)
 
 
 def _resource_logs(data: bytes, budget: ValueBudget) -> ResourceLogs:
     parts = _members(data, b"resource", b"scopeLogs")
-    scope_logs = [_scope_logs(each, budget) for each in _elements(parts.get(b"scopeLogs"), budget)]
+    scope_logs = [_scope_logs(part, budget) for part in _elements(parts.get(b"scopeLogs"), budget)]
     return ResourceLogs(_shared(Resource, parts.get(b"resource"), budget), scope_logs)
 
 
@@ -112,6 +125,7 @@ def _scope_logs(data: bytes, budget: ValueBudget) -> ScopeLogs:
 
 
 def _shared(kind: type[M], data: bytes | None, budget: ValueBudget) -> M | None:
+    """Decode the resource or scope that a group of log records shares, or return None if it is absent."""
     if data is None:
         return None
     budget.spend_on_json(data)
@@ -121,6 +135,7 @@ def _shared(kind: type[M], data: bytes | None, budget: ValueBudget) -> M | None:
 
 
 def _members(data: bytes, *names: bytes) -> dict[bytes, bytes]:
+    """Return the undecoded values of the named members of a JSON object, omitting null values."""
     if not data.startswith(b"{"):
         raise Malformed(f"it has another value where an object with {names[-1].decode()} is expected")
     return {name: value for name, value in lenient_json.members(data) if name in names and value != b"null"}
@@ -135,12 +150,14 @@ def _elements(data: bytes | None, budget: ValueBudget) -> Iterator[bytes]:
 
 
 def _key_value(pair: Any) -> KeyValue:
+    """Convert decoded JSON to an OTLP attribute, keeping invalid parts as text."""
     if type(pair) is not dict:
         return KeyValue("attributes", AnyValue(_as_text(pair)))
     return KeyValue(_as_text(pair.get("key", "")), _any_value(pair.get("value")))
 
 
 def _any_value(value: Any) -> AnyValue | None:
+    """Convert decoded JSON to an OTLP AnyValue. An invalid value becomes a string value."""
     if value is None:
         return None
     if (converted := _converted(value, AnyValue)) is not None:

@@ -1,8 +1,9 @@
-"""OTLP's ExportLogsServiceRequest, and how it is read from protobuf.
+"""Defines the messages of an OTLP logs request, and decodes them from protobuf.
 
-The protobuf reader is ours because it can stop at a budget: a library expands two bytes into an object of a hundred.
-Unknown fields are skipped in both encodings. Log records stay encoded in a request, and are decoded one at a time, so
-that a bad one cannot fail the others.
+The decoder is written here so that it can enforce a memory budget. A protobuf library could expand every two bytes of
+input into an object of a hundred bytes. Unknown fields are skipped.
+
+The log records in a request stay encoded and are decoded one at a time, so that a bad record cannot fail the others.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _MESSAGE_DEPTH_MAX = 4 + 3 * (DEPTH_MAX + 1)  # a level of a map is three messag
 
 
 class _Message(msgspec.Struct, rename="camel", gc=False, omit_defaults=True):
-    """In JSON any field may be null."""
+    """The base class of OTLP messages. All fields are optional, because any of them may be null in JSON."""
 
 
 class AnyValue(_Message):
@@ -103,14 +104,17 @@ def _unsigned(data: bytes) -> int:
 
 
 def _signed(number: int) -> int:
+    """Interpret a varint as a signed 64-bit integer."""
     return (number + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
 def _one(name: str, read: Any = _text) -> _Field:
+    """Describe a single, length-delimited protobuf field."""
     return _Field(name, _BYTES, read)
 
 
 def _many(name: str, kind: Any) -> _Field:
+    """Describe a repeated protobuf field of messages."""
     return _Field(name, _BYTES, kind, is_repeated=True)
 
 
@@ -148,7 +152,7 @@ _FIELDS: dict[Any, dict[int, _Field]] = {
 
 
 def from_protobuf(kind: type[M], data: bytes, budget: ValueBudget) -> M:
-    """An ExportRequest or a LogRecord. Raises Malformed."""
+    """Decode an OTLP message of the class `kind` from protobuf. Raise Malformed if it is invalid."""
     message = kind()
     try:
         _read_into(message, data, 0, len(data), 0, budget)
@@ -158,22 +162,27 @@ def from_protobuf(kind: type[M], data: bytes, budget: ValueBudget) -> M:
 
 
 def status_protobuf(message: str) -> bytes:
-    """A google.rpc.Status with only a message."""
+    """Encode a google.rpc.Status that has only a message."""
     return _delimited(2, message.encode())
 
 
 def partial_success_protobuf(rejected: int, message: str) -> bytes:
-    """An ExportLogsServiceResponse."""
+    """Encode an ExportLogsServiceResponse that reports rejected log records."""
     return _delimited(1, bytes([1 << 3 | _VARINT]) + uvarint(rejected) + _delimited(2, message.encode()))
 
 
 def _delimited(number: int, content: bytes) -> bytes:
+    """Encode a length-delimited protobuf field."""
     return bytes([number << 3 | _BYTES]) + uvarint(len(content)) + content
 
 
 def _read_into(message: Any, data: bytes, at: int, end: int, depth: int, budget: ValueBudget) -> None:
+    """Decode the protobuf fields in `data[at:end]` into `message`, charging nested messages to the budget.
+
+    Raise IndexError if the data is truncated, and Malformed for other errors.
+    """
     if depth > _MESSAGE_DEPTH_MAX and type(message) is AnyValue:
-        message.string_value = _text(data[at:end])  # in a value that is too deep to be read anyway
+        message.string_value = _text(data[at:end])  # stops the recursion; a value this deep becomes text anyway
         return
     fields = _FIELDS[type(message)]
     while at < end:
@@ -198,7 +207,7 @@ def _read_into(message: Any, data: bytes, at: int, end: int, depth: int, budget:
         if not is_repeated and read not in _FIELDS:
             setattr(message, name, read(number if wire_type == _VARINT else data[start:at]))
             continue
-        budget.spend(1)  # other fields replace each other, and take no more memory
+        budget.spend(1)  # scalar fields are not charged, because a repeated scalar overwrites the earlier one
         known = getattr(message, name)
         if read is msgspec.Raw:
             inner = read(data[start:at])

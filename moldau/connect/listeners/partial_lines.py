@@ -1,17 +1,9 @@
-"""Docker sends a line above 16 KiB in parts. The listener joins them before the parser and the transforms run.
+"""Joins the parts into which Docker splits a log line above 16 KiB.
 
-That also works through Fluentd or Fluent Bit. A chunk with a waiting part is acknowledged when that line is committed.
-A joined record has no `partial_*` fields. A piece that could not be joined has `partial_ordinal` and `partial_last`,
-keeps all its text in `message`, and is counted as `incomplete_lines`.
+The parts may arrive over several connections, out of order, or twice. They are kept as bytes, because Docker may split
+within a character. If parts wait too long or take too much memory, they are released as incomplete pieces.
 
-- Waiting parts are stored as pieces after `container.partial.wait.ms`, at a stop, or if they take more than half of
-  `queue.max.bytes`.
-- With `fluentd-request-ack=true`, Docker sends a part only when the previous part is stored, so no line is joined. To
-  get both acknowledgements and whole lines, send through Fluent Bit or Fluentd.
-
-Implementation:
-The parts of a line may come over several connections, out of order, or twice. They are bytes, because Docker also cuts
-within a character. Time is an argument, and nothing here is thread-safe.
+The caller supplies the time. Nothing here is thread-safe.
 """
 
 from __future__ import annotations
@@ -22,12 +14,12 @@ from itertools import groupby
 from typing import Any, NamedTuple
 
 MARKS = ("partial_message", "partial_id", "partial_ordinal", "partial_last")
-_LINE_BYTES, _PART_BYTES = 1024, 128  # what Python needs for them besides their content
-_REMEMBERED_PARTS = 10_000  # that were taken last, and are recognized if they are resent
+_LINE_BYTES, _PART_BYTES = 1024, 128  # Python's memory overhead for a line and for a part
+_REMEMBERED_PARTS = 10_000  # this many recent parts are recognized if they are resent
 
 
 class PartMarks(NamedTuple):
-    """Which part of which line a record is."""
+    """Identifies the line that a partial record belongs to, and its place in that line."""
 
     line: tuple[str, ...]
     ordinal: int  # from 1
@@ -35,7 +27,10 @@ class PartMarks(NamedTuple):
 
 
 class JoinedLine(NamedTuple):
-    """Consecutive parts. `envelope` is what was added with the line's first part."""
+    """A line, or a piece of a line, that was joined from consecutive parts.
+
+    `envelope` has the other fields of the part that arrived first.
+    """
 
     sender: str
     envelope: bytes
@@ -49,7 +44,7 @@ class JoinedLine(NamedTuple):
 
     @property
     def marks(self) -> dict[str, str]:
-        """The fields by which a transform knows where the text is cut, in Docker's form."""
+        """Docker's `partial_*` fields for an incomplete line, which tell transforms where the text is cut."""
         return (
             {} if self.is_whole else {"partial_ordinal": str(self.ordinal), "partial_last": str(self.is_last).lower()}
         )
@@ -57,7 +52,7 @@ class JoinedLine(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class WaitingLine:
-    """The parts that have come of one line."""
+    """The parts of one line that have arrived so far."""
 
     key: tuple[str, ...]
     sender: str
@@ -70,7 +65,7 @@ class WaitingLine:
 
 
 def marks_of(record: dict[str, Any]) -> PartMarks | None:
-    """None unless the record is a part with valid marks."""
+    """Return the line id and part number of a record that is part of a split Docker line, or else None."""
     line_id, ordinal = record.get("partial_id"), str(record.get("partial_ordinal"))
     if type(line_id) is not str or type(record.get("log")) is not str:
         return None
@@ -81,21 +76,24 @@ def marks_of(record: dict[str, Any]) -> PartMarks | None:
 
 
 class PartialLines:
-    """Holds at most `capacity` bytes. A line waits for `wait_ms` after each of its parts."""
+    """Collects the parts of split lines until each line is complete.
+
+    It holds at most `capacity` bytes. After each part, a line waits up to `wait_ms` for the next part.
+    """
 
     def __init__(self, capacity: int, wait_ms: int) -> None:
         self.size = 0
         self.wait_ms = wait_ms
         self._capacity = capacity
         self._now_ms = 0
-        self._lines: dict[tuple[str, ...], WaitingLine] = {}  # the one that got a part last comes last
+        self._lines: dict[tuple[str, ...], WaitingLine] = {}  # ordered by the arrival of their latest part
         self._taken: dict[int, None] = {}  # the hashes of recent parts
 
     def add(self, sender: str, marks: PartMarks, text: bytes, envelope: bytes) -> list[JoinedLine]:
-        """Take a part. Returns the line that it completes, and the lines that must make room for it."""
+        """Add a part of a line. Return the line if it is now complete, and any lines evicted to make room."""
         key, released = (sender, *marks.line), list[JoinedLine]()
         digest = hash((key, marks.ordinal, text, envelope))
-        if digest in self._taken:  # its ack was lost, and its line may be complete already
+        if digest in self._taken:  # resent after a lost acknowledgement; its line may already be complete
             return released
         self._taken[digest] = None
         if len(self._taken) > _REMEMBERED_PARTS:
@@ -120,22 +118,22 @@ class PartialLines:
         return released
 
     def waiting(self, sender: str, names: Iterable[tuple[str, ...]]) -> list[WaitingLine]:
-        """Those of a sender's lines that are incomplete. A name is a `PartMarks.line`."""
+        """Return the named lines of a sender that are still incomplete. Each name is a `PartMarks.line`."""
         return [line for name in names if (line := self._lines.get((sender, *name))) is not None]
 
     def advance(self, elapsed_ms: int) -> list[JoinedLine]:
-        """Let time pass. Returns what there is of the lines that have waited long enough."""
+        """Advance the clock, and release the pieces of the lines that have waited too long."""
         overdue = [key for key, line in self._lines.items() if self._now_ms - line.active_ms >= self.wait_ms]
-        self._now_ms += elapsed_ms  # afterwards, because a part may have come at the very end of that time
+        self._now_ms += elapsed_ms  # after the check, because a part may have arrived at the end of the interval
         return [joined for key in overdue for joined in self._release(key)]
 
     def flush(self, lines: Iterable[WaitingLine] | None = None) -> list[JoinedLine]:
-        """What there is of these lines, or of all."""
+        """Stop waiting for the given lines, or for all lines, and return their pieces."""
         lines = list(self._lines.values()) if lines is None else lines
         return [joined for line in lines if not line.is_released for joined in self._release(line.key)]
 
     def _release(self, key: tuple[str, ...]) -> Iterator[JoinedLine]:
-        """The text on the two sides of a missing part is not joined."""
+        """Remove a waiting line, and yield each run of its consecutive parts as one piece."""
         line = self._lines.pop(key)
         self.size -= line.size
         line.is_released = True

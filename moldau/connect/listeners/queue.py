@@ -1,22 +1,12 @@
-"""Received records stay in a bounded queue until they are committed. Only committed records are acknowledged.
+"""Holds the bounded queue between a listener's network thread and its connector task.
 
-- A sender that waits for an acknowledgement triggers the commit at once.
-- While the connector is paused or the broker is unavailable, even at the start, syslog and Forward records are queued.
-  A broker outage duplicates nothing in the queue.
-- With `errors.tolerance=none`, a record that a transform or converter rejects fails the task and blocks the queue. Over
-  HTTP, that ends when the request gets its 503. Otherwise it lasts until a stop or a change of the configuration, which
-  loses the queue.
-- In a cluster of workers, a listener needs a broker to start. If its task is in the failed state when it moves or
-  stops, the queue is lost.
-
-Implementation:
-The bounded queue between a listener's thread and its task. An item leaves it only when it is committed.
+An item is one received record. It stays in the queue until it is committed, and is acknowledged only then.
 
     put -> waiting -> take -> taken -> commit
               ^------ rewind ---'
 
-Every item has a sequence number, and a source offset is {"epoch": this queue, "sequence": the next number}. After a
-failure the stored offset says which of the taken items were committed, so none is lost or repeated.
+Every item has a sequence number. The source offset is {"epoch": the queue's id, "sequence": the next number}. After a
+failure, the stored offset shows which of the taken items were committed, so no item is lost or repeated.
 """
 
 from __future__ import annotations
@@ -33,9 +23,9 @@ from typing import NamedTuple
 
 from moldau.connect.records import Position
 
-ITEM_BYTES = 48  # what Python needs for an item besides its content
+ITEM_BYTES = 48  # Python's memory overhead for an item
 _ENTRY_BYTES = 512
-_TAKE_ITEMS, _TAKE_BYTES = 2000, 256 << 10  # the bulk producer makes one record batch of what is taken
+_TAKE_ITEMS, _TAKE_BYTES = 2000, 256 << 10  # the limits of one `take`, which becomes one record batch
 _ACK_DELAY_S = 0.05  # the longest that an acknowledgement waits for later items to join its commit
 
 
@@ -49,7 +39,7 @@ class Entry:
     received_ms: int
     size: int
     on_commit: Callable[[], None] | None
-    is_resent: bool  # by its sender, unless it is committed
+    is_resent: bool  # whether the sender resends the items if they are not committed
 
     @property
     def end(self) -> int:
@@ -66,7 +56,10 @@ class Taken(NamedTuple):
 
 
 class ReceiveQueue:
-    """Thread-safe. `put` never blocks: its caller checks `has_room`, so one entry may exceed the capacity."""
+    """A thread-safe queue that keeps received items until they are committed.
+
+    `put` never blocks. Its caller checks `has_room` first, so the queue may exceed its capacity by one entry.
+    """
 
     def __init__(self, capacity: int) -> None:
         self.capacity = capacity
@@ -89,12 +82,12 @@ class ReceiveQueue:
 
     @property
     def is_finished(self) -> bool:
-        """Nothing more arrives, and everything is committed."""
+        """Whether no more items will arrive, and all items are committed."""
         return self._has_ended and not self.size
 
     @property
     def wants_commit(self) -> bool:
-        """Whether waiting for the commit interval would delay an acknowledgement, a stop or the senders."""
+        """Whether to commit now, because an acknowledgement is due, the queue is filling up, or input has ended."""
         awaited_s = self._awaited_s
         if awaited_s is not None and (not self._waiting or time.monotonic() - awaited_s >= _ACK_DELAY_S):
             return True
@@ -108,6 +101,7 @@ class ReceiveQueue:
         *,
         is_resent: bool = False,
     ) -> Entry:
+        """Append items as one entry, and return it. `on_commit` is called once all the items are committed."""
         assert items
         size = sum(map(len, items)) + ITEM_BYTES * len(items) + _ENTRY_BYTES
         with self._changed:
@@ -119,7 +113,10 @@ class ReceiveQueue:
         return entry
 
     def withdraw(self, entry: Entry) -> bool:
-        """Forget an entry that will be sent again; False if it is committed. What was taken may still be committed."""
+        """Remove an entry that its sender will send again. Return False if it is already committed.
+
+        Items that the task has already taken may still be committed afterwards.
+        """
         with self._changed:
             if self._taken.pop(entry.first, None) is not None:
                 self._taken_bytes -= entry.size
@@ -129,11 +126,15 @@ class ReceiveQueue:
             return True
 
     def await_items(self, wait_s: float) -> None:
-        """Wait until it is not empty, or has ended."""
+        """Wait up to `wait_s` until the queue has items or has ended."""
         with self._changed:
             self._changed.wait_for(lambda: self.size or self._has_ended, wait_s)
 
     def take(self, wait_s: float) -> Taken | None:
+        """Return the next batch of items from the oldest waiting entry, or None if none comes within `wait_s`.
+
+        The items stay in the queue until they are committed.
+        """
         with self._changed:
             if not self._changed.wait_for(lambda: self._waiting or self._has_ended, wait_s) or not self._waiting:
                 return None
@@ -151,7 +152,7 @@ class ReceiveQueue:
             return Taken(items, entry.sender, entry.received_ms, {"epoch": self._epoch, "sequence": self._cursor})
 
     def commit(self, position: Position | None) -> None:
-        """Release and acknowledge the entries before a stored position. That of another queue means nothing."""
+        """Remove and acknowledge the entries before a committed position. Ignore a position of another queue."""
         if position is None or position.get("epoch") != self._epoch:
             return
         with self._changed:
@@ -169,7 +170,7 @@ class ReceiveQueue:
                 entry.on_commit()
 
     def rewind(self, position: Position | None) -> None:
-        """Continue after a stored position: what was taken and not committed is taken again."""
+        """Rewind to a stored position, so that the uncommitted items are taken again."""
         self.commit(position)
         with self._changed:
             self._taken.update(self._waiting)
@@ -177,19 +178,19 @@ class ReceiveQueue:
             self._cursor, self._taken_bytes, self._awaited_s = self._committed, 0, None
 
     def end(self) -> None:
-        """Nothing more is put."""
+        """Record that no more items will be added, and wake the waiting task."""
         with self._changed:
             self._has_ended = True
             self._changed.notify()
 
     def discard(self) -> int:
-        """Empty the queue. Returns the number of uncommitted items that their senders will not send again."""
+        """Empty the queue, and return the number of uncommitted items that their senders will not resend."""
         with self._changed:
             entries = [*self._taken.values(), *self._waiting.values()]
             self._taken.clear()
             self._waiting.clear()
             self.size = self._taken_bytes = 0
-            return sum(each.end - max(each.first, self._committed) for each in entries if not each.is_resent)
+            return sum(entry.end - max(entry.first, self._committed) for entry in entries if not entry.is_resent)
 
     def _release(self, size: int) -> None:
         was_full = not self.has_room

@@ -1,15 +1,10 @@
-"""A listener's sockets and queue stay open while its task restarts automatically.
+"""Serves a listener's sockets with an event loop on a separate thread.
 
-A stop, a requested restart or a change of the configuration closes the ports. The listener reads open connections for
-up to two more seconds, and then commits everything. If no broker is available, the log says how many records are lost.
+A server belongs to the task, not to a connector instance. Its sockets and queue therefore stay open while the task
+fails and restarts.
 
-If a port is in use, the task fails and retries. `moldau connect preview` listens until it has enough records, and
-acknowledges nothing.
-
-Implementation:
-The sockets of a listener, served by an event loop on a thread of their own.
-
-A server belongs to the task, not to a connector instance, so it stays open while the task fails and restarts.
+At a stop, the server closes its ports and reads the open connections for up to two more seconds. The task then commits
+the rest of the queue.
 """
 
 from __future__ import annotations
@@ -40,9 +35,9 @@ logger = logging.getLogger("moldau.connect")
 
 T = TypeVar("T")
 
-_DRAIN_S = 2.0  # at a stop, how long senders that keep sending are read
+_DRAIN_S = 2.0  # how long open connections are still read after a stop
 _TICK_S = 0.5
-_ACCEPTS = 1024  # in one round
+_ACCEPTS = 1024  # the maximum number of connections accepted in one round
 
 
 @dataclass(frozen=True)
@@ -59,10 +54,13 @@ class ServerOptions:
 
 @dataclass(frozen=True)
 class Handlers:
-    """`serve` handles a connection. `unpack` turns datagrams into items; it is needed for UDP only.
+    """The functions with which a server speaks one protocol.
 
-    `release` queues what the protocol holds back across connections. It is called regularly with the milliseconds for
-    which senders could be read since its last call, and with None after the last connection has ended.
+    `serve` handles a connection. `unpack` turns UDP datagrams into queue items.
+
+    `release` queues data that the protocol holds back, such as partial lines. The server calls it periodically with the
+    elapsed milliseconds, not counting time in which the queue was full. A final call with None follows the last
+    connection.
     """
 
     serve: Callable[[Server, Connection], Awaitable[None]]
@@ -72,25 +70,32 @@ class Handlers:
 
 
 class Server(TaskResource):
-    """Listens from its creation. Raises ConfigError. Only the methods of TaskResource are for other threads."""
+    """Receives data from the network into a queue, on its own thread.
+
+    The constructor starts to listen, and raises ConfigError if it cannot. Other threads may call only the methods of
+    `TaskResource`.
+    """
 
     def __init__(
         self, name: str, options: ServerOptions, handlers: Handlers, counts: Counter[str], gauges: dict[str, float]
     ) -> None:
+        """Bind the sockets and start the server's thread."""
         with ExitStack() as opened:
-            sockets = [(each, opened.enter_context(bind(each))) for each in options.endpoints]
+            sockets = [(endpoint, opened.enter_context(bind(endpoint))) for endpoint in options.endpoints]
             self._loop = asyncio.SelectorEventLoop()
             opened.pop_all()
         self.queue = ReceiveQueue(options.queue_bytes)
         self.queue.on_room = lambda: self._call(self._note_room)
         self.room = asyncio.Event()  # set while the queue has room
         self.room.set()
-        self.decoding = asyncio.Lock()  # held from the check for room until `put`, so one request at a time expands
+        self.decoding = asyncio.Lock()  # held from the room check until `put`, to decode one request at a time
         self.is_draining = False
         self._name, self._options, self._counts, self._gauges = name, options, counts, gauges
         self._handlers = handlers
         self._streams = [(endpoint, bound) for endpoint, bound in sockets if not endpoint.is_udp]
-        self._readers = [DatagramReader(bound, handlers.udp_buffer_bytes) for each, bound in sockets if each.is_udp]
+        self._readers = [
+            DatagramReader(bound, handlers.udp_buffer_bytes) for address, bound in sockets if address.is_udp
+        ]
         self._budget = ReceiveBudget(options.queue_bytes)
         self._connections: dict[Connection, asyncio.Task[None]] = {}
         self._decoder = ThreadPoolExecutor(1, f"{name}-decoder")
@@ -116,7 +121,7 @@ class Server(TaskResource):
             self._counts["records_lost_at_stop"] += lost
             logger.warning("%s stopped before it could commit %d received records; they are lost", self._name, lost)
 
-    # For the protocols.
+    # Methods for the protocol handlers.
 
     def put(self, items: Sequence[bytes], sender: str) -> None:
         """Queue items whose sender expects no acknowledgement."""
@@ -127,9 +132,9 @@ class Server(TaskResource):
     def put_awaited(
         self, items: Sequence[bytes], sender: str, *, is_resent: bool = True
     ) -> tuple[Entry, asyncio.Event]:
-        """Queue at least one item. The event is set when all are committed.
+        """Queue one or more items, and return their entry with an event that is set once they are committed.
 
-        `is_resent`: whether the sender has all of them to send again, if they are not.
+        `is_resent` says whether the sender will resend the items if they are not committed.
         """
         committed = asyncio.Event()
         entry = self.queue.put(items, sender, lambda: self._call(committed.set), is_resent=is_resent)
@@ -144,9 +149,10 @@ class Server(TaskResource):
         """Call `decode` on another thread, so that a large request does not stall the sockets."""
         return await self._loop.run_in_executor(self._decoder, decode)
 
-    # The loop.
+    # The event loop.
 
     def _call(self, function: Callable[[], object]) -> None:
+        """Schedule a function on the server's event loop from any thread."""
         with suppress(RuntimeError):  # the loop has ended
             self._loop.call_soon_threadsafe(function)
 
@@ -165,6 +171,7 @@ class Server(TaskResource):
             self._decoder.shutdown(wait=False)
 
     async def _run(self) -> None:
+        """Serve the sockets until a stop is requested. Then finish the open connections and queue held data."""
         for endpoint, bound in self._streams:
             self._watch(endpoint, bound)
         for reader in self._readers:
@@ -179,23 +186,24 @@ class Server(TaskResource):
         await releasing
         while self._connections:
             await asyncio.wait(self._connections.values(), timeout=_TICK_S)
-            if self._handlers.release is not None:  # a connection may wait for what is held back
+            if self._handlers.release is not None:  # a connection may be waiting to acknowledge held data
                 async with self.decoding:
                     await self._handlers.release(self, 0)
         if self._handlers.release is not None:
             await self._handlers.release(self, None)
 
     async def _release_regularly(self) -> None:
+        """Call the protocol's `release` handler periodically until the server stops, so that held data expires."""
         while self._handlers.release is not None and not self._drain_requested.is_set():
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._drain_requested.wait(), _TICK_S)
             async with self.decoding:
-                # While the queue is full, what is awaited may be unread in a socket, so that time does not count.
+                # Time with a full queue does not count, because the missing parts may be waiting unread in a socket.
                 if self.room.is_set() and not self._drain_requested.is_set():
                     await self._handlers.release(self, int(_TICK_S * 1000))
 
     def _close_sockets(self) -> None:
-        """First take what the kernel has already received."""
+        """Close the listening sockets, after taking the connections and datagrams that are already waiting."""
         if self.is_draining:
             return
         self.is_draining = True
@@ -219,6 +227,7 @@ class Server(TaskResource):
             task.cancel()
 
     def _tick(self) -> None:
+        """Update the gauges and the count of dropped datagrams, and schedule the next update."""
         self._gauges.update(queue_bytes=self.queue.size, connections=len(self._connections))
         for reader in self._readers:
             self._count_kernel_drops(reader)
@@ -230,27 +239,29 @@ class Server(TaskResource):
             self.report("udp_dropped_by_kernel", why, drops)
 
     def _receive(self, reader: DatagramReader) -> bool:
+        """Queue the waiting datagrams, or drop them if the queue is full. Return whether there were any."""
         assert self._handlers.unpack is not None
-        found = reader.read()
-        for sender, datagrams in found.items():
+        by_sender = reader.read()
+        for sender, datagrams in by_sender.items():
             if self.queue.has_room:
                 self.put(self._handlers.unpack(self, datagrams), sender)
             else:
                 self.report("udp_dropped_queue_full", "datagrams are dropped: the queue is full", len(datagrams))
-        return bool(found)
+        return bool(by_sender)
 
     def _watch(self, endpoint: Endpoint, bound: socket.socket) -> None:
         if not self.is_draining:
             self._loop.add_reader(bound, self._accept, endpoint, bound)
 
     def _accept(self, endpoint: Endpoint, bound: socket.socket) -> None:
+        """Accept waiting connections. At `max.connections`, replace an idle connection or reject the new one."""
         evicted = 0
         for _ in range(_ACCEPTS):
             try:
                 accepted, address = bound.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
-            except OSError as error:  # no descriptors: the socket stays readable, and the loop would spin
+            except OSError as error:  # out of descriptors: pause, or the loop would spin on the readable socket
                 self.report("rejected_connections", f"{endpoint} cannot accept connections: {error.strerror}")
                 self._loop.remove_reader(bound)
                 self._loop.call_later(_TICK_S, self._watch, endpoint, bound)
@@ -273,9 +284,13 @@ class Server(TaskResource):
         task.add_done_callback(end)
 
     def _evict_idle(self) -> bool:
-        """Idle connections are closed only to make room: many syslog senders lose a message when that happens."""
-        idle = (each for each in self._connections if each.is_reading)
-        oldest = min(idle, key=lambda each: each.active_s, default=None)
+        """Close the connection that has been idle longest, and return False if none has been idle long enough.
+
+        Idle connections are closed only to make room, because many syslog senders lose a message when they are
+        disconnected.
+        """
+        idle = (connection for connection in self._connections if connection.is_reading)
+        oldest = min(idle, key=lambda connection: connection.active_s, default=None)
         if oldest is None or time.monotonic() - oldest.active_s < self._options.idle_s:
             return False
         oldest.is_reading = False
@@ -284,6 +299,7 @@ class Server(TaskResource):
         return True
 
     async def _serve(self, endpoint: Endpoint, connection: Connection) -> None:
+        """Run the TLS handshake and the protocol handler for one connection, and report any failure."""
         try:
             if endpoint.is_tls:
                 assert self._options.tls is not None

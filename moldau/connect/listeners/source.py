@@ -1,19 +1,7 @@
-r"""Every listener writes the fields `timestamp`, `severity`, `message` and `sender`, and `node` if that is set.
+r"""Holds the base class of all listeners, which turns the server's queue into batches of records.
 
-- `sender` is also the key, so one sender's records stay in order in one partition.
-- An event without a time gets the time of its arrival, and `timestamp_missing: true`.
-- A byte that is not UTF-8 becomes `\xNN`. A sender's field whose name is taken gets an underscore.
-- With a `parser`, the time and the level in the message take precedence.
-- A value above `record.max.bytes` or the topic's `max.message.bytes` is split after the transforms. The messages of the
-  pieces are consecutive parts of the syslog message, or of the value's JSON.
-- If transforms make a record too large, the task halves the limit until its next restart. With `errors.tolerance=all`,
-  a record above the producer's limit of 1 MB is skipped instead.
-
-The worker warns if other machines can reach a listener that has no token, shared key or client certificates. A changed
-token or key from a config provider applies after you restart the connector.
-
-Implementation:
-What all listeners share: their settings, and the way from the server's queue to batches of records.
+It also declares the settings that listeners share. The sender's address is the record key, so one sender's records stay
+in order in one partition.
 """
 
 from __future__ import annotations
@@ -43,7 +31,7 @@ logger = logging.getLogger("moldau.connect")
 
 _PARTITION = {"listener": "queue"}
 _SCHEMA_FIELD_BYTES = 64  # what a schema needs for a field, besides its name
-_WORST_GROWTH = 1024  # of an item that is parsed, flattened and given a schema
+_WORST_GROWTH = 1024  # the factor by which an item can grow when it is parsed, flattened and given a schema
 
 
 def listeners_setting(default: str) -> Setting[list[str]]:
@@ -56,7 +44,10 @@ def request_bytes_setting(default: int = 20 << 20) -> Setting[int]:
 
 
 class ListenerSource(ParserSettings, SourceConnector):
-    """Records are keyed by their sender's address. Unless a subclass says otherwise, items are values in JSON."""
+    """The base class of sources that receive records from the network, keyed by the sender's address.
+
+    By default, the queued items are record values in JSON. A subclass may queue another format.
+    """
 
     schemes: ClassVar[Sequence[str]]  # of `listeners`
     credential: ClassVar[str | None] = None  # the setting that authenticates senders
@@ -112,15 +103,15 @@ class ListenerSource(ParserSettings, SourceConnector):
 
     @abstractmethod
     def _handlers(self) -> Handlers:
-        """The protocol. It outlives this instance, and runs on the server's threads."""
+        """Return the protocol's handlers. They run on the server's threads, and outlive this instance."""
 
     def _problems(self) -> dict[str, str]:
-        """With the settings of a subclass."""
+        """Return an error message for each invalid setting of the subclass."""
         return {}
 
     @property
     def split_topic(self) -> str | None:
-        """A record that exceeds the topic's limit is sent in pieces, so that it cannot block the queue."""
+        """The topic whose size limit decides when a record is split. An oversized record would block the queue."""
         return self.topic
 
     @property
@@ -133,7 +124,7 @@ class ListenerSource(ParserSettings, SourceConnector):
         if not TOPIC_NAME.fullmatch(self.topic):
             problems["topic"] = f"{self.topic!r} is not a valid topic name: use up to 249 of A-Z a-z 0-9 . _ -"
         try:
-            has_tls = any(each.is_tls for each in self._endpoints())
+            has_tls = any(endpoint.is_tls for endpoint in self._endpoints())
         except ValueError as error:
             raise BadSettings(problems | {"listeners": str(error)}) from None
         if has_tls and self.certificate is None:
@@ -147,7 +138,7 @@ class ListenerSource(ParserSettings, SourceConnector):
             raise BadSettings(problems)
 
     def open_resource(self) -> Server:
-        """Listen. Raises ConfigError."""
+        """Start and return the server that listens for senders. Raise ConfigError if it cannot listen."""
         if self.once and not self.previewing:
             raise ConfigError(f"{self.name} is a listener, whose input has no end; run it without --once")
         endpoints, tls = self._endpoints(), None
@@ -164,7 +155,7 @@ class ListenerSource(ParserSettings, SourceConnector):
         return server
 
     def start(self, positions: Positions) -> None:
-        """Continue in the task's queue after what is committed."""
+        """Attach to the task's server, and resume after the last committed item in its queue."""
         if self.resource is None:
             self.resource = self._own_server = self.open_resource()
         assert isinstance(self.resource, Server)
@@ -173,7 +164,7 @@ class ListenerSource(ParserSettings, SourceConnector):
         self._writes_json = writes_plain_json(self.converters)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
-        """A batch from one sender."""
+        """Return the next batch of queued records, all from one sender, or None after `wait_s`."""
         taken = self._server.queue.take(wait_s)
         if taken is None:
             return SourceBatch([], _PARTITION, None) if self.previewing else None  # None would end the preview
@@ -195,49 +186,52 @@ class ListenerSource(ParserSettings, SourceConnector):
             self._own_server.close()
 
     def _own_fields(self, sender: str) -> dict[str, Any]:
+        """Return the fields that the listener adds to each record."""
         return {"sender": sender} if self.node is None else {"sender": sender, "node": self.node}
 
     def _encoded(self, taken: Taken) -> Sequence[bytes]:
-        """The JSON of `_values`."""
+        """Return the record value of each taken item, encoded as JSON."""
         return taken.items
 
     def _values(self, taken: Taken) -> list[dict[str, Any]]:
-        """A record value for each item."""
+        """Return the record value of each taken item."""
         return list(map(msgspec.json.decode, taken.items))
 
     def _fitting(self, taken: Taken, most: int) -> list[dict[str, Any]]:
+        """Return the record values of the taken items, with each value above `most` bytes split into pieces."""
         values, short = self._values(taken), most // _WORST_GROWTH
         if max(map(len, taken.items)) <= short:
             return values
-        found, is_split = [], False
+        fitting, is_split = [], False
         for item, value in zip(taken.items, values, strict=True):
             if len(item) <= short or self._size_of(value) <= most:
-                found.append(value)
+                fitting.append(value)
                 continue
             self._server.report("oversized_records", f"a record of {taken.sender} is split: it exceeds {most} bytes")
             is_split = True
-            common = {name: each for name, each in value.items() if name in COMMON} | {"message": ""}
+            common = {name: field for name, field in value.items() if name in COMMON} | {"message": ""}
             common |= self._own_fields(taken.sender)
             pieces = oversized.pieces(item.decode(errors="backslashreplace"), most - self._size_of(common))
-            found += [common | {"message": piece} for piece in pieces]
+            fitting += [common | {"message": piece} for piece in pieces]
         if not is_split:
-            return found
+            return fitting
         own = self._own_fields(taken.sender)
-        return oversized.SplitValues(found, values, most, self._size_of, own=own, as_json=self.has_json_items)
+        return oversized.SplitValues(fitting, values, most, self._size_of, own=own, as_json=self.has_json_items)
 
     def _size_of(self, value: dict[str, Any]) -> int:
         return oversized.size_of(value) + (0 if self._writes_json else _schema_bytes(value))
 
     def _endpoints(self) -> list[Endpoint]:
-        """Raises ValueError."""
-        endpoints = [parse_endpoint(each, self.schemes) for each in self.listeners]
+        """Parse the setting `listeners`. Raise ValueError if it is empty, invalid or has a duplicate."""
+        endpoints = [parse_endpoint(address, self.schemes) for address in self.listeners]
         if not endpoints:
             raise ValueError("it needs at least one address")
-        if len({(each.is_udp, each.host, each.port) for each in endpoints}) < len(endpoints):
+        if len({(endpoint.is_udp, endpoint.host, endpoint.port) for endpoint in endpoints}) < len(endpoints):
             raise ValueError("it has the same port twice")
         return endpoints
 
     def _warn_if_exposed(self, endpoint: Endpoint) -> None:
+        """Warn if other machines can reach an endpoint that has no authentication or no encryption."""
         if is_loopback(endpoint.host) or (endpoint.is_tls and self.client_ca is not None):
             return
         if self.credential is None or self.settings[self.credential] is None:
@@ -251,7 +245,7 @@ class ListenerSource(ParserSettings, SourceConnector):
 
 
 def _schema_bytes(value: Any) -> int:
-    """An upper bound of what a converter adds if it writes the schema into the record."""
+    """Return an upper bound for the bytes that a converter adds if it embeds the value's schema."""
     if type(value) is dict:
-        return sum(oversized.size_of(name) + _SCHEMA_FIELD_BYTES + _schema_bytes(each) for name, each in value.items())
+        return sum(oversized.size_of(name) + _SCHEMA_FIELD_BYTES + _schema_bytes(item) for name, item in value.items())
     return _SCHEMA_FIELD_BYTES + max(map(_schema_bytes, value), default=0) if type(value) is list else 0

@@ -1,13 +1,6 @@
-"""`SyslogSource` receives RFC 3164 and RFC 5424, with the schemes `udp`, `tcp` and `tls`. It acknowledges nothing.
+"""Implements `SyslogSource`, which receives RFC 3164 and RFC 5424 messages over UDP, TCP and TLS.
 
-It adds `host`, `app`, `pid`, `facility`, `msgid`, and a field `ELEMENT.NAME` for each parameter of structured data. A
-message without a header is kept, with the severity of its priority if it has one. Cisco's headers follow neither RFC
-and stay in `message`, where `parser=grok` can read them.
-
-Over TCP and TLS, a message either follows its length (octet counting) or ends with LF, CR LF or NUL.
-
-Implementation:
-The queue holds the messages as they arrived.
+The queue holds the raw messages, and the task parses them. Syslog has no acknowledgements.
 """
 
 from __future__ import annotations
@@ -44,7 +37,7 @@ class SyslogSource(ListenerSource):
     )
 
     def start(self, positions: Positions) -> None:
-        """Continue in the task's queue after what is committed."""
+        """Resume after the last committed message in the queue, and create the syslog parser."""
         super().start(positions)
         parser = self.value_parser(self.counts)
         self._syslog = SyslogValues(self.timestamp_parser(self.counts), parser, self.parser is not None, self.counts)
@@ -58,9 +51,10 @@ class SyslogSource(ListenerSource):
     def _values(self, taken: Taken) -> list[dict[str, Any]]:
         return self._syslog.values(taken.items, self._own_fields(taken.sender), taken.received_ms)
 
-    # The protocol, on the server's thread.
+    # The protocol handlers, which run on the server's thread.
 
     async def _serve(self, server: Server, connection: Connection) -> None:
+        """Split a connection's stream into syslog messages, and queue them until the connection ends."""
         framer = SyslogFramer(self.message_bytes)
         connection.only_reads = True
         try:

@@ -3,7 +3,7 @@
     57 <13>1 2026-...       octet counting: the length, a space, and the message
     <13>Nov 24 ...\\n        a trailer: LF, CR LF or NUL
 
-A length counts as one only before "<", so a plain line that begins with a number stays a line.
+A leading number counts as a length only if "<" follows it. A plain line may therefore begin with a number.
 """
 
 from __future__ import annotations
@@ -17,17 +17,20 @@ _TRAILERS = b"\r\n\0"
 
 
 class SyslogFramer:
-    """Messages longer than `most` bytes are truncated, as RFC 5424 says, and counted in `truncated`."""
+    """Splits received bytes into syslog messages.
+
+    Messages longer than `most` bytes are truncated, as RFC 5424 says, and counted in `truncated`.
+    """
 
     def __init__(self, most: int) -> None:
         self.truncated = 0
         self._most = most
         self._rest = b""
-        self._skipped_bytes = 0  # what is still to come of a truncated message with a length
-        self._skips_line = False  # the same, with a trailer
+        self._skipped_bytes = 0  # the bytes still to discard from a truncated, octet-counted message
+        self._skips_line = False  # whether the rest of a truncated line must still be discarded
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The messages that `data` completes."""
+        """Add received bytes, and return the syslog messages that are now complete."""
         data = self._rest + data
         lines = data.replace(b"\0", b"\n")
         messages: list[bytes] = []
@@ -56,7 +59,7 @@ class SyslogFramer:
         return messages if all(messages) else list(filter(None, messages))
 
     def finish(self) -> list[bytes]:
-        """The last message of a stream that has ended without a trailer, or too early."""
+        """Return the unterminated or incomplete last message of a stream that has ended, if there is one."""
         rest, self._rest = self._rest, b""
         if (length := _LENGTH.match(rest)) is not None:
             self.truncated += 1
@@ -64,10 +67,11 @@ class SyslogFramer:
         return self.datagrams([rest])
 
     def datagrams(self, datagrams: list[bytes]) -> list[bytes]:
-        """Each is one message (RFC 5426)."""
-        return self._bounded([message for each in datagrams if (message := each.rstrip(_TRAILERS))])
+        """Return one message for each non-empty datagram (RFC 5426), truncated to the size limit."""
+        return self._bounded([message for datagram in datagrams if (message := datagram.rstrip(_TRAILERS))])
 
     def _skip(self, lines: bytes) -> int:
+        """Return how many leading bytes to discard because they belong to a message that was truncated."""
         if self._skips_line:
             end = lines.find(b"\n")
             self._skips_line = end < 0
@@ -85,5 +89,5 @@ class SyslogFramer:
     def _bounded(self, messages: list[bytes]) -> list[bytes]:
         if max(map(len, messages), default=0) <= self._most:
             return messages
-        self.truncated += sum(len(each) > self._most for each in messages)
-        return [each[: self._most] for each in messages]
+        self.truncated += sum(len(message) > self._most for message in messages)
+        return [message[: self._most] for message in messages]

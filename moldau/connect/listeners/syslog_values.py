@@ -25,10 +25,10 @@ from moldau.connect.parsing.values import ValueParser
 
 _PRIORITY = re.compile(r"<([0-9]{1,3})>")
 _PRIORITY_MAX = 191
-_SEVERITIES = {str(each): severity_of_priority(each) for each in range(_PRIORITY_MAX + 1)}
-_FACILITIES = {str(each): each >> 3 for each in range(_PRIORITY_MAX + 1)}
+_SEVERITIES = {str(priority): severity_of_priority(priority) for priority in range(_PRIORITY_MAX + 1)}
+_FACILITIES = {str(priority): priority >> 3 for priority in range(_PRIORITY_MAX + 1)}
 _MILLISECONDS = {None: 0} | {
-    f"{each:0{digits}}": each * 10 ** (3 - digits) for digits in (1, 2, 3) for each in range(10**digits)
+    f"{number:0{digits}}": number * 10 ** (3 - digits) for digits in (1, 2, 3) for number in range(10**digits)
 }
 _NIL: dict[str, Any] = {"-": None}
 
@@ -43,7 +43,11 @@ _ENCODE = msgspec.json.Encoder().encode
 
 
 class SyslogValues:
-    """`parser` parses the text after the header, if `has_parser`. `own` are the listener's fields."""
+    """Converts raw syslog messages to record values.
+
+    If `has_parser` is true, `parser` also parses the text after the header. The argument `own` has the fields that the
+    listener adds.
+    """
 
     def __init__(self, times: TimestampParser, parser: ValueParser, has_parser: bool, counts: Counter[str]) -> None:
         self._times = times
@@ -55,13 +59,13 @@ class SyslogValues:
     def values(self, messages: Sequence[bytes], own: Mapping[str, Any], received_ms: int) -> list[dict[str, Any]]:
         if (rows := self.rows(messages, own)) is not None:
             return list(map(msgspec.structs.asdict, rows))
-        return [self.value(each, own, received_ms) for each in messages]
+        return [self.value(message, own, received_ms) for message in messages]
 
     def encoded(self, messages: Sequence[bytes], own: Mapping[str, Any], received_ms: int) -> list[bytes]:
-        """The JSON of `values`."""
+        """Return the record value of each syslog message, encoded as JSON."""
         if (rows := self.rows(messages, own)) is not None:
             return list(map(_ENCODE, rows))
-        return [_ENCODE(self.value(each, own, received_ms)) for each in messages]
+        return [_ENCODE(self.value(message, own, received_ms)) for message in messages]
 
     def value(self, message: bytes, own: Mapping[str, Any], received_ms: int) -> dict[str, Any]:
         text = message.decode(errors="backslashreplace")
@@ -71,15 +75,19 @@ class SyslogValues:
         return self._parser.value(header.message, fields, received_ms, header.timestamp, header.severity)
 
     def rows(self, messages: Sequence[bytes], own: Mapping[str, Any]) -> Iterable[msgspec.Struct] | None:
-        """The fast path. None unless it applies to all messages."""
+        """Parse a batch of syslog messages at once, and return their values as structs.
+
+        This is the fast path. Return None if a parser is configured, or if the messages do not all have the same common
+        format.
+        """
         if self._has_parser:
             return None
         text = b"\n".join((b"", *messages)).decode(errors="backslashreplace")
-        form = next((each for each in (_RFC_3164, _RFC_5424, _RFC_3164_ISO) if each.match(text)), None)
+        form = next((pattern for pattern in (_RFC_3164, _RFC_5424, _RFC_3164_ISO) if pattern.match(text)), None)
         if form is None:
             return None
         parts, step = form.split(text), form.groups + 1  # faster than `findall`, which makes a tuple per match
-        unmatched, priorities, moments, *header, texts = (parts[each::step] for each in range(step))
+        unmatched, priorities, moments, *header, texts = (parts[group::step] for group in range(step))
         if any(unmatched) or len(texts) != len(messages):
             return None
         fractions: list[str] = []
@@ -87,8 +95,8 @@ class SyslogValues:
             fractions, zones, *header = header
             moments = list(map(add, moments, zones))
         repeated = self._times.repeated_hours
-        repeated.line, repeated.count = None, 0  # such times need the order of the messages
-        times: dict[str, Any] = {each: self._times.read(each) for each in set(moments)}
+        repeated.line, repeated.count = None, 0  # times in the repeated hour of DST need the slow path
+        times: dict[str, Any] = {moment: self._times.read(moment) for moment in set(moments)}
         if repeated.count or None in times.values() or not _SEVERITIES.keys() >= set(priorities):
             return None
         timestamps: Iterable[int] = map(times.__getitem__, moments)
@@ -105,7 +113,7 @@ class SyslogValues:
                 return None
             fields = {"host": hosts, "app": apps, "pid": pids}
         severities = map(_SEVERITIES.__getitem__, priorities)
-        if shows_failure("\n".join(texts), INFO):  # no other severity of a priority is raised by more texts
+        if shows_failure("\n".join(texts), INFO):  # INFO is the most easily raised severity, so one test covers all
             severities = map(raised_by_failure, severities, texts, repeat(own))
         return map(
             _row_class((*own, *fields)),
@@ -118,17 +126,20 @@ class SyslogValues:
         )
 
     def _is_host(self, word: str) -> bool:
-        """The word after the time may also be a tag, a year or a zone."""
-        found = self._syslog.parse(f"<13>Jan  1 00:00:00 {word} app: text")
-        return found is not None and found.fields["host"] == word
+        """Return whether the parser takes the word after a syslog time as a host, not as a tag, year or zone."""
+        parsed = self._syslog.parse(f"<13>Jan  1 00:00:00 {word} app: text")
+        return parsed is not None and parsed.fields["host"] == word
 
     def _without_header(self, text: str) -> ParsedLine:
-        """Many libraries send only a priority, which RFC 3164 allows."""
+        """Parse a message that has no syslog header, using its leading priority if it has one.
+
+        Many libraries send only a priority, which RFC 3164 allows.
+        """
         self._counts["messages_without_header"] += 1
-        found = _PRIORITY.match(text)
-        if found is None or (priority := int(found[1])) > _PRIORITY_MAX:
+        match = _PRIORITY.match(text)
+        if match is None or (priority := int(match[1])) > _PRIORITY_MAX:
             return ParsedLine(None, None, text, {})
-        return ParsedLine(None, severity_of_priority(priority), text[found.end() :], {"facility": priority >> 3})
+        return ParsedLine(None, severity_of_priority(priority), text[match.end() :], {"facility": priority >> 3})
 
 
 @cache

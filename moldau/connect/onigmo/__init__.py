@@ -1,1 +1,1 @@
-"""The regular expressions of Logstash and Fluent Bit, whose engines have the syntax of Ruby's Onigmo."""
+"""Supports regular expressions in the syntax of Ruby's Onigmo, which Logstash and Fluent Bit use."""

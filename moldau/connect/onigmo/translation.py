@@ -1,14 +1,14 @@
-r"""Onigmo's syntax is translated to Python's, with a few exceptions.
+r"""Translates regular expressions from Onigmo's (Ruby's) syntax to Python's.
 
-`\g`, `\G`, `\K`, `\X`, `(?~...)`, conditions, scripts such as `\p{Han}` and look-behinds of varying length are
-rejected. `(?<name>...)`, `\k<name>` and POSIX classes such as `[[:alpha:]]` work in both syntaxes.
+The result must be compiled by `Pattern` with the flag MULTILINE. Onigmo differs from Python in these ways:
 
-Implementation:
-Translates an expression of Onigmo into one that `Pattern` matches in the same way with the flag MULTILINE.
+- `(?m)` lets a dot match a line feed, and flags apply to the rest of their group.
+- `\w`, `\d` and `\s` match only ASCII, and `\Z` allows a final line feed.
+- `{1,2}+` and `{2}?` are two quantifiers each.
+- Character classes can be nested and intersected.
 
-What differs from Python: `(?m)` lets a dot match a line feed, and flags apply to the rest of their group. `\w`, `\d`
-and `\s` are ASCII. `\Z` allows a final line feed. `{1,2}+` and `{2}?` are two repeats. Classes nest and intersect.
-Named groups, their references and grok's `%{...}` are passed through.
+Named groups, their references and grok's `%{...}` are passed through. Unsupported features, such as `\g`, `\K` and
+conditions, are rejected.
 """
 
 from __future__ import annotations
@@ -51,11 +51,11 @@ _UNSUPPORTED_ESCAPES = "cCgGkKMNpPuUxXyY123456789"
 
 
 class NotOnigmo(ValueError):
-    """Onigmo would reject the expression, so it is invalid or was written for Python."""
+    """Raised for an expression that Onigmo would reject. It is either invalid or written for Python."""
 
 
 def without_delimiters(source: str) -> str:
-    """Fluent Bit also takes an expression between slashes, with flags after them."""
+    """Convert Fluent Bit's form `/pattern/flags` to a plain expression. Return other expressions unchanged."""
     delimited = _DELIMITED.fullmatch(source)
     if delimited is None:
         return source
@@ -63,12 +63,18 @@ def without_delimiters(source: str) -> str:
 
 
 def translated(source: str, *, is_grok: bool) -> str:
-    """Raises NotOnigmo, and ValueError for syntax that is not supported."""
+    """Translate an Onigmo regular expression to Python's syntax.
+
+    Raise NotOnigmo if it is invalid in Onigmo, and ValueError if it uses an unsupported feature.
+    """
     return _Translation(source, is_grok).run()
 
 
 def has_nested_classes(source: str) -> bool:
-    """Whether it is valid for Onigmo and nests or intersects classes, which Python would read as plain characters."""
+    """Return whether a valid Onigmo expression nests or intersects character classes.
+
+    Python would read that syntax as literal characters.
+    """
     translation = _Translation(source, is_grok=False)
     try:
         translation.run()
@@ -81,13 +87,17 @@ def has_nested_classes(source: str) -> bool:
 
 @dataclass
 class _Group:
+    """An open group of the expression, with the items that are translated so far."""
+
     opening: str
     is_extended: bool
-    is_implicit: bool = False  # flags without a colon opened it, and it ends with the group around it
+    is_implicit: bool = False  # opened by flags such as `(?i)`; it ends with the enclosing group
     items: list[str] = field(default_factory=list)
 
 
 class _Translation:
+    """Translates one Onigmo expression to Python's syntax, from left to right."""
+
     def __init__(self, source: str, is_grok: bool) -> None:
         self.has_nested_classes = False
         self._source = source
@@ -97,6 +107,7 @@ class _Translation:
         self._is_after_repeat = False
 
     def run(self) -> str:
+        """Return the expression in Python's syntax. Raise NotOnigmo if it is invalid."""
         while self._at < len(self._source):
             if self._take(_IGNORED) or (self._groups[-1].is_extended and self._take(_IGNORED_IF_EXTENDED)):
                 continue
@@ -122,6 +133,7 @@ class _Translation:
         return is_next
 
     def _repeat(self, repeat: re.Match[str]) -> None:
+        """Apply a quantifier to the last translated item."""
         items = self._groups[-1].items
         if not items or items[-1] == "|":
             raise NotOnigmo("nothing to repeat")
@@ -130,7 +142,7 @@ class _Translation:
         items[-1] = f"(?>{item}{repeat['sign']})" if repeat["mode"] == "+" else item + repeat[0]
 
     def _group(self) -> bool:
-        """Open or close a group, if that comes next."""
+        """Translate the opening or closing of a group if it comes next, and return whether it did."""
         is_extended = self._groups[-1].is_extended
         if flags := self._take(_FLAGS):
             on, off = set(flags[1]) - set(flags[2] or ""), set(flags[2] or "")
@@ -159,6 +171,7 @@ class _Translation:
         self._groups[-1].items.append(f"{group.opening}{''.join(group.items)})")
 
     def _item(self) -> str:
+        """Read the next character, class, anchor or reference, and return it in Python's syntax."""
         if self._is_grok and (name := self._take(_GROK)):
             return name[0]
         if reference := self._take(_REFERENCE):
@@ -175,7 +188,10 @@ class _Translation:
         return _python_class(sets.complement(member) if is_negated else member, is_negated)
 
     def _class(self) -> tuple[Ranges, bool]:
-        """The characters after a "[", and whether they are negated. That must happen after case is ignored."""
+        """Read a character class after its "[", and return its ranges and whether it is negated.
+
+        The ranges are not negated here, because case-insensitive matching must be applied first.
+        """
         is_negated = self._take_text("^")
         ranges = sets.of_characters("]" if self._take_text("]") else "")
         earlier = sets.complement([])
@@ -194,6 +210,7 @@ class _Translation:
         return sets.intersection(earlier, sets.union(ranges)), is_negated
 
     def _range(self) -> Ranges:
+        """Read one member of a character class, such as `a` or `a-z`, and return its ranges."""
         low = self._member()
         if not isinstance(low, str):
             return low
@@ -205,7 +222,7 @@ class _Translation:
         return [range(ord(low), ord(high) + 1)]
 
     def _member(self) -> str | Ranges:
-        """A character, or the set of an escape."""
+        """Read one character or escape. Return the character, or the ranges if the escape stands for a set."""
         if named := self._take(_PROPERTY):
             ranges = sets.unicode_property(named[3])
             return sets.complement(ranges) if (named[1] == "P") != bool(named[2]) else ranges
@@ -229,10 +246,12 @@ class _Translation:
 
 
 def _python_flags(flags: set[str]) -> str:
+    """Translate Onigmo's inline flags to Python's. Onigmo's `m` is Python's `s`."""
     return "i" * ("i" in flags) + "s" * ("m" in flags)
 
 
 def _python_class(ranges: Ranges, is_negated: bool) -> str:
+    """Return a Python regular expression for one character within, or outside, the given ranges."""
     if not ranges:
         return "(?s:.)" if is_negated else "(?!)"
     return f"[{'^' * is_negated}{sets.members(ranges)}]"

@@ -1,12 +1,7 @@
-"""`nginx`, `apache` and `auto` parse the combined format fastest, because they match a whole batch at once.
+"""Parses access logs in the combined format quickly, a whole batch at a time.
 
-Other formats, a `log_format` and the transform `Parse` take one line at a time, which costs several times as much.
-Grok's `COMBINEDAPACHELOG` takes 10 to 20 times as long as `nginx`.
-
-Implementation:
-The fast path for access logs in the combined format: a batch is matched at once, and converted column by column.
-
-It takes only the usual lines and leaves the others to WebLogParser, whose results it must equal.
+One regular expression matches the batch, and the values are converted column by column. Unusual lines are left to
+`WebLogParser`. Both must give the same results.
 """
 
 from __future__ import annotations
@@ -23,8 +18,9 @@ from moldau.connect.parsing.severity import severity_of_status
 from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.records import Texts
 
-# Sets of one excluded character are several times as fast as others, but also match line feeds. A match that spans
-# lines is noticed by the number of matches. Any other line matches the last choice, which has no groups.
+# A class that excludes a single character is several times faster than other classes, but also matches line feeds. A
+# match that spans lines is detected by counting the matches. Unusual lines match the last alternative, which has no
+# groups.
 _LINE = re.compile(
     r"(?:([0-9a-f.:]+) - ([\w.@-]+) \[([^\]]{26})\] "
     r'"(([A-Z]+) ([^ ]+) (HTTP/[0-9.]+))" ([1-5][0-9][0-9]) ([0-9]{1,18}|-) "([^"]*)" "([^"]*)"'
@@ -42,7 +38,7 @@ _ORDINARY_NAME = re.compile(r"[\w.@-]+")
 
 
 class AccessBatches:
-    """Converts batches for one time zone."""
+    """Parses batches of access log lines in the combined format."""
 
     def __init__(self, times: TimestampParser) -> None:
         self._time = times.of
@@ -50,7 +46,10 @@ class AccessBatches:
     def convert(
         self, texts: Sequence[str], own: Mapping[str, Any], finish: Callable[[Iterable[Any]], list[Any]]
     ) -> tuple[list[Any], Sequence[int]]:
-        """What `finish` makes of the usual lines, as structs, and the indexes of the other lines."""
+        """Parse the ordinary access log lines in a batch into structs, with the fields of `own` added.
+
+        Return `finish(structs)`, and the indexes of the lines that the caller must parse individually.
+        """
         kind = _struct(tuple(own))
         columns = None if kind is None else _columns(texts)
         if kind is None or columns is None:
@@ -78,19 +77,22 @@ class AccessBatches:
         return finish(structs), others
 
     def _timestamp(self, text: str) -> int | None:
-        found = _TIME.fullmatch(text)
-        return None if found is None else self._time(found[1], found[2], found[3], None, found[4])
+        match = _TIME.fullmatch(text)
+        return None if match is None else self._time(match[1], match[2], match[3], None, match[4])
 
 
 def _columns(texts: Sequence[str]) -> list[list[Any]] | None:
-    """For each group, its value in each text. None if the texts are not single lines."""
+    """Match access log lines, and return one list per regex group with its value in each line.
+
+    Return None if any text has several lines.
+    """
     # Searching a second copy is several times as fast as counting the line feeds.
     if b"\n" in b"".join(texts.utf8) if isinstance(texts, Texts) else "\n" in "".join(texts):
         return None
     whole = b"\n".join([*texts.utf8, b""]).decode() if isinstance(texts, Texts) else "\n".join([*texts, ""])
     if "\x1b" in whole or ("\\" in whole and '\\"' in whole):
         whole = "\n".join(["" if "\x1b" in line or '\\"' in line else line for line in whole.split("\n")])
-    # Unlike `findall`, this builds no tuple for each line. Before the groups of each match is an empty text.
+    # `split` is used because `findall` builds a tuple for each line. An empty string precedes each match's groups.
     groups, width = _LINE.split(whole), _LINE.groups + 1
     if len(groups) // width != len(texts):
         groups = [group for line in whole.split("\n")[:-1] for group in _LINE.split(f"{line}\n")[:width]]
@@ -98,7 +100,10 @@ def _columns(texts: Sequence[str]) -> list[list[Any]] | None:
 
 
 def _replaced(column: Sequence[Any], replacements: Mapping[Any, Any]) -> Iterable[Any]:
-    """Comparing is cheaper than hashing, and often all or none of a column are replaced."""
+    """Return a column's values with the single replacement in `replacements` applied.
+
+    Often all or none of the values are replaced. Counting detects that faster than a dict lookup for each value.
+    """
     ((old, new),) = replacements.items()
     count = column.count(old)
     return column if not count else repeat(new) if count == len(column) else map(replacements.get, column, column)
@@ -106,7 +111,10 @@ def _replaced(column: Sequence[Any], replacements: Mapping[Any, Any]) -> Iterabl
 
 @lru_cache(64)
 def _struct(own: tuple[str, ...]) -> type[msgspec.Struct] | None:
-    """None if the caller's fields are many or have unusual names."""
+    """Return a struct class for access log records that also have the fields `own`.
+
+    Return None if `own` has too many fields, or names that conflict or are unusual.
+    """
     if len(own) > 20 or not _TAKEN.isdisjoint(own) or not all(map(_ORDINARY_NAME.fullmatch, own)):
         return None
     names = {f"field_{index}": name for index, name in enumerate((*_COMMON, *own, *_FIELDS))}

@@ -1,4 +1,4 @@
-"""Linux's inotify, as far as it is needed to learn which names in a folder have changed."""
+"""Wraps the part of Linux's inotify that reports which names in a folder have changed."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ _MODIFY, _ATTRIB, _MOVED_FROM, _MOVED_TO, _CREATE, _DELETE = 0x2, 0x4, 0x40, 0x8
 _DELETE_SELF, _MOVE_SELF, _UNMOUNT, _OVERFLOW, _IGNORED, _ONLY_FOLDER = 0x400, 0x800, 0x2000, 0x4000, 0x8000, 1 << 24
 _MASK = _MODIFY | _ATTRIB | _MOVED_FROM | _MOVED_TO | _CREATE | _DELETE | _DELETE_SELF | _MOVE_SELF | _ONLY_FOLDER
 _READ_BYTES = 1 << 16
-_MAX_READS = 64  # of one call, so that busy writers cannot keep it from returning
+_MAX_READS = 64  # per call of `read`, so that it returns even while writers are busy
 
-# statfs(2) types of file systems that other machines write to. A watch on them succeeds and reports nothing of that.
+# The statfs(2) types of shared file systems. inotify accepts a watch on them, but misses writes by other machines.
 _SHARED = {
     0x6969: "NFS",
     0x517B: "SMB",
@@ -33,7 +33,7 @@ _SHARED = {
 
 
 class Inotify:
-    """One instance. Raises OSError on other systems, and if the user has no instance left."""
+    """An inotify instance. Creating it raises OSError if inotify is missing or the user's limit is reached."""
 
     def __init__(self) -> None:
         self._libc = ctypes.CDLL(None, use_errno=True)
@@ -42,19 +42,25 @@ class Inotify:
         self._handle = _checked(self._libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
 
     def add(self, folder: str) -> int:
-        """The watch of a folder, which is the same for all its names. Raises OSError."""
+        """Watch a folder and return the watch descriptor. Raise OSError on failure.
+
+        All paths that lead to the same folder get the same descriptor.
+        """
         return _checked(self._libc.inotify_add_watch(self._handle, os.fsencode(folder), _MASK))
 
     def remove(self, watch: int) -> None:
-        self._libc.inotify_rm_watch(self._handle, watch)  # fails if the folder is gone, which removes it too
+        self._libc.inotify_rm_watch(self._handle, watch)  # may fail, because deleting a folder removes its watch
 
     def shared_file_system(self, folder: str) -> str | None:
-        """The name of the folder's file system, if changes to it may go unreported."""
-        found = (ctypes.c_long * 32)()  # larger than any struct statfs, which begins with the type
-        return None if self._libc.statfs(os.fsencode(folder), found) else _SHARED.get(found[0] & 0xFFFFFFFF)
+        """Return the name of a folder's file system if it is a shared one such as NFS, and otherwise None."""
+        buffer = (ctypes.c_long * 32)()  # larger than any struct statfs, which begins with the type
+        return None if self._libc.statfs(os.fsencode(folder), buffer) else _SHARED.get(buffer[0] & 0xFFFFFFFF)
 
     def read(self) -> set[tuple[int, bytes]] | None:
-        """The new changes as (watch, name), with no name for the folder itself. None if some were lost."""
+        """Return the new changes as (watch descriptor, file name), or None if events were lost.
+
+        The name is empty if the watched folder itself has changed.
+        """
         changes: set[tuple[int, bytes]] = set()
         is_lost = False
         for _ in range(_MAX_READS):
@@ -76,6 +82,7 @@ class Inotify:
 
 
 def _checked(result: int) -> int:
+    """Return the result of a libc call, or raise OSError if the call failed."""
     if result < 0:
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))

@@ -1,17 +1,12 @@
-"""With 50 files or more, the source checks only the files for which inotify reports a change.
+"""Uses inotify to limit a scan of the followed files to the paths that have changed.
 
-With 10,000 files, a new line is found within a second. All files are still checked at least once a minute, and whenever
-the kernel has dropped events. Fewer than 50 files are all checked every 50 ms.
+`WatchedFiles` is a file system view that watches every folder that a scan visits. The watch is added before the folder
+is read, so each change is either seen by the scan or reported afterwards.
 
-Where inotify does not work, the source polls and logs the reason once. That applies to macOS, to NFS, SMB, FUSE and
-other shared file systems, and to directories beyond `files.watches.max` or `fs.inotify.max_user_watches`. Polling takes
-at most 5% of a core.
+In a partial scan, a folder lists only the names that lead to a changed path. The code of the full scan thus finds the
+changed files at little cost.
 
-Implementation:
-A file system view for scans that watches each folder that a scan depends on, so that the next can be partial.
-
-A folder is watched before it is looked at: a change is either seen by the scan or reported afterwards. In a partial
-scan, folders list only the names that lead to a change, so the same walk finds the same files at little cost.
+Where inotify does not work, as on macOS and on shared file systems, the source polls all files.
 """
 
 from __future__ import annotations
@@ -30,14 +25,17 @@ MAX_WATCHES = 32_768
 
 
 class Changes(NamedTuple):
-    """The paths that have changed. `folders` has those that were folders, each with a trailing slash."""
+    """The paths that have changed. `folders` repeats the folders among them, with a trailing slash."""
 
     paths: set[str]
     folders: tuple[str, ...]
 
 
 class WatchedFiles(OsLogFiles):
-    """Uses at most `most` watches, and none before `begin`."""
+    """A file system view that adds an inotify watch to each folder that a scan visits.
+
+    It uses at most `most` watches, and none before `begin` is called.
+    """
 
     def __init__(self, most: int) -> None:
         self.gap: str | None = None  # why some changes are not reported
@@ -57,7 +55,7 @@ class WatchedFiles(OsLogFiles):
         return self._is_scanned
 
     def begin(self) -> None:
-        """Watch from the next full scan on, if that is possible."""
+        """Create the inotify instance, so that the next full scan adds watches. On failure, set `gap`."""
         if self._inotify is None and self.gap is None and self._most:
             try:
                 self._inotify = Inotify()
@@ -65,7 +63,7 @@ class WatchedFiles(OsLogFiles):
                 self.gap = "fs.inotify.max_user_instances is reached" if error.errno == errno.EMFILE else error.strerror
 
     def changes(self) -> Changes | None:
-        """What has changed since the last call; None if that is not known."""
+        """Return the paths that have changed since the last call, or None if they are not known."""
         events = self._inotify.read() if self._inotify is not None and self._is_scanned else None
         if events is None:
             return None
@@ -79,7 +77,10 @@ class WatchedFiles(OsLogFiles):
 
     @contextmanager
     def scan(self, changes: Changes | None) -> Iterator[None]:
-        """The time of a scan. Without `changes` it is a full one, after which needless watches are removed."""
+        """Enclose one scan, during which visited folders are watched and listings are limited to `changes`.
+
+        If `changes` is None, the scan is a full scan. Watches on folders that it did not visit are then removed.
+        """
         self._changes, self._is_scanning = changes, self._inotify is not None
         if changes is None and self._is_scanning:
             self._links, self.gap = {}, None
@@ -96,12 +97,13 @@ class WatchedFiles(OsLogFiles):
             self._changes, self._is_scanning, self._toward, self._visited = None, False, {}, set()
 
     def is_in_scan(self, path: str) -> bool:
-        """Whether the current scan covers a path."""
+        """Return whether the current scan covers a path."""
         if self._changes is None or path in self._changes.paths:
             return True
         return any(folder in self._changes.paths for folder, _ in _ancestors(path))
 
     def list(self, path: str) -> list[str]:
+        """Return the names in a folder. In a partial scan, return only the names that lead to a change."""
         if not self.is_in_scan(path):
             return sorted(self._toward.get(path, ()))
         if self._is_scanning:
@@ -109,12 +111,13 @@ class WatchedFiles(OsLogFiles):
         return super().list(path)
 
     def stat(self, path: str) -> FileStat:
+        """Return a path's stat. During a scan, also watch its folder and the folder of its symlink target."""
         if not self._is_scanning:
             return super().stat(path)
         self._watch(path.rpartition("/")[0] or "/")
-        found = os.lstat(path)
-        if not S_ISLNK(found.st_mode):
-            return file_stat(found)
+        status = os.lstat(path)
+        if not S_ISLNK(status.st_mode):
+            return file_stat(status)
         target = os.path.realpath(path)
         self._links.setdefault(target, set()).add(path)
         self._watch(os.path.dirname(target))
@@ -127,7 +130,10 @@ class WatchedFiles(OsLogFiles):
         self._inotify, self._is_scanned = None, False
 
     def _watch(self, folder: str) -> None:
-        """Renewed in each scan, because the name may belong to another folder by now."""
+        """Watch a folder, or its nearest existing parent. If that fails, record the reason in `gap`.
+
+        The watch is renewed in each scan, because the path may now lead to a different folder.
+        """
         if folder in self._visited:
             return
         assert self._inotify is not None
@@ -139,7 +145,7 @@ class WatchedFiles(OsLogFiles):
             watch = self._inotify.add(folder)
         except (FileNotFoundError, NotADirectoryError):
             self._unwatch(folder)
-            self._watch(os.path.dirname(folder))  # it reports when the folder is created
+            self._watch(os.path.dirname(folder))  # the parent's watch reports when the folder is created
             return
         except OSError as error:
             if error.errno == errno.ENOSPC:
@@ -164,7 +170,7 @@ class WatchedFiles(OsLogFiles):
 
 
 def _ancestors(path: str) -> Iterator[tuple[str, str]]:
-    """/a/b -> (/a, b), (/, a)"""
+    """Yield (parent folder, name) for each level of a path: /a/b gives (/a, b), then (/, a)."""
     while path not in ("", "/"):
         path, _, name = path.rpartition("/")
         yield path or "/", name
