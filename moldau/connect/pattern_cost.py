@@ -1,8 +1,12 @@
-"""An upper bound for the work of a backtracking matcher, from the syntax of a regular expression.
+"""Estimates the worst-case work of matching a regular expression, from its syntax.
 
-The bound counts the ways in which each part can match and go on to the next. `\\S+ ` has one, because no character
-that the repeat gives back can be the space. `.* ` has one for each character, and `(a+)+b` has too many to count.
-Whatever is not understood counts as too many.
+The estimate counts the ways in which each part can match and then continue with the next part:
+
+- `[a-z]+;` has one way, because backtracking can only give back letters, and no letter matches the semicolon.
+- `.*;` has one way for each character of the text.
+- `(a+)+b` has exponentially many ways, and counts as unbounded.
+
+Any unknown construct also counts as unbounded.
 """
 
 from __future__ import annotations
@@ -16,7 +20,7 @@ from typing import Any, NamedTuple
 
 _Items = Sequence[tuple[Any, Any]]
 
-# A set of characters is a bit for each ASCII character, one for all others, and one for the end of the text.
+# A character set is a bit mask: one bit per ASCII character, one for all other characters, and one for the end of text.
 _OTHER, _END = 1 << 128, 1 << 129
 _CHARACTERS = _END - 1
 _ANYTHING = _CHARACTERS | _END
@@ -28,12 +32,12 @@ _LENGTHS = [round(2 ** (step / 2)) for step in range(6, 49)]
 
 
 class _Cost(NamedTuple):
-    ways: float  # how often what follows can get past its first character
+    ways: float  # in how many ways matching can continue into the rest of the pattern
     steps: float
 
 
 def safe_length(pattern: re.Pattern[str], steps: int, *, searching: bool) -> int:
-    """The length up to which no text takes more than `steps`, or -1."""
+    """Return a text length up to which matching takes at most `steps` steps, or -1 if none is known."""
     try:
         items = _parser.parse(pattern.pattern, pattern.flags)
         anchored = len(items) and str(items[0][1]).startswith("AT_BEGINNING") and not pattern.flags & re.MULTILINE
@@ -49,20 +53,26 @@ def safe_length(pattern: re.Pattern[str], steps: int, *, searching: bool) -> int
 
 
 class _Estimate:
+    """Computes the worst-case cost of the parts of a parsed pattern, for texts of a given length."""
+
     def __init__(self, length: int, flags: int) -> None:
         self._length = length
         self._flags = flags
 
     def of_sequence(self, items: _Items, following: int) -> _Cost:
-        """`following` has the characters with which the rest of the pattern can begin."""
+        """Return the worst-case cost of matching a sequence of pattern items.
+
+        `following` is the set of characters with which the rest of the pattern can begin.
+        """
         ways, steps = 1.0, 0.0
         for kind, argument in reversed(list(items)):
-            own = self._of_item(str(kind), argument, following)
-            ways, steps = min(own.ways * ways, _TOO_MANY), min(own.steps + own.ways * steps, _TOO_MANY)
+            cost = self._of_item(str(kind), argument, following)
+            ways, steps = min(cost.ways * ways, _TOO_MANY), min(cost.steps + cost.ways * steps, _TOO_MANY)
             following = self._first([(kind, argument)], following)
         return _Cost(ways, steps)
 
     def _of_item(self, kind: str, argument: Any, following: int) -> _Cost:
+        """Return the worst-case cost of matching one item of a parsed pattern, such as a group or a repeat."""
         if kind in _SINGLE or kind == "AT":
             return _Cost(1, 1)
         if kind == "GROUPREF":
@@ -72,8 +82,8 @@ class _Estimate:
         if kind in ("ATOMIC_GROUP", "ASSERT", "ASSERT_NOT"):
             return _Cost(1, self.of_sequence(argument if kind == "ATOMIC_GROUP" else argument[1], 0).steps + 1)
         if kind == "BRANCH":
-            costs = [self.of_sequence(each, following) for each in argument[1]]
-            firsts = [self._first(each, following) for each in argument[1]]
+            costs = [self.of_sequence(branch, following) for branch in argument[1]]
+            firsts = [self._first(branch, following) for branch in argument[1]]
             ways = max(
                 sum(cost.ways for cost, first in zip(costs, firsts, strict=True) if first >> bit & 1)
                 for bit in range(_ANYTHING.bit_length())
@@ -86,6 +96,7 @@ class _Estimate:
         return _Cost(_TOO_MANY, _TOO_MANY)
 
     def _of_repeat(self, least: int, most: int, body: _Items, following: int) -> _Cost:
+        """Return the worst-case cost of matching `body` between `least` and `most` times."""
         rounds = min(most, max(self._length, least))
         first = self._first(body, _ANYTHING)
         once = self.of_sequence(body, following if most == 1 else following | first)
@@ -96,33 +107,37 @@ class _Estimate:
         return _Cost(ways * exits, ways / once.ways * rounds * (once.steps + 1))
 
     def _inside(self, group: Any) -> _Estimate:
+        """Return an estimator for the inside of a group, with the flags that the group turns on."""
         return _Estimate(self._length, self._flags | group[1])
 
     def _first(self, items: _Items, following: int) -> int:
-        """The characters with which the items, and then what follows them, can begin. It may have too many."""
-        found = 0
+        """Return a bit mask of the characters with which a match of `items` can begin. It may be a superset.
+
+        If the items can match the empty string, `following` is included.
+        """
+        mask = 0
         for code, argument in items:
             kind = str(code)
             if kind in _SINGLE:
-                return found | _characters(kind, tuple(argument) if kind == "IN" else argument, self._flags)
+                return mask | _characters(kind, tuple(argument) if kind == "IN" else argument, self._flags)
             if kind == "SUBPATTERN":
-                own = self._inside(argument)._first(argument[3], _EMPTY)
+                item_mask = self._inside(argument)._first(argument[3], _EMPTY)
             elif kind == "ATOMIC_GROUP":
-                own = self._first(argument, _EMPTY)
+                item_mask = self._first(argument, _EMPTY)
             elif kind == "BRANCH":
-                own = 0
-                for each in argument[1]:
-                    own |= self._first(each, _EMPTY)
+                item_mask = 0
+                for branch in argument[1]:
+                    item_mask |= self._first(branch, _EMPTY)
             elif kind in _REPEATS:
-                own = self._first(argument[2], _EMPTY) | (0 if argument[0] else _EMPTY)
+                item_mask = self._first(argument[2], _EMPTY) | (0 if argument[0] else _EMPTY)
             elif kind == "AT":
-                own = _END | 1 << 10 if str(argument).startswith("AT_END") else _EMPTY
+                item_mask = _END | 1 << 10 if str(argument).startswith("AT_END") else _EMPTY
             else:
                 return _ANYTHING
-            found |= own & _ANYTHING
-            if not own & _EMPTY:
-                return found
-        return found | following
+            mask |= item_mask & _ANYTHING
+            if not item_mask & _EMPTY:
+                return mask
+        return mask | following
 
 
 _EMPTY = _END << 1  # in a result of `_first`: the items can match without a character
@@ -130,6 +145,7 @@ _EMPTY = _END << 1  # in a result of `_first`: the items can match without a cha
 
 @cache
 def _characters(kind: str, argument: Any, flags: int) -> int:
+    """Return a bit mask of the characters that a literal, a character class or a dot can match."""
     if kind == "ANY":
         return _CHARACTERS
     members = argument if kind == "IN" else [("LITERAL", argument)]
@@ -144,9 +160,9 @@ def _characters(kind: str, argument: Any, flags: int) -> int:
             low, high = value if str(code) == "RANGE" else (value, value)
             parts.append(f"\\U{low:08x}-\\U{high:08x}")
             other = other or high > 127
-    found = 0
-    for own in {0, flags & re.IGNORECASE, re.ASCII, re.ASCII | flags & re.IGNORECASE}:  # a group may switch them
-        matches = re.compile(f"[{'^' * negated}{''.join(parts)}]", own).match
-        found |= sum(1 << code for code in range(128) if matches(chr(code)))
-    folds = flags & re.IGNORECASE and found & (1 << ord("i") | 1 << ord("k") | 1 << ord("s"))  # the Kelvin sign is a K
-    return found | _OTHER if negated or other or folds else found
+    mask = 0
+    for variant in {0, flags & re.IGNORECASE, re.ASCII, re.ASCII | flags & re.IGNORECASE}:  # groups may change flags
+        matches = re.compile(f"[{'^' * negated}{''.join(parts)}]", variant).match
+        mask |= sum(1 << code for code in range(128) if matches(chr(code)))
+    folds = flags & re.IGNORECASE and mask & (1 << ord("i") | 1 << ord("k") | 1 << ord("s"))  # the Kelvin sign is a K
+    return mask | _OTHER if negated or other or folds else mask

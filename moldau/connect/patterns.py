@@ -1,16 +1,10 @@
-"""A regular expression that a user supplies has a time limit, and other tasks keep running during a slow match.
+"""Matches user-supplied regular expressions with a time limit, so that they cannot block the worker.
 
-The syntax is that of Python's `re`, plus `(?<name>...)`. In a transform, a match that exceeds `regex.timeout.ms`
-rejects its record and is counted as `regex_timeouts`. Set `errors.tolerance=all` to continue after it. Each timeout
-halves the limit, down to 10 ms, until there has been no timeout for ten seconds. Kafka's and Debezium's routers and
-`TopicNameMatches` have the same setting.
+Python's `re` holds the GIL and cannot be interrupted. The `regex` package supports timeouts, but is several times
+slower. `re` is therefore used for texts that are too short to be slow even in the worst case, and `regex` for longer
+texts.
 
-The limit needs the extra `connect`. Without it, the worker warns if a pattern could be slow.
-
-Implementation:
-`re` holds the GIL and cannot be interrupted, but it is several times faster than `regex` with a timeout. So `re` gets
-the texts that are too short to take long with the pattern, whatever they contain, and `regex` gets the others.
-Without the `regex` package, `re` gets all.
+If `regex` is not installed, `re` matches all texts without a time limit.
 """
 
 from __future__ import annotations
@@ -32,7 +26,7 @@ from moldau.core.base.extras import install_command
 logger = logging.getLogger(__name__)
 
 DEFAULT_TIMEOUT_MS = 1000
-_SAFE_STEPS = 10_000_000  # some tens of milliseconds, if a text ever reached the bound
+_SAFE_STEPS = 10_000_000  # some tens of milliseconds in the worst case
 # Most matches end within this time. They keep the GIL, because getting it back from a busy thread takes 5 ms.
 _WITH_GIL_S = 0.002
 _LEAST_TIMEOUT_S = 0.01
@@ -44,27 +38,29 @@ _GROUP_TOKEN = re.compile(
     r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\(\?#[^)]*\)|\)(?P<repeat>[*+?]|\{(?:[0-9]+|[0-9]*,[0-9]*)\})\+|.", re.DOTALL
 )
 _BACKREFERENCE = re.compile(r"\\k<(\w+)>|\\.", re.DOTALL)
-# What `re` reads as plain characters, and `regex` as a POSIX class or as fuzzy matching.
+# Finds the brackets and braces that are literal in `re`, but mean a POSIX class or fuzzy matching in `regex`.
 _AMBIGUOUS = re.compile(r"\\N\{[^}]*\}|\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\{(?![0-9,]*\})", re.DOTALL)
 
 Match = re.Match[str]  # or the `regex` package's, which has the same methods
 
 
 class PatternTimeout(ValueError):
-    """A match took too long. The record is a bad record. The message has nothing of the text."""
+    """Raised when a match exceeds its time limit. The message never includes the matched text."""
 
 
 def timeout_setting(name: str = "regex.timeout.ms", outcome: str = "A slower record is a bad record.") -> Setting[int]:
-    """The declaration of the setting for `Pattern`'s `timeout_ms`."""
+    """Return the declaration of a setting that limits the time for one regular expression match."""
     doc = f"The processor time that a regular expression may take for one text. {outcome}"
     return Setting(name, int, DEFAULT_TIMEOUT_MS, least=1, doc=doc)
 
 
 class Pattern:
-    """A regular expression in the syntax of `re`, plus `(?<name>...)`, `\\k<name>` and `[[:alpha:]]`. For one thread.
+    """A compiled regular expression with a time limit. It is not thread-safe.
 
-    Each method that matches raises PatternTimeout. A timeout halves the limit, down to 10 ms, so that a batch of slow
-    texts ends soon. Ten seconds without a timeout restore it.
+    It accepts the syntax of `re`, plus Onigmo's named groups and references, and POSIX classes such as `[[:alpha:]]`.
+
+    A match that is too slow raises PatternTimeout. Each timeout halves the limit, down to 10 ms, so that a batch of
+    slow texts ends soon. Ten seconds without a timeout restore the limit.
     """
 
     def __init__(
@@ -75,7 +71,7 @@ class Pattern:
         flags: int = 0,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Raises BadSettings for `setting`."""
+        """Compile the expression. If it is invalid, raise BadSettings for the setting named `setting`."""
         try:
             self._plain, self._safe_match, self._safe_search = _compiled(source, flags)
         except (re.error, OverflowError, RecursionError, ValueError) as error:
@@ -99,12 +95,16 @@ class Pattern:
         return self._plain.search(text) if len(text) <= self._safe_search else self._limited("search", text)
 
     def sub(self, replacement: str | Callable[[Match], str], text: str, count: int = 0) -> str:
-        """A function may be called twice for a match, so it must have no side effects."""
+        """Replace matches as `re.sub` does. A replacement function may run twice, so avoid side effects."""
         if len(text) <= self._safe_search:
             return self._plain.sub(replacement, text, count)
         return self._limited("sub", text, replacement, count=count)  # type: ignore[no-any-return]
 
     def _limited(self, method: str, text: str, *before: object, **options: object) -> Any:
+        """Call a matching method of the `regex` package with a time limit. Raise PatternTimeout if it expires.
+
+        A short first attempt keeps the GIL. If that times out, the match is repeated with the GIL released.
+        """
         if (regex := _regex_package()) is None:
             return getattr(self._plain, method)(*before, text, **options)
         if self._interruptible is None:
@@ -131,6 +131,10 @@ class Pattern:
 
 @lru_cache(maxsize=256)
 def _compiled(source: str, flags: int) -> tuple[re.Pattern[str], int, int]:
+    """Compile a user's pattern with `re`, after translating the syntax that `re` lacks.
+
+    Return the pattern, and the text lengths up to which `match` and `search` need no time limit.
+    """
     source = _CLASS_WITH_POSIX.sub(_without_posix_classes, source)
     source = _TOKEN.sub(lambda token: "(?P<" if token[0] == "(?<" else token[0], source)
     source = _BACKREFERENCE.sub(lambda token: f"(?P={token[1]})" if token[1] else token[0], source)
@@ -156,6 +160,7 @@ def _with_atomic_groups(source: str) -> str:
 
 
 def _without_posix_classes(token: Match) -> str:
+    """Return a matched character class with POSIX classes such as `[:alpha:]` replaced by their ranges."""
     if token[1] is None:
         return token[0]
     inside = _POSIX_CLASS.sub(lambda part: members(posix_class(part[1])) if part[1] else part[0], token[2])
@@ -163,6 +168,7 @@ def _without_posix_classes(token: Match) -> str:
 
 
 def _escaped(token: Match) -> str:
+    """Escape the brackets and braces in a token that are literal in `re`, but special in `regex`."""
     text = token[0]
     if text.startswith("["):
         return "[" + re.sub(r"\\.|\[", lambda part: r"\[" if part[0] == "[" else part[0], text[1:], flags=re.DOTALL)

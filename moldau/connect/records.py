@@ -54,7 +54,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True):
         parameters: Further properties, such as "connect.decimal.precision".
         doc: A description of the schema.
         version: The version of the schema.
-        micros: Whether a time or timestamp has microseconds. Those of Kafka Connect have milliseconds.
+        micros: Whether a time or timestamp has microseconds. Kafka Connect's own types have milliseconds.
 
     Example:
         >>> user = Schema("struct", name="User", fields={"id": Schema("int64"), "email": Schema("string", True)})
@@ -244,7 +244,10 @@ class Rows(NamedTuple):
 
 
 class TypedTuples(list[tuple[Any, ...]]):
-    """The values of `Rows`. A field in `types` is None or has exactly that type; an `int` fits in 64 signed bits."""
+    """A list of row tuples with known field types.
+
+    Each value of a field in `types` is None or has exactly that type. Integers fit in 64 signed bits.
+    """
 
     def __init__(self, values: Iterable[tuple[Any, ...]], types: Mapping[str, type]) -> None:
         super().__init__(values)
@@ -252,7 +255,7 @@ class TypedTuples(list[tuple[Any, ...]]):
 
 
 class RowRecords(Sequence[SinkRecord]):
-    """Records of one topic whose values are `rows`. `record` builds one by index, on demand."""
+    """Sink records of one topic, stored as rows. `record(index)` builds a `SinkRecord` only when needed."""
 
     __slots__ = ("after", "record", "rows", "topic")
 
@@ -272,8 +275,8 @@ class RowRecords(Sequence[SinkRecord]):
     def __getitem__(self, index: slice) -> list[SinkRecord]: ...
 
     def __getitem__(self, index: int | slice) -> SinkRecord | list[SinkRecord]:
-        each = range(len(self))[index]
-        return self.record(each) if isinstance(each, int) else list(map(self.record, each))
+        selected = range(len(self))[index]
+        return self.record(selected) if isinstance(selected, int) else list(map(self.record, selected))
 
 
 class Positions:
@@ -301,8 +304,8 @@ class Positions:
         Args:
             partition: The source partition.
         """
-        found = self._pairs.get(frozenset(partition.items()))
-        return None if found is None else found[1]
+        pair = self._pairs.get(frozenset(partition.items()))
+        return None if pair is None else pair[1]
 
     def set(self, partition: Partition, position: Position | None) -> None:
         """Set or delete a position in this object. To commit a position, return it in a `SourceBatch`.

@@ -1,7 +1,7 @@
-"""When a sink repeats a call that failed, and how often.
+"""Decides when and how often a sink retries a failed call.
 
-A failure is one of three kinds. `TargetUnavailable` is repeated by this policy and skips no record. `BadRecords` is
-not repeated, and is subject to errors.tolerance. Anything else fails the task, as do retries that are used up.
+Only `TargetUnavailable` is retried, and it never causes a record to be skipped. `BadRecords` is handled according to
+`errors.tolerance`. Any other error fails the task. The task also fails when the retries are used up.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from moldau.core.base.backoff import Backoff
 
 
 class RetryPolicy:
-    """Waits double from `first_ms` to `longest_ms`, with jitter that stays between the two."""
+    """Schedules retries with exponential backoff and jitter, between `first_ms` and `longest_ms`."""
 
     def __init__(self, first_ms: int = 100, longest_ms: int = 10_000, max_retries: int | None = None) -> None:
         self._first_s = first_ms / 1000
@@ -29,11 +29,14 @@ class RetryPolicy:
 
     @property
     def tries(self) -> int:
-        """The number of failures in this series."""
+        """The number of consecutive failures."""
         return self._backoff.tries
 
     def failed(self, error: TargetUnavailable, *, obeys: bool = False) -> bool:
-        """Schedule a retry, or return False. The error's wait is the minimum; with `obeys` it replaces the backoff."""
+        """Record a failure and schedule a retry. Return False if no retries are left.
+
+        The wait is at least `error.retry_after_s`. With `obeys`, that value replaces the backoff if it is set.
+        """
         if self._backoff.tries == self._max_retries:
             return False
         wait_s, now_s = min(max(self._backoff.failed(), self._first_s), self._backoff.longest_s), time.monotonic()
@@ -42,7 +45,7 @@ class RetryPolicy:
         return True
 
     def reset(self) -> None:
-        """End a series of failures."""
+        """Forget earlier failures, so that the backoff starts again at its shortest wait."""
         self._backoff.succeeded()
         self.error = None
         self.due_s = self.allowed_s = 0.0  # when the retry is due, and the earliest time that the target allows

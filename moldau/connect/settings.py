@@ -1,12 +1,12 @@
-"""The settings that a connector declares.
+"""Lets a connector declare typed settings, and parses their values.
 
     class FileSource(SourceConnector):
         topic = Setting("topic", str, doc="The topic that gets the lines.")
         batch = Setting("batch.size", int, 2000, least=1, doc="Lines in a batch, at most.")
 
-In the connector, `self.topic` is a str and `self.batch` an int. Values are parsed and checked by
-`moldau.core.base.options`. Only the declaration is separate, because `Setting` is public API: it can be required or
-None, ignores case in choices, and all problems are reported at once, as Connect's REST API needs.
+In this connector, `self.topic` is a str and `self.batch` is an int. Values are parsed and checked by
+`moldau.core.base.options`. `Setting` is a separate class because it is public API with its own rules. A setting can be
+required or default to None, and choices ignore case. All problems are reported at once, as Connect's REST API requires.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class BadSettings(ConfigError):
 
 @contextmanager
 def checking(setting: str) -> Iterator[None]:
-    """Raise a ValueError of the block as BadSettings for this setting."""
+    """Convert a ValueError in the `with` block to BadSettings for the named setting."""
     try:
         yield
     except ValueError as error:
@@ -46,7 +46,7 @@ def checking(setting: str) -> Iterator[None]:
 
 @contextmanager
 def collecting(problems: dict[str, str]) -> Iterator[None]:
-    """Add the block's BadSettings to `problems` instead of raising it, so that all are reported at once."""
+    """Catch BadSettings in the `with` block and add it to `problems`, so that all can be reported at once."""
     try:
         yield
     except BadSettings as bad:
@@ -197,28 +197,33 @@ class Setting(Generic[T]):
             raise ValueError(f"Invalid value {text.strip()!r}: {error}") from None
         if self.type is Secret:
             value = Secret(value)
-        spelled = {str(each).lower(): each for each in self.allowed}
-        items = [spelled.get(str(each).lower(), each) for each in (value if is_list else [value])]
+        spelled = {str(choice).lower(): choice for choice in self.allowed}
+        items = [spelled.get(str(part).lower(), part) for part in (value if is_list else [value])]
         bounds = (None, None) if self.allowed else (self.least, self.most)
         for item in items:
-            if why := violation(item, *bounds, [str(each) for each in self.allowed]):
+            if why := violation(item, *bounds, [str(choice) for choice in self.allowed]):
                 raise ValueError(f"Invalid value {item!r}: {why}")
         return items if is_list else items[0]
 
 
 def declared(connector: type[Any]) -> dict[str, Setting[Any]]:
-    """The settings of a class and its bases, by name, in declaration order."""
-    found = [each for base in reversed(connector.__mro__) for each in vars(base).values() if isinstance(each, Setting)]
-    return {each.name: each for each in found}
+    """Return the settings that a class and its bases declare, by name, in declaration order."""
+    settings = [
+        value for base in reversed(connector.__mro__) for value in vars(base).values() if isinstance(value, Setting)
+    ]
+    return {setting.name: setting for setting in settings}
 
 
 def password_names(connector: type[Any]) -> list[str]:
-    """The names of the settings of type Secret."""
+    """Return the names of a class's settings that have the type Secret."""
     return [name for name, setting in declared(connector).items() if setting.type is Secret]
 
 
 def parse_settings(known: Mapping[str, Setting[Any]], given: Mapping[str, str], owner: str) -> dict[str, Any]:
-    """The value of each known setting. Raises BadSettings with all problems."""
+    """Parse the given texts, and return the value or the default of each known setting.
+
+    Raise BadSettings with all unknown, missing and invalid settings. `owner` names the class in messages.
+    """
     problems: dict[str, str] = {}
     for name in given:
         if name not in known:
@@ -241,5 +246,5 @@ def parse_settings(known: Mapping[str, Setting[Any]], given: Mapping[str, str], 
 
 
 def under(given: Mapping[str, str], start: str) -> dict[str, str]:
-    """The settings that begin with `start`, without it."""
+    """Return the settings whose names begin with `start`, with that prefix removed."""
     return {name.removeprefix(start): value for name, value in given.items() if name.startswith(start)}

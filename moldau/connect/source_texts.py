@@ -1,7 +1,9 @@
-"""The header `moldau.texts`: values of a captured row that Debezium's types cannot hold, as its database prints them.
+"""Handles the header `moldau.texts`, which preserves database values that Debezium's types cannot hold.
 
-It is a JSON object with the value that the record has instead and the text, by field:
-`{"term": [2629800000000, "P1M"], "amount": [null, "NaN"], "grid": [null, "{{1,2},{3,4}}"]}`.
+The header is a JSON object. For each affected field, it has the substitute value in the record and the database's own
+text:
+
+    {"term": [2629800000000, "P1M"], "amount": [null, "NaN"], "grid": [null, "{{1,2},{3,4}}"]}
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ Texts = dict[str, tuple[int | str | None, str]]
 
 
 class InexactRow(list[Any]):
-    """A row with such values. `texts` has the text of each by its index."""
+    """A captured row with values that Debezium's types cannot hold. `texts` has their text by column index."""
 
     def __init__(self, values: Iterable[Any], texts: Mapping[int, str]) -> None:
         super().__init__(values)
@@ -27,9 +29,10 @@ class InexactRow(list[Any]):
 
 
 def header_form(value: Any) -> Any:
-    """Return a record's value as the header has it. A date is ISO text, since converters differ in their units.
+    """Return a field's value in the form that the `moldau.texts` header uses to identify it.
 
-    An array is its length, since they also differ in its elements.
+    Converters encode dates and array elements in different ways. A date therefore becomes ISO text, and an array
+    becomes its length.
     """
     if isinstance(value, list):
         return len(value)
@@ -37,7 +40,7 @@ def header_form(value: Any) -> Any:
 
 
 def find_texts(headers: Iterable[tuple[str, bytes | None]]) -> Texts:
-    """Return the content of a record's header, which is empty if it has no valid one."""
+    """Return the decoded `moldau.texts` header, or an empty dict if it is missing or invalid."""
     for name, content in headers:
         if name == TEXTS_HEADER:
             try:

@@ -89,19 +89,21 @@ class MemoryGroup:
         Raises:
             AssertionError: `flush` returned an offset after the records that the sink has received.
         """
-        partitions = sorted({TopicPartition(each.topic, each.partition) for each in self.records})
+        partitions = sorted({TopicPartition(record.topic, record.partition) for record in self.records})
         try:
             sink.start()
             positions = dict.fromkeys(partitions, 0) | self.committed | dict(sink.open(partitions))
             rest = [
-                each for each in self.records if each.offset >= positions[TopicPartition(each.topic, each.partition)]
+                record
+                for record in self.records
+                if record.offset >= positions[TopicPartition(record.topic, record.partition)]
             ]
             for number, start in enumerate(range(0, len(rest), batch)):
                 if number == batches:
                     return
                 self._put(sink, rest[start : start + batch])
-                for each in rest[start : start + batch]:
-                    positions[TopicPartition(each.topic, each.partition)] = each.offset + 1
+                for record in rest[start : start + batch]:
+                    positions[TopicPartition(record.topic, record.partition)] = record.offset + 1
             if isinstance(sink, BatchingSink):
                 sink.draining = True
             durable = sink.flush(dict(positions))
@@ -113,6 +115,7 @@ class MemoryGroup:
             sink.stop()
 
     def _put(self, sink: SinkConnector, records: Sequence[SinkRecord]) -> None:
+        """Pass a batch to a sink as the worker does, and repeat the call without any rejected records."""
         try:
             self._put_all(sink, records)
         except BadRecords as bad:
@@ -138,6 +141,7 @@ class _Contract(ABC, Generic[_C]):
         return self.connector("contract", self.settings())
 
     def _refused(self, settings: Mapping[str, str]) -> Mapping[str, str]:
+        """Return the connector's validation errors for these settings, or an empty dict if they are valid."""
         try:
             self.connector("contract", settings)
         except BadSettings as error:
@@ -150,9 +154,11 @@ class _Contract(ABC, Generic[_C]):
 
     def test_settings_are_declared_and_checked(self) -> None:
         """Check that each setting has a `doc`, and that unknown and missing settings are rejected."""
-        assert not [each.name for each in declared(self.connector).values() if not each.doc], "settings without a doc"
+        assert not [option.name for option in declared(self.connector).values() if not option.doc], (
+            "settings without a doc"
+        )
         assert list(self._refused({**self.settings(), "no.such.setting": "1"})) == ["no.such.setting"]
-        for name in [each.name for each in declared(self.connector).values() if each.required]:
+        for name in [setting.name for setting in declared(self.connector).values() if setting.required]:
             without = {key: value for key, value in self.settings().items() if key != name}
             assert name in self._refused(without), f"{name} is required, but nothing says that it is missing"
 
@@ -302,9 +308,9 @@ class SinkContract(_Contract[SinkConnector]):
         for batches in (1, 2, 0):
             group.run(self._make(), batches=batches)
         group.run(self._make())
-        found = Counter(self.stored())
-        assert sorted(found) == list(range(50))
-        assert not self.exactly_once or set(found.values()) == {1}
+        counts = Counter(self.stored())
+        assert sorted(counts) == list(range(50))
+        assert not self.exactly_once or set(counts.values()) == {1}
 
     def test_an_empty_batch_changes_nothing(self) -> None:
         """Check that `put` accepts an empty batch, and writes nothing for it."""
@@ -320,6 +326,6 @@ class SinkContract(_Contract[SinkConnector]):
 
 
 def _copy(positions: Positions) -> Positions:
-    """A JSON round trip, as through the offsets topic."""
+    """Return a copy of the positions after a JSON round trip, as if they were read from the offsets topic."""
     content = msgspec.json.encode([(dict(partition), dict(position)) for partition, position in positions])
     return Positions(msgspec.json.decode(content))

@@ -1,4 +1,4 @@
-"""Time zones in settings."""
+"""Parses the time zones that users give in settings."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 
 def parse_zone(name: str) -> tzinfo:
-    """A zone by its name, or an offset as Java writes it, such as GMT+08:00. Raises ValueError."""
+    """Return the time zone for a name, or for an offset such as GMT+08:00. Raise ValueError if it is unknown."""
     if name in ("UTC", "GMT", "Z", "Etc/UTC"):
         return UTC
-    if found := fullmatch(r"(?:GMT|UTC)?([-+])([01]?[0-9])(?::?([0-5][0-9]))?", name):
-        offset = timedelta(hours=int(found[2]), minutes=int(found[3] or 0))
-        return timezone(-offset if found[1] == "-" else offset)
+    if match := fullmatch(r"(?:GMT|UTC)?([-+])([01]?[0-9])(?::?([0-5][0-9]))?", name):
+        offset = timedelta(hours=int(match[2]), minutes=int(match[3] or 0))
+        return timezone(-offset if match[1] == "-" else offset)
     try:
         return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):

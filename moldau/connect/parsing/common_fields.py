@@ -1,26 +1,10 @@
-"""`json`, `logfmt`, `regex`, `grok` and `csv` find the time, the level and the message by their usual names.
+"""Finds the time, the level and the message among a parsed line's fields, by their usual names.
 
-| Names | Give | The field also stays |
-|---|---|---|
-| `timestamp`, `@timestamp`, `time`, `ts`, `datetime`, `asctime` | `timestamp` | See below |
-| `t`, `date` | `timestamp` | Yes |
-| `level`, `lvl`, `levelname`, `loglevel`, `log.level`, `log_level` | `severity` | Yes |
-| `severity` | `severity` | As `severity_`, if it is another word |
-| `message`, `msg`, `event`, `text` | `message` | No |
-| `priority`, `level_name`, `@level`, `MESSAGE` and the like | One of the three | Yes |
+They become the common fields `timestamp`, `severity` and `message`. The original field is removed only if no
+information is lost. A level normally stays, because `severity` has fewer grades. A time stays if it is finer than
+milliseconds.
 
-- A time stays if it is before September 2001 or cannot be read. It stays as text if it is finer than milliseconds. A
-  CSV column always stays.
-- A level that is a name takes precedence over a number. Numbers are read as in syslog (0 to 7) and pino (10 to 60). In
-  a record with a message, the number becomes text, so that the field has one type in a search index.
-- A number in `priority` or `PRIORITY` counts only in a record of journald or Laminas, because jobs and tickets also
-  have priorities.
-
-The types for grok and CSV are `int` or `long`, `float` or `double`, `boolean` and `string`. Except in a `string`, an
-empty text and `-` are null. With other text of the wrong type, such as `1.5` for `int`, the line is not parsed.
-
-Implementation:
-A field leaves the record only if a common field holds its value. A severity does not hold a level: it has fewer grades.
+The module also converts text to the field types of grok and CSV.
 """
 
 from __future__ import annotations
@@ -41,7 +25,7 @@ from moldau.connect.parsing.timestamps import TimestampParser, has_zone
 _TIMES = ("timestamp", "@timestamp", "time", "ts", "t", "datetime", "date", "asctime")
 _LEVELS = ("severity", "level", "lvl", "levelname", "loglevel", "log.level", "log_level", "priority")
 _MESSAGES = ("message", "msg", "event", "text")
-# The names of single programs and libraries, and those of CSV exports. These fields always stay in the record.
+# Names that are specific to one program or library, or to CSV exports. These fields always stay in the record.
 _OTHER_TIMES = (
     *("_SOURCE_REALTIME_TIMESTAMP", "__REALTIME_TIMESTAMP", "t.$date", "@t"),
     *("timeMillis", "instant.epochSecond", "time_iso8601", "time_local"),
@@ -53,7 +37,8 @@ _OTHER_LEVELS = (
     *("LogLevel", "Level", "LEVEL", "Severity", "SEVERITY", "PRIORITY"),
 )
 _OTHER_MESSAGES = ("MESSAGE", "@m", "@message", "Message", "RenderedMessage")
-# Jobs and tickets also have a priority. Its number is syslog's only beside a field of journald, syslog or Laminas.
+# Jobs and tickets also have priorities. A number counts as a syslog priority only if the record also has a field of
+# journald, syslog or Laminas.
 _PRIORITIES = ("priority", "PRIORITY")
 _SYSLOG_FIELDS = frozenset(
     spelling
@@ -66,22 +51,26 @@ _MONGODB_LEVELS = {"F": CRITICAL, "E": ERROR, "W": WARNING, "I": INFO} | {
 
 ALL_LEVELS = (*_LEVELS, *_OTHER_LEVELS)
 _LEVEL_NAMES = frozenset(ALL_LEVELS)
-# What a record has in one of these fields is also in a common field. Earlier releases removed them.
+# The values of these fields are also in a common field. Earlier releases removed them.
 REPEATED_FIELDS = frozenset((*_TIMES, *_LEVELS, *_MESSAGES)) - COMMON
-SOURCE_OF = {name: names[0] for names in (_TIMES, _LEVELS, _MESSAGES) for name in names}  # which common field
+# The common field for each name.
+SOURCE_OF = {name: names[0] for names in (_TIMES, _LEVELS, _MESSAGES) for name in names}
 _ALL_MESSAGES = (*_MESSAGES, *_OTHER_MESSAGES)
-_DOUBTFUL_TIMES = ("t", "date")  # in data, these often mean something else than the time of the line
+_DOUBTFUL_TIMES = ("t", "date")  # in data, these often are not the time of the line
 _YEAR_2001_MS = 10**12  # before it, a number is more likely a duration or an id
-_NEAR_MS = 14 * 60_000  # less than any two time zones differ
+_NEAR_MS = 14 * 60_000  # less than the smallest difference between two time zones
 _FINER_THAN_MS = re.compile(r"[0-9]{12}(?:[0-9]{3}|[0-9]?[.,])|[^.]*+\.[0-9]{4}|[^,]*+,[0-9]{4}")
 
 _INTEGER = re.compile(r"[+-]?[0-9]{1,19}")
 
 
 class CommonFields:
-    """`time_field` and `level_field` replace the usual names, and `read_time` the usual formats of a time.
+    """Extracts the time, the severity and the message from the fields of a parsed line.
 
-    A field in `later_removed` stays although it is the message, so that its removal finds the copy there.
+    `time_field` and `level_field` override the usual field names, and `read_time` overrides the usual time formats.
+
+    `later_removed` names the fields that transforms will remove. Such a field stays in the record even if it supplies
+    the message, so that the transform can also remove its copy from `message`.
     """
 
     def __init__(
@@ -102,10 +91,12 @@ class CommonFields:
     def extract(
         self, fields: dict[str, Any], line: str, *, are_columns: bool = False, event_ms: int | None = None
     ) -> ParsedLine:
-        """Takes over `fields`. Without a message field, the message is the line.
+        """Return a parsed line with the time, severity and message found in `fields`, which is modified.
 
-        With `are_columns`, the fields are those of a table's row, which all stay. `event_ms` is the time that the
-        sender has given the event. A field that may contradict it by mistake gives no time, and stays.
+        If no field has a message, the whole line is the message. With `are_columns`, the fields are a table's columns,
+        and keep their place in the record.
+
+        `event_ms` is the time that the sender gave the event. A time field overrides it only if that field is reliable.
         """
         timestamp = self._time(fields, are_columns, event_ms)
         severity = self._severity(fields, are_columns)
@@ -121,6 +112,7 @@ class CommonFields:
         return ParsedLine(timestamp, severity, message, fields, self._level_field is not None)
 
     def _time(self, fields: dict[str, Any], are_columns: bool, event_ms: int | None) -> int | None:
+        """Return the time in the first usable time field, or None. Remove the field if it is then redundant."""
         for name in self._times:
             if name in fields and (timestamp := self._read(text := str(fields[name]).strip())) is not None:
                 if event_ms is not None and not self._may_replace(event_ms, name, text, timestamp):
@@ -140,10 +132,18 @@ class CommonFields:
         return None
 
     def _may_replace(self, event_ms: int, name: str, text: str, timestamp: int) -> bool:
-        """A sender that does not parse its lines gives them the time of reading, so a sure time is the better one."""
+        """Return whether a time field is reliable enough to override the time that the sender gave the event.
+
+        The sender's time may be only the time of reading. The field wins if its name is unambiguous, and it either has
+        a zone or is close to the sender's time.
+        """
         return name not in self._doubtful_times and (abs(timestamp - event_ms) <= _NEAR_MS or has_zone(text))
 
     def _severity(self, fields: dict[str, Any], are_columns: bool) -> str | None:
+        """Return the severity that the level fields state, or None.
+
+        Also remove a redundant `severity` field, and convert a numeric level to text.
+        """
         if (name := self._level_field) is not None:
             level = fields.get(name)
             severity = severity_of_level(level) or _MONGODB_LEVELS.get(str(level), PLAIN)  # nothing else may decide
@@ -166,17 +166,18 @@ class CommonFields:
 
 
 def has_message(fields: Mapping[str, Any]) -> bool:
-    """Whether one of the fields is the text of a log line."""
+    """Return whether the fields include a text field with a usual name for a log message."""
     return str in map(type, map(fields.get, _ALL_MESSAGES))
 
 
 def _is_other_priority(fields: Mapping[str, Any], name: str, are_columns: bool) -> bool:
-    """Whether the field is a number that is not known to be a priority of syslog."""
+    """Return whether a priority field has a number, but nothing shows that it is a syslog priority."""
     is_journal_entry = name == "PRIORITY" and "MESSAGE" in fields and not are_columns
     return str(fields[name]).strip().isdigit() and not is_journal_entry and _SYSLOG_FIELDS.isdisjoint(fields)
 
 
 def _level_rank(fields: Mapping[str, Any], name: str) -> tuple[bool, int]:
+    """Return a sort key that prefers level fields with names to those with numbers."""
     return str(fields[name]).isdigit(), ALL_LEVELS.index(name)
 
 
@@ -207,7 +208,10 @@ TYPES: Mapping[str, Callable[[str], Any]] = {
 
 
 def typed(text: str | None, kind: str) -> Any:
-    """The text as one of TYPES. For a number or a boolean, "" and "-" are null. Raises ValueError."""
+    """Convert text to the type that `kind` names in TYPES. Raise ValueError if it does not fit.
+
+    For numbers and booleans, "" and "-" become None.
+    """
     if kind == "string" or text is None:
         return text
     return None if text in ("", "-") else TYPES[kind](text)

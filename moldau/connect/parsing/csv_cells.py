@@ -1,4 +1,7 @@
-"""Splits CSV into rows and cells as in RFC 4180. The `csv` module is not used: its limit on a cell's size is global."""
+"""Splits CSV into rows and cells as in RFC 4180.
+
+Python's `csv` module is not used, because its limit on a cell's size is global to the process.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,10 @@ from collections.abc import Sequence
 
 
 class CsvDialect:
-    """A delimiter and a quote character, which may be "". With `is_padded`, spaces around a cell are not part of it."""
+    """Splits CSV text with a given delimiter and quote character.
+
+    An empty `quote` turns quoting off. With `is_padded`, the spaces around each cell are removed.
+    """
 
     def __init__(self, delimiter: str, quote: str, *, is_padded: bool = False) -> None:
         self.delimiter = delimiter
@@ -20,11 +26,11 @@ class CsvDialect:
         self._open_cell = re.compile(pad + quoted)
 
     def is_blank(self, line: str) -> bool:
-        """Whether a line has no cell with text. A spreadsheet saves an empty row as delimiters."""
+        """Return whether a line has only delimiters and whitespace, as an empty spreadsheet row does."""
         return not line.strip(self._filler)
 
     def cells(self, row: str) -> list[str] | None:
-        """None for an empty line, and if a quote is not closed or text follows it."""
+        """Split a row into its cells. Return None if the row is empty or its quotes are malformed."""
         if not self.quote or self.quote not in row:
             cells = row.split(self.delimiter) if row else None
             return [cell.strip(" ") for cell in cells] if cells and self._is_padded else cells
@@ -32,9 +38,10 @@ class CsvDialect:
         return cells if rest is None else None
 
     def row_end(self, lines: Sequence[str], first: int, cells_max: int) -> int | None:
-        """The index after the row that begins at `first`. None if the lines end within one of its quoted cells.
+        """Return the index of the line after the CSV row that begins at line `first`.
 
-        Lines are joined only to a valid row of at most `cells_max` cells, so a stray quote costs only its own line.
+        Return None if a quoted cell is still open after the last line. Several lines form one row only if that row is
+        valid and has at most `cells_max` cells. A stray quote therefore affects only its own line.
         """
         quote, count = self.quote, 1
         if not quote or lines[first].count(quote) % 2 == 0:
@@ -51,7 +58,7 @@ class CsvDialect:
         return None
 
     def _leading_cells(self, row: str) -> tuple[list[str], str | None]:
-        """The valid cells, and the text after them unless they are all."""
+        """Return the valid cells at the start of a row, and the remaining text, or None if nothing remains."""
         cells, at, quote = [], 0, self.quote
         while cell := self._cell.match(row, at):
             if cell[1] is not None:

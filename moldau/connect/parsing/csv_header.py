@@ -1,18 +1,14 @@
-"""The header of a CSV file is normally its first line that is not blank.
+"""Finds the header and the delimiter of a CSV file from its first lines.
 
-- A spreadsheet's `sep=;` line, titles and comments may come first. They are skipped, and counted as `title_lines`. A
-  line is a title only if it does not look like a header, and a header follows within the first 32 lines.
-- A first line that could be a title or the name of the only column is the name, unless a blank line follows it.
-- In logs of IIS, Exchange and Zeek, the header is the `#Fields` line. Other lines that begin with `#` are not parsed.
-- If each delimiter of the header has a space next to it, the spaces around all cells are removed.
+Spreadsheet exports may have other lines above the header:
 
-Implementation:
     sep=;                    names the delimiter
     Orders of March;;        a title
     ;;
-    id; user; price          the header: the first row that is no title, and that the rows after it fit
+    id; user; price          the header
 
-In doubt, the header is the first line that is not blank. In a W3C log, such as IIS's, it is the directive `#Fields:`.
+The header is the first row that is not a title and has as many columns as the rows below it. If that is unclear, the
+first non-blank line is used. In the logs of IIS, Exchange and Zeek, the header is the `#Fields` line.
 """
 
 from __future__ import annotations
@@ -34,13 +30,15 @@ _NUMBER_OR_TIME = re.compile(r"[+-]?[0-9][0-9 .,:/TZ+-]*")
 
 
 class CsvHeader(NamedTuple):
+    """The header of a CSV file, and the dialect that was detected with it."""
+
     dialect: CsvDialect
     cells: list[str]
-    line_count: int  # of the header and all before it
+    line_count: int  # the number of lines up to and including the header
     title_count: int = 0
-    row_width: int = 0  # differs from the header's if only one of them ends with a delimiter
+    row_width: int = 0  # cells per data row; a trailing delimiter can make it differ from the header's
     text: str = ""
-    has_directives: bool = False  # whether a line that begins with # is no row
+    has_directives: bool = False  # whether lines that begin with # are directives instead of rows
 
 
 class _Row(NamedTuple):
@@ -51,7 +49,10 @@ class _Row(NamedTuple):
 
 
 def find_header(lines: Sequence[str], delimiter: str, quote: str) -> CsvHeader:
-    """The header of a file that begins with `lines`. The default delimiter gives way to the file's own."""
+    """Return the header of a CSV file that begins with `lines`, skipping any title lines.
+
+    If `delimiter` is the default, other usual delimiters are tried too, and the best fit is used.
+    """
     first = next((index for index, line in enumerate(lines) if line.strip()), len(lines))
     delimiters = delimiter + _OTHER_DELIMITERS if delimiter == DEFAULT_DELIMITER else delimiter
     if first < len(lines) and (named := _SEPARATOR_LINE.fullmatch(lines[first])) and named[1] != quote:
@@ -79,7 +80,10 @@ def find_header(lines: Sequence[str], delimiter: str, quote: str) -> CsvHeader:
 
 
 def is_other_header(header: CsvHeader, line: str) -> bool:
-    """Return whether a line among the rows is another header: a directive, or all its names and more or reordered."""
+    """Return whether a line among the data rows is a new, different header.
+
+    A new header is either another `#Fields` line, or has all the current column names, reordered or with additions.
+    """
     line = line.removeprefix("\ufeff")
     if header.has_directives:
         return line != header.text and _FIELDS_DIRECTIVE.match(line) is not None
@@ -88,16 +92,17 @@ def is_other_header(header: CsvHeader, line: str) -> bool:
 
 
 def header_marks(header: CsvHeader) -> list[str]:
-    """Return texts that each later header contains, for a quick search."""
+    """Return substrings that any later header must contain, so that other text can be ruled out quickly."""
     return ["#", "ields"] if header.has_directives else [cell.strip() for cell in header.cells]
 
 
 def are_names(cells: Sequence[str]) -> bool:
-    """Return whether no cell is a number or a time."""
+    """Return whether cells could be column names, because none of them is a number or a time."""
     return not any(map(_NUMBER_OR_TIME.fullmatch, cells))
 
 
 def _directive_header(lines: Sequence[str], first: int, delimiters: str, quote: str) -> CsvHeader | None:
+    """Return the header from a `#Fields` line among a log's leading `#` lines, or None if there is none."""
     directives = list(takewhile(lambda line: line.startswith("#"), lines[first:]))
     for line in reversed(directives):
         if directive := _FIELDS_DIRECTIVE.match(line):
@@ -109,7 +114,7 @@ def _directive_header(lines: Sequence[str], first: int, delimiters: str, quote: 
 
 
 def _splits_text(header: _Row, rows: Sequence[_Row], delimiter: str, quote: str) -> bool:
-    """Whether the delimiter looks like punctuation in a name, such as the comma of `Price (EUR, net)`."""
+    """Return whether a delimiter seems to be punctuation in a column name, as in `Price (EUR, net)`."""
     if any(cell.count("(") != cell.count(")") for cell in header.cells):
         return True
     return _is_padded(header.text, delimiter, quote) and not all(_is_padded(row.text, delimiter, quote) for row in rows)
@@ -131,7 +136,10 @@ def _rows_after(rows: Sequence[_Row], index: int) -> Sequence[_Row]:
 
 
 def _header_index(rows: Sequence[_Row], *, is_guess: bool) -> int | None:
-    """None unless it has several columns."""
+    """Return the index of the header among a file's first rows, or None if no multi-column header is found.
+
+    `is_guess` means that the rows were split with a guessed delimiter, which needs more evidence.
+    """
     for index, row in enumerate(rows):
         later = _rows_after(rows, index)
         is_fitted = any(_fits(row, other) for other in later)
@@ -145,7 +153,10 @@ def _header_index(rows: Sequence[_Row], *, is_guess: bool) -> int | None:
 
 
 def _may_be_one_column(rows: Sequence[_Row], index: int, *, is_guess: bool) -> bool:
-    """Whether the first line may name the only column, whose cells can contain any delimiter, and not be a title."""
+    """Return whether the file may have a single column, whose name in the first line looks like a title.
+
+    The row at `index` would then be a value that happens to contain the delimiter.
+    """
     first, row, later = rows[0], rows[index], _rows_after(rows, index)
     if len(first.cells) > 1 or first.text.startswith("#") or any(title.is_before_blank for title in rows[:index]):
         return False
@@ -157,6 +168,10 @@ def _may_be_one_column(rows: Sequence[_Row], index: int, *, is_guess: bool) -> b
 
 
 def _is_title(row: _Row, *, is_fitted: bool) -> bool:
+    """Return whether a CSV row looks like a title or comment above the header.
+
+    `is_fitted` says whether the row has as many columns as a row below it.
+    """
     if not any(row.cells[1:]):
         return True
     if is_fitted and row.cells[-1]:
@@ -168,7 +183,7 @@ def _is_title(row: _Row, *, is_fitted: bool) -> bool:
 
 
 def _groups_columns(row: _Row, later: Sequence[_Row]) -> bool:
-    """Whether it has merged cells, above a row that names each column of rows with numbers."""
+    """Return whether a row has merged cells that group the columns, with the real header in the next row."""
     if row.cells.count("") < 2 or len(later) < 2 or not _fits(row, later[0]):
         return False
     return all(later[0].cells) and _has_names(later[0]) and not any(map(_has_names, later[1:]))
@@ -179,18 +194,22 @@ def _has_names(row: _Row) -> bool:
 
 
 def _fits(header: _Row, row: _Row) -> bool:
+    """Return whether a row has as many cells as the header, allowing for a trailing delimiter."""
     shorter, longer = sorted((header.cells, row.cells), key=len)
     return len(longer) == len(shorter) or (len(longer) == len(shorter) + 1 > 2 and not longer[-1])
 
 
 def _row_width(header: _Row, rows: Sequence[_Row]) -> int:
-    """One row with a further, empty cell proves nothing: it may have a delimiter in a cell without quotes."""
+    """Return the number of cells that data rows have, which may differ from the header by a trailing delimiter.
+
+    A single row with an extra empty cell is not enough evidence, because it may have an unquoted delimiter in a cell.
+    """
     widths = {len(row.cells) if _fits(header, row) else 0 for row in rows}
     is_agreed = len(widths) == 1 and 0 not in widths and (len(rows) > 1 or not header.cells[-1])
     return widths.pop() if is_agreed else len(header.cells)
 
 
 def _is_padded(header: str, delimiter: str, quote: str) -> bool:
-    """Whether each delimiter of the header has a space next to it."""
+    """Return whether every delimiter in the header has a space next to it."""
     parts = ("x".join(header.split(quote)[::2]) if quote else header).split(delimiter)
     return len(parts) > 1 and all(left.endswith(" ") or right.startswith(" ") for left, right in pairwise(parts))

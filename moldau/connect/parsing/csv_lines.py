@@ -1,11 +1,4 @@
-"""The cells of a CSV row get the names and types of their columns.
-
-- A column without a name, or with a repeated name, is named by its position: `column_4`, `user_5`. A repeated name
-  causes a warning, because a transform that removes `user` leaves `user_5`.
-- A row with another number of columns is not parsed. A row of units or totals is treated like any other row.
-- Blank lines and rows of empty cells are skipped, and counted as `blank_lines`.
-- A quoted cell may have line breaks, which become LF. Its row waits up to `multiline.wait.ms` for the closing quote.
-"""
+"""Converts CSV rows to fields with the names and types of their columns."""
 
 from __future__ import annotations
 
@@ -18,16 +11,16 @@ from moldau.connect.parsing.csv_header import CsvHeader, find_header
 from moldau.connect.parsing.parsed_line import ParsedLine
 from moldau.connect.settings import BadSettings
 
-_NAMED_DELIMITERS = {"tab": "\t", r"\t": "\t", "space": " "}  # a setting's value loses its outer whitespace
+_NAMED_DELIMITERS = {"tab": "\t", r"\t": "\t", "space": " "}  # names are needed because settings are stripped
 
 
 class CsvFormat:
-    """The settings: a delimiter, a quote character, the columns if they are given, and whether files have a header."""
+    """The validated CSV settings, from which a `CsvTable` is created for each file."""
 
     def __init__(
         self, delimiter: str, quote: str, columns: Sequence[str] | None, common: CommonFields, *, has_header: bool
     ) -> None:
-        """Raises BadSettings."""
+        """Validate and store the CSV settings. Raise BadSettings if one is invalid."""
         self.has_header = has_header
         self._delimiter = _NAMED_DELIMITERS.get(delimiter, delimiter)
         self._quote = "" if quote == "none" else quote
@@ -39,7 +32,7 @@ class CsvFormat:
         self._columns = None if columns is None else _columns(columns)
 
     def table(self, first_lines: Sequence[str] = ()) -> CsvTable:
-        """The table of a file that begins with these lines. Columns that are given replace those of its header."""
+        """Return the table for a file that begins with these lines. Configured columns override its header."""
         if first_lines:
             header = find_header(first_lines, self._delimiter, self._quote)
         else:
@@ -51,7 +44,10 @@ class CsvFormat:
 
 
 class CsvTable:
-    """The columns of one file. A row must have `width` cells, of which any after the columns is empty."""
+    """Parses the rows of one CSV file by its columns.
+
+    `width` is the number of cells in a row. It may include an empty cell after the last column.
+    """
 
     def __init__(self, header: CsvHeader, columns: Mapping[str, str], width: int, common: CommonFields) -> None:
         self.header = header
@@ -63,7 +59,7 @@ class CsvTable:
         self._ends_with_delimiter = header.cells[-1:] == [""] and self._names[-1] == f"column_{len(header.cells)}"
 
     def fields(self, row: str) -> dict[str, Any] | None:
-        """The value of each column. None if the row does not fit."""
+        """Return a row's values by column name, or None if the row does not fit the columns or their types."""
         if self.header.has_directives and row.startswith("#"):
             return None
         cells, names = self.dialect.cells(row), self._names
@@ -79,12 +75,13 @@ class CsvTable:
         return fields
 
     def parse(self, row: str) -> ParsedLine | None:
-        """The row as a log line."""
+        """Parse a CSV row as a log line, or return None if it does not fit the columns."""
         fields = self.fields(row)
         return None if fields is None else self._common.extract(fields, row, are_columns=True)
 
 
 def _columns(given: Sequence[str]) -> dict[str, str]:
+    """Parse the `name` or `name:type` entries of `parser.csv.columns`, and return each column's type."""
     columns = {}
     for column in given:
         name, colon, kind = column.partition(":")
@@ -97,10 +94,10 @@ def _columns(given: Sequence[str]) -> dict[str, str]:
 
 
 def _unique(names: Sequence[str]) -> list[str]:
-    """A column without a name of its own is named by its position."""
+    """Return unique column names. An empty or repeated name gets its position, as in `column_4` or `user_5`."""
     unique: dict[str, None] = {}
-    for number, given in enumerate(names, 1):
-        name = given.strip()
+    for number, cell in enumerate(names, 1):
+        name = cell.strip()
         while not name or name in unique:
             name = f"{name or 'column'}_{number}"
         unique[name] = None

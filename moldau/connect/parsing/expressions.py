@@ -1,25 +1,13 @@
-r"""Regular expressions and grok patterns may be written for Python, or for Onigmo as in Logstash and Fluent Bit.
+r"""Parses log records with regular expressions and grok patterns, in Python's or Onigmo's syntax.
 
-| | `python` | `onigmo` |
-|---|---|---|
-| The text | A record's first line; all lines if that does not match | All lines |
-| `parser.regex` matches | From the start | Anywhere. It may stand between slashes: `/^(?<a>.*)/m` |
-| `^` and `$` | Start and end of the text | Of each line |
-| `(?m)` | `^` and `$` match at each line | A dot matches a line feed. In grok it always does, as in Logstash. |
-| `\w`, `\d`, `\s` | Unicode | ASCII |
-| Own syntax | `(?P<name>...)`, `(?s)` | `\h`, `\R`, `\z`, `\p{Lu}`, nested classes, `&&` |
+Onigmo is the syntax of Logstash and Fluent Bit. The same pattern can mean different things in the two syntaxes, so it
+may be compiled twice. Each compiled form is called a reading.
 
-The first pattern that matches is used. With `parser.regex.syntax=auto`, a pattern that is valid in both syntaxes is
-tried as `python` on the first line, and then as `onigmo`. If both match, Python's result is used, unless the pattern
-has `(?m)` or Onigmo's result only adds text from later lines. Set `onigmo` to get exactly the matches of Logstash and
-Fluent Bit.
+- The Python reading is tried on a record's first line, and on all lines only as a last resort.
+- The Onigmo reading is searched for anywhere in the whole record.
 
-Lines that the match does not reach are added to `message`. If a pattern with a message field matches only part of a
-line, `rest` has the text before and after the match.
-
-Slashes around a pattern are delimiters if the pattern begins with `^` or ends with `$`, as in `/^\d{4}-/`, or if Python
-rejects it. In `parser.regex`, they are also delimiters with `onigmo` or if flags follow. Otherwise they match slashes,
-so `/\w+/` finds `/var/`.
+If both match, the Python result is normally used. The Onigmo result is used if the pattern has `(?m)`, or if that
+result only adds text from later lines.
 """
 
 from __future__ import annotations
@@ -40,10 +28,11 @@ from moldau.connect.settings import BadSettings
 SYNTAXES = ("auto", "python", "onigmo")
 
 _ASKS_FOR_LINES = re.compile(r"\(\?[ix]*m")
-# Without any of these, both readings of a pattern match the same in a line of printable ASCII.
+# A pattern without these constructs matches a line of printable ASCII identically in both syntaxes.
 _READ_DIFFERENTLY = re.compile(r"\{[0-9,]+\}[+?]|\{,\}|\(\?[imx-]")
 _GROK_NAME = re.compile(r"%\{[A-Za-z_]")
-# An anchor next to a slash could never match if the slash were a character, as it is in /api/ and /\w+/.
+# With an anchor just inside them, the slashes must be delimiters, or the pattern could never match. In /api/ and /\w+/
+# they are literal.
 _ANCHORED_IN_SLASHES = re.compile(r"/(?:\((?:\?:|\?<\w+>)?)*(?:\^|\\A).*|/.*[^\\]\$/[imx]*", re.DOTALL)
 _MAY_BE_DELIMITED = re.compile(r"/[(\\\[].*/[imx]*", re.DOTALL)
 
@@ -52,12 +41,14 @@ _Capture = tuple[dict[str, Any], Match]  # the fields, and where they were found
 
 
 class _Reading(NamedTuple):
+    """A pattern that is compiled in one syntax, with the functions that match it and extract its fields."""
+
     pattern: Pattern
     find: Callable[[str], Match | None]
     fields_of: Callable[[Match], dict[str, Any]]
 
     def capture(self, text: str) -> _Capture | None:
-        """None also if a text does not have its field's type."""
+        """Return the captured fields and the match, or None if there is no match or a value has the wrong type."""
         if (match := self.find(text)) is None:
             return None
         try:
@@ -67,12 +58,15 @@ class _Reading(NamedTuple):
 
 
 class Expression:
-    """A grok pattern with the `known` named patterns, or without them a regular expression."""
+    """A user's pattern, compiled for Python's syntax, Onigmo's syntax, or both.
+
+    `known` has grok's named patterns. If it is None, the source is a plain regular expression.
+    """
 
     def __init__(
         self, setting: str, source: str, known: Mapping[str, str] | None, syntax: str, timeout_ms: int
     ) -> None:
-        """`syntax` is one of SYNTAXES. Raises BadSettings."""
+        """Compile the pattern in `syntax`, which is one of SYNTAXES. Raise BadSettings if it is invalid."""
         self.is_grok = known is not None
         self.names_fields = True
         self._setting = setting
@@ -84,7 +78,7 @@ class Expression:
         self._own_sources = [source]
         self.python: _Reading | None = None
         self._read()
-        # The second reading of a pattern that is valid for Python must not lose the slashes of a path.
+        # If Python accepts the pattern, its outer slashes may be part of a path. Keep them for Onigmo too.
         if self.python and source.endswith("/") and not _ANCHORED_IN_SLASHES.fullmatch(source):
             self._bare_source = source
         self._asks_for_lines = _ASKS_FOR_LINES.search(self._bare_source) is not None
@@ -93,14 +87,18 @@ class Expression:
 
     @cached_property
     def onigmo(self) -> _Reading | None:
-        """Compiled when it is first needed, which for most patterns and logs is never."""
+        """The pattern compiled in Onigmo's syntax, or None if it does not apply. It is rarely needed, so it is lazy."""
         try:
             return None if self._syntax == "python" else self._onigmo_reading()
         except (ValueError, RecursionError, BadSettings):
             return None
 
     def in_first_line(self, text: str, first_line: str) -> _Capture | None:
-        """Python's reading of the first line, or the better one of Onigmo. That of Onigmo if it is the only one."""
+        """Match a record's first line in Python's syntax, and return the fields and the match, or None.
+
+        Onigmo's match of the whole text is preferred if it only extends the fields, or if the pattern has `(?m)`. A
+        pattern that was not compiled for Python always uses Onigmo's match.
+        """
         if self.python is None:
             return self.onigmo and self.onigmo.capture(text)
         capture = self.python.capture(first_line)
@@ -110,15 +108,20 @@ class Expression:
         return whole if whole and (self._asks_for_lines or _continues(whole[0], capture[0])) else capture
 
     def in_all_lines(self, text: str, first_line: str) -> _Capture | None:
-        """Onigmo's reading, once `in_first_line` has found nothing."""
+        """Match the whole record in Onigmo's syntax, as the fallback after `in_first_line` has failed."""
         if self.python is None or (self._reads_alike and text == first_line and text.isascii() and text.isprintable()):
             return None
         return self.onigmo and self.onigmo.capture(text)
 
     def in_all_lines_as_python(self, text: str, first_line: str) -> _Capture | None:
+        """Match a multiline record as a whole in Python's syntax, as the last fallback."""
         return None if self.python is None or text == first_line else self.python.capture(text)
 
     def _read(self) -> None:
+        """Compile the pattern in Python's syntax, or in Onigmo's if the setting or the pattern requires it.
+
+        Raise BadSettings if the pattern is not valid in any allowed syntax.
+        """
         python_error = None
         if self._syntax != "onigmo":
             try:
@@ -150,13 +153,14 @@ class Expression:
         return self._searching(expansion, re.MULTILINE | (re.DOTALL if self.is_grok else 0))
 
     def _searching(self, expansion: Expansion, flags: int) -> _Reading:
+        """Compile an expanded pattern so that it is searched for anywhere in a text."""
         pattern = Pattern(self._setting, expansion.text, self._timeout_ms, flags)
         self.names_fields = bool(expansion.fields)
         return _Reading(pattern, pattern.search, expansion.field_reader(pattern))
 
 
 class ExpressionParser:
-    """Tries expressions in turn."""
+    """Parses log records with the first of several patterns that matches."""
 
     def __init__(self, expressions: Sequence[Expression], common: CommonFields) -> None:
         self._common = common
@@ -168,10 +172,14 @@ class ExpressionParser:
         self._attempts = attempts + [expression.in_all_lines_as_python for expression in expressions]
 
     def parse(self, text: str) -> ParsedLine | None:
-        """Parse a record. Lines that the match does not reach are added to the message. Raises PatternTimeout."""
+        """Parse a record, or return None if no pattern matches. Raise PatternTimeout if a match is too slow.
+
+        Lines outside the match are added to the message.
+        """
         return self._parse(without_colours(text)) or self._parse(text) if "\x1b" in text else self._parse(text)
 
     def _parse(self, text: str) -> ParsedLine | None:
+        """Parse a record with the first pattern that matches, keeping unmatched text in `rest` or the message."""
         first_line = text.partition("\n")[0]
         for attempt in self._attempts:
             if (capture := attempt(text, first_line)) is None:
@@ -192,7 +200,10 @@ class ExpressionParser:
 
 
 def line_pattern(setting: str, source: str, known: Mapping[str, str], timeout_ms: int) -> Pattern:
-    """A pattern to search single lines for, in the syntax of Python, Logstash or Fluent Bit. Raises BadSettings."""
+    """Compile a pattern for single lines, in the syntax of Python, Logstash or Fluent Bit.
+
+    Raise BadSettings if it is invalid.
+    """
     if _ANCHORED_IN_SLASHES.fullmatch(source):
         source = without_delimiters(source)
     expression = Expression(setting, source, known if _GROK_NAME.search(source) else None, "auto", timeout_ms)
@@ -202,12 +213,15 @@ def line_pattern(setting: str, source: str, known: Mapping[str, str], timeout_ms
 
 
 def has_doubtful_slashes(pattern: Pattern) -> bool:
-    """Whether a `line_pattern` matches slashes as characters that may be meant as Fluent Bit's delimiters."""
+    """Return whether a pattern has literal outer slashes that may be meant as Fluent Bit's delimiters."""
     return _MAY_BE_DELIMITED.fullmatch(pattern.pattern) is not None
 
 
 def _continues(whole: Mapping[str, Any], of_first_line: Mapping[str, Any]) -> bool:
-    """Whether each field of the first line is the same in all lines, or goes on into the next line."""
+    """Return whether the fields matched in a whole record agree with the fields matched in its first line.
+
+    A field agrees if it is equal, or only continues on further lines.
+    """
     return all(
         value is None or whole.get(name) == value or str(whole.get(name)).startswith(f"{value}\n")
         for name, value in of_first_line.items()

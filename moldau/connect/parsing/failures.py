@@ -1,17 +1,10 @@
-"""A record that shows a failure has at least the severity `error`. Its field `level` stays as it was written.
+"""Raises a log record's severity to `error` if the record shows a failure.
 
-| The record has | It is an error |
-|---|---|
-| An uncaught exception or a crash of Python, Java, Node.js or Go | At any level |
-| A status from 500 to 599, after a quoted request or Rails' `Completed`, or in a field like `status` | At any level |
-| Another Python traceback | At `info`, or without a level |
-| Another exception, also in a field such as `exc_info` | Without a level |
+A crash or an HTTP status from 500 to 599 counts at any level. Another Python traceback counts at `info`, or if the
+record has no level. Any other exception counts only if the record has no level.
 
-A Python exception counts as uncaught if its traceback begins at the top level of a module. With `parser.level.field`,
-only that field decides for a record of one line.
-
-Implementation:
-The patterns for whole lines begin with a line feed, because a search for a literal is much faster than one for `^`.
+The patterns for whole lines begin with a line feed, because searching for a literal is much faster than searching for
+`^`.
 """
 
 from __future__ import annotations
@@ -52,7 +45,7 @@ _SERVER_ERRORS = frozenset(form(status) for status in range(500, 600) for form i
 
 
 def raised_by_failure(severity: str, message: str, fields: Mapping[str, Any]) -> str:
-    """Return `error` for a record of a lower severity that shows a failure, and otherwise its severity."""
+    """Return a record's severity, raised to at least `error` if its message or fields show a failure."""
     if severity in (ERROR, CRITICAL):
         return severity
     for name in _FAILURE_FIELDS.intersection(fields):
@@ -66,7 +59,7 @@ def raised_by_failure(severity: str, message: str, fields: Mapping[str, Any]) ->
 
 
 def shows_failure(text: str, severity: str) -> bool:
-    """Return whether one of the text's lines makes a record of this severity an error."""
+    """Return whether a text shows a crash, stack trace or server error that overrides the given severity."""
     if "\x1b" in text:
         text = without_colours(text)
     find = _FIND_BY_SEVERITY.get(severity, _FIND_CRASH)

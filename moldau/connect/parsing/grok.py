@@ -1,10 +1,7 @@
-"""Grok expands named patterns within a regular expression, and turns its groups into fields.
+"""Expands grok patterns to regular expressions, and turns their matches into fields.
 
-`%{NAME}` matches a named pattern, `%{NAME:field}` keeps its text, and `%{NAME:field:type}` converts the text.
-`(?<field>...)` also creates a field, and `[a][b]` is the field `a.b`.
-
-A field in a part that did not match is null. If a field matches again with another value, that value's name gets an
-underscore, as in `user_`.
+`%{NAME}` matches a named pattern, `%{NAME:field}` captures its text, and `%{NAME:field:type}` also converts the text.
+`(?<field>...)` creates a field too, and `[a][b]` names the field `a.b`.
 """
 
 from __future__ import annotations
@@ -32,21 +29,24 @@ _GROK_TOKEN = re.compile(
 
 
 def grok_definitions(lines: Sequence[str]) -> dict[str, str]:
-    """The library, plus lines of the form `NAME pattern`. Raises BadSettings."""
+    """Return grok's built-in patterns plus the user's `NAME pattern` lines. Raise BadSettings for a bad line."""
     known = dict(LIBRARY)
     for line in lines:
-        if found := re.fullmatch(r"(\w+)\s+(.+)", line):
-            known[found[1]] = found[2]
+        if definition := re.fullmatch(r"(\w+)\s+(.+)", line):
+            known[definition[1]] = definition[2]
         elif not line.startswith("#"):
             raise BadSettings({_DEFINITIONS: f"each line must be a name, a space and a pattern, but one is {line!r}"})
     return known
 
 
 class Expansion:
-    """Turns grok into a regular expression. Groups get generated names, because those of fields need not be valid.
+    """Expands a grok pattern to a regular expression, which it stores in `text`.
 
-    Without `known` the source is a plain expression. `is_onigmo` tells the syntax of all that is not from the library.
-    Raises BadSettings, and the errors of `translated`.
+    Groups get generated names, because field names need not be valid group names. If `known` is None, the source is a
+    plain regular expression. `is_onigmo` gives the syntax of the user's patterns; built-in patterns always use
+    Python's.
+
+    The constructor raises BadSettings or ValueError for an invalid pattern.
     """
 
     def __init__(self, setting: str, source: str, known: Mapping[str, str] | None, *, is_onigmo: bool) -> None:
@@ -59,11 +59,18 @@ class Expansion:
         self.text = self._expanded(source, ())
 
     def field_reader(self, pattern: Pattern) -> Callable[[Match], dict[str, Any]]:
-        """For the compiled `text`. The reader raises ValueError for a text that does not have its field's type."""
+        """Return a function that extracts the typed fields from a match of `pattern`, the compiled expansion.
+
+        The function raises ValueError if a value does not have its field's type.
+        """
         captures = [(pattern.groupindex[group] - 1, *field) for group, field in self.fields.items()]
         names = {name for name, _ in self.fields.values()}
 
         def fields_of(match: Match) -> dict[str, Any]:
+            """Return a match's fields.
+
+            If a field has a second, different value, that value's name gets an underscore.
+            """
             texts, fields = match.groups(), dict[str, Any]()
             for index, name, kind in captures:
                 if fields.get(name) is None:  # alternatives may name the same field
@@ -75,6 +82,7 @@ class Expansion:
         return fields_of
 
     def _expanded(self, source: str, within: tuple[str, ...]) -> str:
+        """Return `source` with its named patterns expanded. `within` has the names that are being expanded."""
         self._size += len(source)
         if self._size > _LONGEST_EXPANSION or len(within) > _DEEPEST_EXPANSION:
             raise BadSettings(
@@ -87,6 +95,10 @@ class Expansion:
         return _GROK_TOKEN.sub(lambda token: self._token(token, within), source)
 
     def _token(self, token: re.Match[str], within: tuple[str, ...]) -> str:
+        """Return the regular expression for one grok token: a named pattern, a named group or a reference.
+
+        Other tokens are returned unchanged. Raise BadSettings for a malformed, unknown or recursive pattern.
+        """
         if self._known is None and token[0].startswith("%"):
             return token[0]
         if token["malformed"]:
@@ -112,6 +124,7 @@ class Expansion:
         return f"{opening}{self._expanded(self._known[name], (*within, name))})"
 
     def _opening(self, name: str, kind: str | None) -> str:
+        """Register a field, and return the opening of the group that captures it."""
         if kind and kind not in TYPES:
             raise BadSettings(
                 {self._setting: f"unknown type {kind} of the field {name}; use one of {', '.join(TYPES)}"}
@@ -122,7 +135,10 @@ class Expansion:
 
 
 def _further_value(text: str | None, kind: str) -> Any:
-    """Only a field's first value decides whether the line matches."""
+    """Convert an additional value of a field to its type, or keep it as text if that fails.
+
+    Only a field's first value must have the right type for the line to match.
+    """
     try:
         return typed(text, kind)
     except ValueError:

@@ -1,20 +1,7 @@
-"""Grok's named patterns have the names and fields of Logstash without its ECS mode.
+"""Holds grok's built-in named patterns.
 
-- Text: `WORD`, `NOTSPACE`, `SPACE`, `DATA`, `GREEDYDATA`, `QUOTEDSTRING`, `QS`, `UUID`, `LOGLEVEL`, `USERNAME`, `USER`,
-  `EMAILLOCALPART`, `EMAILADDRESS`
-- Numbers: `INT`, `POSINT`, `NONNEGINT`, `NUMBER`, `BASE10NUM`, `BASE16NUM`, `BASE16FLOAT`
-- Networks: `IP`, `IPV4`, `IPV6`, `HOSTNAME`, `IPORHOST`, `HOSTPORT`, `MAC`, `COMMONMAC`, `WINDOWSMAC`, `CISCOMAC`
-- Paths: `PATH`, `UNIXPATH`, `WINPATH`, `TTY`, `URI`, `URIPROTO`, `URIHOST`, `URIPATH`, `URIQUERY`, `URIPARAM`,
-  `URIPATHPARAM`
-- Parts of times: `YEAR`, `MONTH`, `MONTHNUM`, `MONTHNUM2`, `MONTHDAY`, `DAY`, `HOUR`, `MINUTE`, `SECOND`, `TIME`, `TZ`,
-  `ISO8601_TIMEZONE`, `ISO8601_SECOND`
-- Times: `TIMESTAMP_ISO8601`, `HTTPDATE`, `HTTPDERROR_DATE`, `SYSLOGTIMESTAMP`, `DATE`, `DATE_US`, `DATE_EU`,
-  `DATESTAMP`, `DATESTAMP_RFC822`, `DATESTAMP_RFC2822`, `DATESTAMP_OTHER`, `DATESTAMP_EVENTLOG`
-- Syslog: `SYSLOGLINE`, `SYSLOGBASE`, `SYSLOGPROG`, `SYSLOGHOST`, `SYSLOGFACILITY`, `PROG`
-- Web servers: `COMMONAPACHELOG`, `COMBINEDAPACHELOG`, `HTTPD_COMMONLOG`, `HTTPD_COMBINEDLOG`, `HTTPDUSER`
-- Java: `JAVACLASS`, `JAVAFILE`, `JAVAMETHOD`, `JAVATHREAD`, `JAVALOGMESSAGE`, `JAVASTACKTRACEPART`
-
-Logstash's patterns for single products, such as HAProxy, are not included.
+Their names and fields are the same as in Logstash without its ECS mode. Patterns for specific products, such as
+HAProxy, are not included.
 """
 
 from __future__ import annotations
@@ -31,7 +18,7 @@ _DAYS = "Monday Tuesday Wednesday Thursday Friday Saturday Sunday"
 
 
 def _names(names: str) -> str:
-    """Each name in full or by its first three letters, in any case."""
+    """Return a pattern that matches each of the names in full or by its first three letters, ignoring case."""
     return rf"\b(?i:{'|'.join(f'{name[:3]}(?:{name[3:]})?' for name in names.split())})\b"
 
 

@@ -1,10 +1,4 @@
-"""`json` reads a line as the flat fields of a log record, or unchanged as plain data.
-
-- If two fields flatten to the same name, the earlier one gets an underscore. An empty object leaves no field.
-- Fractions are doubles. `NaN` and `Infinity` become strings.
-- A line that still has more than 128 levels after flattening is not parsed.
-- An object of several lines needs `multiline.start`. A file's blank lines are skipped, and counted as `blank_lines`.
-"""
+"""Parses a line of JSON, either into the flat fields of a log record or unchanged as plain data."""
 
 from __future__ import annotations
 
@@ -22,12 +16,15 @@ from moldau.connect.parsing.parsed_line import ParsedLine, set_aside
 
 _ESCAPED = re.compile(r"\\.", re.DOTALL)
 _LONGEST_PREFIX = 256
-_DEPTH_MAX = 128  # transforms and converters recurse, and Python's limit would fail their task at each restart
+_DEPTH_MAX = 128  # deeper values could exceed Python's recursion limit in transforms, and fail the task repeatedly
 _DECODE_EXACTLY = msgspec.json.Decoder(float_hook=number_as_written).decode
 
 
 def parse_json(common: CommonFields, line: str, event_ms: int | None = None) -> ParsedLine | None:
-    """Parse an object, and flatten it. `event_ms` is the time that its sender has given it."""
+    """Parse a JSON object as a log line with flattened fields, or return None for any other text.
+
+    `event_ms` is the time that the sender gave the event.
+    """
     try:
         fields = decoded(line)
         if not isinstance(fields, dict):
@@ -40,7 +37,10 @@ def parse_json(common: CommonFields, line: str, event_ms: int | None = None) -> 
 
 
 def json_object(text: str) -> dict[str, Any] | None:
-    """The object with its nesting. A number whose digits a float would change stays as JSON. None for other text."""
+    """Decode a JSON object without flattening it, or return None if it is invalid or nested too deeply.
+
+    A number that would lose digits as a float stays raw JSON.
+    """
     try:
         fields = decoded(text, _DECODE_EXACTLY)
     except (ValueError, RecursionError, msgspec.DecodeError):
@@ -49,7 +49,7 @@ def json_object(text: str) -> dict[str, Any] | None:
 
 
 def is_deeper(fields: dict[str, Any], line: str, most: int) -> bool:
-    """Whether the fields that were read from a line of JSON are nested more than `most` levels deep."""
+    """Return whether the fields that were decoded from `line` are nested more than `most` levels deep."""
     if len(line) <= 2 * most or line.count("[") + line.count("{") <= most:
         return False
     level: list[Any] = [fields]
@@ -62,7 +62,10 @@ def is_deeper(fields: dict[str, Any], line: str, most: int) -> bool:
 
 
 def decoded(text: str, decode: Callable[[str], Any] = msgspec.json.decode) -> Any:
-    r"""Decode JSON, keeping `\xe4` literally: an undecodable byte in the file, or nginx's escape."""
+    r"""Decode JSON, and keep NaN, Infinity and escapes such as `\xe4` as text instead of rejecting them.
+
+    Such an escape comes from nginx, or stands for an undecodable byte in the file.
+    """
     try:
         return decode(text)
     except msgspec.DecodeError:
@@ -76,10 +79,13 @@ def decoded(text: str, decode: Callable[[str], Any] = msgspec.json.decode) -> An
 
 
 def _flatten(fields: dict[str, Any], before: str, flat: dict[str, Any]) -> dict[str, Any]:
-    """Add to `flat`: {"http": {"status": 200}} -> {"http.status": 200}, as Kafka Connect's Flatten does it."""
-    for own, value in fields.items():
-        name = before + own
-        if isinstance(value, dict) and len(name) < _LONGEST_PREFIX:  # it is repeated in the name of each field
+    """Add nested fields to `flat` under dotted names with the prefix `before`, and return `flat`.
+
+    For example, {"http": {"status": 200}} becomes {"http.status": 200}, as with Kafka Connect's Flatten.
+    """
+    for key, value in fields.items():
+        name = before + key
+        if isinstance(value, dict) and len(name) < _LONGEST_PREFIX:  # the prefix is repeated for every nested field
             _flatten(value, f"{name}.", flat)
             continue
         if name in flat:

@@ -1,4 +1,4 @@
-"""Repairs JSON that a strict decoder rejects for single values, in one pass without recursion."""
+"""Repairs the invalid values in otherwise well-formed JSON, in one pass without recursion."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import re
 
 import msgspec
 
-# The closing quote is optional, or each escaped quote of an unterminated string would start another scan to the end.
+# The closing quote is optional. Otherwise each escaped quote in an unterminated string would start another scan to the
+# end.
 JSON_STRING = rb'"(?>(?:[^"\\]++|\\.)*)"?'
 _TOKEN = re.compile(JSON_STRING + rb'|[\[\]{}]|[^\s"\[\]{},:]++', re.DOTALL)
 _ESCAPE = re.compile(
@@ -28,10 +29,10 @@ def is_json(text: str | bytes) -> bool:
 
 
 def repaired(text: bytes, depth_max: int) -> bytes:
-    r"""The same JSON, in which whatever a record cannot hold has become text.
+    r"""Return the JSON with every value that a record cannot hold converted to valid text.
 
-    Half a surrogate pair, an unknown escape and a byte that is not UTF-8 are spelled out: `\ud83d`, `\q`, `\xff`. NaN,
-    numbers that are out of range, and what is nested more than `depth_max` levels deep become strings.
+    Lone surrogates, unknown escapes and invalid UTF-8 become literal text, such as `\ud83d`, `\q` and `\xff`. NaN,
+    out-of-range numbers and values nested deeper than `depth_max` become strings.
     """
     result = bytearray()
     copied = depth = deep_start = 0
@@ -65,10 +66,11 @@ def _is_valid(scalar: bytes) -> bool:
 
 
 def _repaired_scalar(scalar: bytes) -> bytes:
+    """Repair an invalid JSON token: quote a number, or escape the invalid parts of a string."""
     if not scalar.startswith(b'"'):
         return _quoted(scalar) if _NUMBER.fullmatch(scalar) else scalar
     escaped = _ESCAPE.sub(lambda escape: escape[1] or _quoted(escape[0])[1:-1], scalar)
-    # After this step each backslash is part of an escape, so those of the invalid bytes can be told apart.
+    # Escape invalid bytes last, so that their backslashes are not confused with the string's own escapes.
     text = escaped.decode(errors="surrogateescape")
     return re.sub("[\udc80-\udcff]", lambda byte: rf"\\x{ord(byte[0]) & 0xFF:02x}", text).encode()
 

@@ -1,36 +1,9 @@
-"""`auto` recognizes the text layouts of common programs and logging libraries.
+"""Parses the text log layouts of common programs and logging libraries, for `parser=auto`.
 
-| Layout | Example | Fields |
-|---|---|---|
-| Any line that begins with a time † | `[2026-11-24 14:49:01] slow` | |
-| Java † | `2026-11-24 14:49:01,250 [main] WARN a.Cart - slow` | `logger`, `thread`, `pid`, `app`, `line` |
-| Python † | `2026-11-24 14:49:01,250 - cart - WARNING - slow` | `logger` |
-| PostgreSQL † | `2026-11-24 14:49:01.250 UTC [88] ann@shop WARNING:  slow` | `pid`, `user`, `database` |
-| PostgreSQL's queries † ‡ | `... LOG:  duration: 870.250 ms  statement: SELECT 1` | `duration_ms`, `statement` |
-| structlog's console † | `2026-11-24 14:49:01 [warning  ] slow ... user='ann lee'` | Its pairs |
-| `java.util.logging` ‡ | `Nov 24, 2026 2:49:01 PM a.Cart add`, then `WARNING: slow` | `logger`, `function` |
-| OpenStack † | `2026-11-24 14:49:01.250 41 WARNING nova.api [req-1a - -] slow` | `pid`, `logger`, `request_id` |
-| The defaults of Python and Logback, which have no date | `WARNING:cart:slow` | `logger`, `thread` |
-| The level first, as in Cassandra | `WARN  [main] 2026-11-24 14:49:01,250 slow` | `thread` |
-| Tomcat | `24-Nov-2026 14:49:01.250 WARNING [main] a.Cart.add slow` | `thread`, `logger` |
-| PHP and PHP-FPM † | `[24-Nov-2026 14:49:01 UTC] PHP Warning:  slow` | |
-| klog, glog | `W1124 14:49:01.250000 17 sync.go:88] slow` | `tid`, `source`, `line` |
-| Spark | `26/11/24 14:49:01 WARN Executor: slow` | `logger` |
-| HDFS | `261124 144901 77 WARN dfs.DataNode: slow` | `tid`, `logger` |
-| Android's logcat | `11-24 14:49:01.250 310 322 W Radio: slow` | `pid`, `tid`, `logger` |
+A date without a century or a year is parsed only in layouts that define the order of its numbers.
 
-† The message is all that follows the time, including the level and the logger. Use `grok` for a shorter message.
-
-‡ Set `multiline.rules` to `postgresql` or `java`, which join the lines of such a record.
-
-"Java" covers Log4j, Logback, Spring Boot, Hadoop, Kafka and ZooKeeper. `auto` also reads Windows CBS †, Proxifier,
-Huawei Health and the supercomputer logs of Loghub. It understands the JSON of journald, MongoDB, PostgreSQL, Log4j,
-.NET, Serilog, Monolog and hclog.
-
-Implementation:
-A date without a century or a year is read only in a layout that fixes the order of its numbers. Repeats are bounded
-or possessive, so the time for a line is linear in its length. Groups are never possessive: Python matches those wrongly
-before 3.11.5.
+Quantifiers are bounded or possessive, so matching takes time linear in the line's length. Groups are never possessive,
+because Python before 3.11.5 matches possessive groups wrongly.
 """
 
 from __future__ import annotations
@@ -71,7 +44,7 @@ def _compiled(*layouts: str) -> tuple[re.Pattern[str], ...]:
     return tuple(re.compile(layout, re.ASCII) for layout in layouts)
 
 
-# What follows a time in ISO's or ctime's form.
+# The layouts of the text after a leading ISO or ctime timestamp.
 _AFTER_TIME = _compiled(
     # Spring Boot
     rf"{_LEVEL} {_PID} --- (?:\[(?P<app>[^\]]{{1,99}}+)\] (?=\[))?{_THREAD} (?:\[[^\]]{{0,99}}+\] )?{_LOGGER} *+: ",
@@ -95,7 +68,7 @@ _AFTER_TIME = _compiled(
     r"(?P<level>Info|Warning|Error) {2,}+(?P<logger>[A-Z]{2,8}) {2}",
 )
 
-# What precedes the message, in lines that begin in another way.
+# The layouts of other lines, up to the start of the message.
 _PREFIXES = _compiled(
     # klog and glog
     rf"(?P<level>[IWEF])(?P<year>\d{{4}})?(?P<month>\d\d)(?P<day>\d\d) {_CLOCK} ++(?P<tid>\d{{1,19}}) "
@@ -134,13 +107,16 @@ _PREFIXES = _compiled(
 
 
 def after_time(timestamp: int, text: str) -> ParsedLine:
-    """A line that begins with its time. The message is all of the `text` after it, whatever the layout."""
+    """Parse the text after a line's leading timestamp, and extract the fields of any known layout.
+
+    The message is always the whole `text`.
+    """
     if text[10:11] == "]" and (event := _STRUCTLOG.match(text)) and (severity := severity_of_level(event["level"])):
         return ParsedLine(timestamp, severity, text, read_pairs(event["pairs"].partition(" ")[2], is_python=True)[0])
     query = query_fields_of_line(text) if ":  " in text else {}
     for layout in _AFTER_TIME:
-        if found := layout.match(text):
-            fields = found.groupdict()
+        if match := layout.match(text):
+            fields = match.groupdict()
             return ParsedLine(timestamp, severity_of_level(fields.pop("level")), text, _present(fields) | query)
     return ParsedLine(timestamp, None, text, query)
 
@@ -151,20 +127,23 @@ def has_fields_in_next_lines(line: str) -> bool:
 
 
 class LayoutParser:
+    """Parses log lines in known layouts that do not begin with an ISO or ctime timestamp."""
+
     def __init__(self, times: TimestampParser) -> None:
         self._times = times
 
     def parse(self, line: str) -> ParsedLine | None:
-        """Parse a line that does not begin with a time in ISO's or ctime's form."""
+        """Parse a line with the first known layout that matches its beginning, or return None."""
         for layout in _PREFIXES:
-            if found := layout.match(line):
-                fields = found.groupdict()
+            if match := layout.match(line):
+                fields = match.groupdict()
                 timestamp, level = self._pop_time(fields), fields.pop("level", "")
                 severity = _BY_LETTER.get(level) or severity_of_level(level)
-                return ParsedLine(timestamp, severity, line[found.end() :], _present(fields))
+                return ParsedLine(timestamp, severity, line[match.end() :], _present(fields))
         return None
 
     def _pop_time(self, fields: dict[str, Any]) -> int | None:
+        """Remove the date and time groups from `fields`, and return their time in milliseconds, or None."""
         pop = fields.pop
         if text := pop("time", None) or pop("epoch", None):
             return self._times.read(text)
@@ -179,4 +158,5 @@ class LayoutParser:
 
 
 def _present(fields: dict[str, Any]) -> dict[str, Any]:
+    """Return the regex groups that matched, with the numeric fields converted to integers."""
     return {name: int(text) if name in _NUMBERS else text for name, text in fields.items() if text is not None}

@@ -1,10 +1,8 @@
-"""`logfmt` reads pairs of the form `name=value`. A word outside a pair is never the name of a field.
-
-Words after an unquoted `msg` or `message` continue the message. Other words go into `rest`, unless the whole line is
-the message. If two pairs have the same name, the earlier one gets an underscore.
+"""Parses log lines in logfmt, which consist of `name=value` pairs.
 
 A value may be in double quotes, or in single quotes as structlog writes it. In a line with single quotes, a Python
-value in brackets, such as `[1, 2]` or `User(id=7, name='a')`, is one text.
+value in brackets, such as `[1, 2]` or `User(id=7, name='a')`, counts as one value. A word outside a pair never becomes
+a field name.
 """
 
 from __future__ import annotations
@@ -19,8 +17,9 @@ from moldau.connect.parsing.parsed_line import ParsedLine, renamed, set_aside
 
 _BEGINS_WITH_PAIR = re.compile(r"\s*[\w.@/-]+=")
 _QUOTED = r'"(?:[^"\\]++|\\.)*"'
-_NAME = r'(?!\w++://)[^\s="?]++'  # a URL with a query is no pair
-# After a word, "c2VjcmU=" is one more word, not an empty field. Nor is "c2VjcmV0cw==" anywhere.
+_NAME = r'(?!\w++://)[^\s="?]++'  # a URL with a query is not a pair
+# Base64 padding must not make a word a field. "c2VjcmV0cw==" is always a word, and "c2VjcmU=" is a word if it follows
+# another word.
 _WORDS = rf"(?!{_NAME}=(?!=++(?!\S)))(?:{_QUOTED}|\S++)(?:\s++(?!{_NAME}==*+\S)(?:{_QUOTED}|\S++))*"
 _PAIR_OR_WORDS = re.compile(rf"""({_NAME})=(?!=++(?!\S))({_QUOTED}|'[^'=]*+'(?!\S)|\S*+)|({_WORDS})""")
 _UNQUOTED_MESSAGES = ("message", "msg")
@@ -30,7 +29,7 @@ _AS_JSON = {"\\'": "'", '"': '\\"'}
 
 
 def _brackets(depth: int) -> str:
-    """Return a pattern for nested brackets. The limit on their depth keeps the time linear if they are not closed."""
+    """Return a pattern for nested brackets. The depth limit keeps matching linear for unclosed brackets."""
     inner = f"|{_brackets(depth - 1)}" if depth > 1 else ""
     return rf"""[(\[{{<](?>(?:[^()\[\]{{}}<>'"\\]++|{_SINGLE_QUOTED}|{_QUOTED}{inner})*)[)\]}}>]"""
 
@@ -40,12 +39,16 @@ _PYTHON_PAIR_OR_WORDS = re.compile(rf"({_NAME})=(?!=++(?!\S))({_QUOTED}|{_PYTHON
 
 
 def is_logfmt(line: str) -> bool:
-    """Whether the line begins with a pair."""
+    """Return whether a line begins with a `name=value` pair."""
     return _BEGINS_WITH_PAIR.match(line) is not None
 
 
 def parse_logfmt(common: CommonFields, line: str) -> ParsedLine | None:
-    """Parse a line. Words continue an unquoted message. Others go into `rest`, unless the line is the message."""
+    """Parse a logfmt line, or return None if it does not begin with a pair.
+
+    Loose words after an unquoted message are appended to it. If the line has a message field, other loose words go into
+    the field `rest`.
+    """
     if not is_logfmt(line):
         return None
     # Linux's audit log has further pairs within single quotes.
@@ -56,7 +59,10 @@ def parse_logfmt(common: CommonFields, line: str) -> ParsedLine | None:
 
 
 def read_pairs(line: str, *, is_python: bool) -> tuple[dict[str, str], list[str]]:
-    """Return the pairs, and the words that belong to none. `is_python`: values may be written by Python's `repr`."""
+    """Return a line's `name=value` pairs, and the words that are not part of any pair.
+
+    With `is_python`, values may be in the format of Python's `repr`.
+    """
     fields: dict[str, str] = {}
     other_words = []
     open_message = None  # the name of the previous pair, if words continue it

@@ -1,18 +1,9 @@
-"""With `parser.nginx.log_format`, access logs are parsed by the `log_format` of nginx's own configuration.
+"""Parses nginx access logs according to a `log_format` directive from nginx's configuration.
 
-- Each variable is a field of the same name, with its escapes decoded. `-` is null. With `escape=json`, so is an empty
-  text.
-- `$msec`, `$time_iso8601` or `$time_local` becomes `timestamp`, and `$status` gives the severity. `$request` becomes
-  `message`, `method`, `path` and `protocol`.
-- Statuses, sizes, ports and durations are numbers. If nginx tried several upstream servers, a field such as
-  `upstream_status` has the last value, and `upstream_status_all` has the whole list as text.
-- Two variables with nothing between them become one field, such as `a_b`, unless the first is a host, a URI or a
-  number.
-- Error logs are not parsed with this setting.
+The format is compiled to a regular expression, and each variable becomes a field. Some variables have a known pattern,
+called a shape. Any other variable ends at the first occurrence of the literal text that follows it.
 
-Implementation:
-A variable ends at the first occurrence of the text that follows it, unless its shape is known. The match never returns
-to an earlier variable, so its time is linear in the length of the line.
+The match never backtracks into an earlier variable, so its time is linear in the length of the line.
 """
 
 from __future__ import annotations
@@ -58,7 +49,7 @@ _SHAPES = {
     "time_local": r"\d\d/\w{3}/\d{4}:\d\d:\d\d:\d\d [+-]\d{4}",
     "time_iso8601": r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d[+-]\d\d:\d\d",
 }
-# For variables that contain spaces, if a space follows them.
+# The shapes of variables that may contain spaces, used if a space also follows the variable.
 _SHAPES_BEFORE_SPACE = {
     "request": r"[A-Z]++ \S++ HTTP/[0-9.]++|\S*+",
     **dict.fromkeys(
@@ -66,7 +57,7 @@ _SHAPES_BEFORE_SPACE = {
         rf"(?:{_ADDRESS}(?:(?:, ?| : ){_ADDRESS})*)?",
     ),
 }
-# For variables that another one follows directly.
+# The shapes that are used if another variable follows without a separator.
 _SHAPES_BEFORE_VARIABLE = {
     **dict.fromkeys(("host", "http_host", "server_name"), r'[^/\s"]*+'),
     **dict.fromkeys(("uri", "document_uri"), r'[^?\s"]*+'),
@@ -78,7 +69,10 @@ class NginxFormat:
     """A parser for one `log_format`. Fields have the names of its variables."""
 
     def __init__(self, directive: str, times: TimestampParser) -> None:
-        """Takes the whole directive, its quoted strings, or the bare format. Raises ValueError."""
+        """Compile a `log_format`, given as the whole directive, its quoted strings, or the bare format.
+
+        Raise ValueError if it is invalid.
+        """
         escape, text = _format_of(directive)
         unescapes: dict[str, Callable[[str], str]] = {"default": _without_hex, "json": _without_json, "none": str}
         if escape not in unescapes:
@@ -92,11 +86,15 @@ class NginxFormat:
         self._read_time = times.read
 
     def parse(self, line: str) -> ParsedLine | None:
-        found = self._match(line)
-        if found is None:
+        """Parse an access log line, or return None if it does not match the format.
+
+        If a numeric upstream variable has a list of values, its field gets the last one, and `NAME_all` gets the list.
+        """
+        match = self._match(line)
+        if match is None:
             return None
         nulls = self._nulls
-        texts = map(self._unescaped, found.groups()) if "\\" in line else found.groups()
+        texts = map(self._unescaped, match.groups()) if "\\" in line else match.groups()
         fields: dict[str, Any] = {
             name: None if text in nulls else text for name, text in zip(self._names, texts, strict=True)
         }
@@ -122,22 +120,23 @@ class NginxFormat:
 
 
 def _format_of(directive: str) -> tuple[str, str]:
-    found = _DIRECTIVE.fullmatch(directive)
-    assert found is not None
-    text = found["format"]
+    """Return the escape mode and the unquoted format of a `log_format` directive, or raise ValueError."""
+    match = _DIRECTIVE.fullmatch(directive)
+    assert match is not None
+    text = match["format"]
     # A bare format may also consist of quoted parts: "$request" "$status"
-    if (text.startswith("'") or text.endswith(";") or found.start("format")) and _STRINGS.fullmatch(text):
-        text = "".join(each[1:-1] for each in _STRING_OR_COMMENT.findall(text))
+    if (text.startswith("'") or text.endswith(";") or match.start("format")) and _STRINGS.fullmatch(text):
+        text = "".join(string[1:-1] for string in _STRING_OR_COMMENT.findall(text))
         text = re.sub(r"\\(.)", lambda escape: _CONFIG_ESCAPES.get(escape[1], escape[0]), text)
     elif directive.startswith("log_format"):
         raise ValueError("the directive must be: log_format NAME [escape=...] 'STRING' ...;")
     if "\n" in text:
         raise ValueError("a format with line breaks is not supported; quote each part, as in nginx's configuration")
-    return found["escape"] or "default", text
+    return match["escape"] or "default", text
 
 
 def _compiled(text: str, *, is_json: bool) -> tuple[list[str], str]:
-    """The names of the groups, and the expression."""
+    """Translate an nginx log format to a regular expression, and return (field names, expression)."""
     first, *rest = _VARIABLE.split(text)
     if not rest:
         raise ValueError("it has no variable such as $status; give the format itself, not its name")
@@ -149,7 +148,7 @@ def _compiled(text: str, *, is_json: bool) -> tuple[list[str], str]:
             shape = shape or _SHAPES_BEFORE_SPACE.get(name)
         elif not after and not is_last:
             shape = shape or _SHAPES_BEFORE_VARIABLE.get(name)
-            if shape is None:  # nothing tells where it ends, so the two are one field
+            if shape is None:  # the boundary between the two variables is unknown, so they form one field
                 joined = f"{name}_"
                 continue
         if shape is None and after.startswith('"'):
@@ -164,14 +163,15 @@ def _compiled(text: str, *, is_json: bool) -> tuple[list[str], str]:
 
 
 def _without_hex(text: str) -> str:
-    r"""nginx writes quotes, backslashes and bytes outside ASCII as \xNN. What is not UTF-8 stays escaped."""
+    r"""Decode nginx's `\xNN` escapes in a value. Bytes that are not valid UTF-8 stay escaped."""
     if "\\x" not in text:
         return text
-    data = _BYTE.sub(lambda found: bytes([int(found[1], 16)]), text.encode(errors="backslashreplace"))
+    data = _BYTE.sub(lambda escape: bytes([int(escape[1], 16)]), text.encode(errors="backslashreplace"))
     return data.decode(errors="backslashreplace")
 
 
 def _without_json(text: str) -> str:
+    """Decode the JSON escapes in a value, or return it unchanged if they are invalid."""
     try:
         return msgspec.json.decode(f'"{text}"', type=str) if "\\" in text else text
     except (ValueError, msgspec.DecodeError):

@@ -1,4 +1,4 @@
-"""A parser's result for a line, and the record value that is built from it."""
+"""Defines a parser's result for one log line, and builds the record value from it."""
 
 from __future__ import annotations
 
@@ -9,12 +9,13 @@ from moldau.connect.parsing.failures import raised_by_failure
 from moldau.connect.parsing.severity import stated_severity
 
 COMMON = frozenset(("timestamp", "severity", "message", "timestamp_missing"))
-# A piece of a line that Docker has cut has this field. Its message stays all of its text, which shows what was cut.
+# This field marks a piece of a line that Docker has split. Such a record keeps its whole text in `message`, so that the
+# place of the split stays visible.
 LAST_MARK = "partial_last"
 
 
 class ParsedLine(NamedTuple):
-    """A line's time in ms (None: it has none), severity (None: it does not say), text, and other fields."""
+    """A parsed log line. `timestamp` (in milliseconds) and `severity` are None if the line lacks them."""
 
     timestamp: int | None
     severity: str | None
@@ -27,20 +28,20 @@ LineParser = Callable[[str], ParsedLine | None]  # None: the line is of another 
 
 
 def renamed(fields: dict[str, Any], taken: Container[str]) -> dict[str, Any]:
-    """The fields, with underscores after each name that is taken."""
-    found: dict[str, Any] = {}
+    """Return the fields, with underscores appended to each name in `taken` until the name is unique."""
+    unique: dict[str, Any] = {}
     for name, value in fields.items():
         free = name
-        while free in taken or (free is not name and (free in fields or free in found)):
+        while free in taken or (free is not name and (free in fields or free in unique)):
             free += "_"
-        found[free] = value
-    return found
+        unique[free] = value
+    return unique
 
 
 def set_aside(fields: dict[str, Any], name: str) -> None:
-    """Copy a field to a free name with an underscore, before another value takes its name."""
+    """Copy a field to an unused name with an underscore, so that a new value can take its original name."""
     free = f"{name}_"
-    while free in fields:  # with more underscores, many such fields would take cubic time
+    while free in fields:  # append a number, because adding underscores would take cubic time for many fields
         free += str(len(fields))
     fields[free] = fields[name]
 
@@ -48,9 +49,10 @@ def set_aside(fields: dict[str, Any], name: str) -> None:
 def value_of(
     parsed: ParsedLine, own: Mapping[str, Any], read_ms: int, time_ms: int | None = None, severity: str | None = None
 ) -> dict[str, Any]:
-    """The common fields, the caller's `own`, then the parser's, which get a "_" suffix if their name is taken.
+    """Build a log record's value from the common fields, the source's fields `own`, and the parsed fields.
 
-    `time_ms` and `severity` are those of the line's envelope, such as a syslog header. The line's own come first.
+    A parsed field gets the suffix "_" if its name is taken. `time_ms` and `severity` come from the line's envelope,
+    such as a syslog header, and apply only if the line has none. Without any time, `read_ms` is used.
     """
     timestamp, stated, message, fields, is_severity_final = parsed
     if not (COMMON.isdisjoint(fields) and fields.keys().isdisjoint(own)):

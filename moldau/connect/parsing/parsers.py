@@ -1,4 +1,4 @@
-"""The parsers that need no settings: JSON lines, logfmt, the formats of common programs, and `auto`."""
+"""Provides the line parsers that need no settings, and `auto`, which detects each line's format."""
 
 from __future__ import annotations
 
@@ -17,14 +17,15 @@ from moldau.connect.parsing.timestamps import CTIME, ISO, TimestampParser
 from moldau.connect.parsing.web_logs import WebLogParser
 
 _TIMED = re.compile(rf"\[?(?:{ISO}|{CTIME.replace('?P<', '?P<c_')})\]?(?:[\s,|:]++|-(?!\w))*(?P<message>.*)", re.DOTALL)
-# After the seconds, a comma begins a column, unless it has as many digits as loggers write or a space follows them.
+# A comma after the seconds may begin a fraction or a CSV column. It is a fraction if it has 3, 6 or 9 digits, or if a
+# space follows the digits.
 _NUMBER_COLUMN = re.compile(r",(?:[0-9]++\.[0-9]|(?!(?:[0-9]{3}){1,3}\b)[0-9]++(?:,|$))")
 
 NAMES = ("auto", "json", "logfmt", "nginx", "apache", "syslog")
 
 
 class LineParsers:
-    """These parsers, for one time zone."""
+    """Creates the built-in line parsers, which share one timestamp parser."""
 
     def __init__(self, times: TimestampParser, common: CommonFields | None = None) -> None:
         self._times = times
@@ -36,7 +37,7 @@ class LineParsers:
         self._layouts = LayoutParser(times)
 
     def get(self, name: str) -> LineParser:
-        """The parser with one of NAMES."""
+        """Return the line parser with the given name, which also removes terminal colour codes."""
         parsers: Mapping[str, LineParser] = {
             "auto": self._auto,
             "json": self._json,
@@ -49,23 +50,24 @@ class LineParsers:
         return lambda line: parse(without_colours(line) if "\x1b" in line else line)
 
     def _auto(self, line: str) -> ParsedLine | None:
-        """The first format that matches."""
+        """Parse a line with the first known format that matches, or return None."""
         if line.startswith("{"):
             return self._json(line)
         if is_logfmt(line):
             return self._logfmt(line)
-        found = self._syslog.parse(line)
-        if found is not None and _is_surely_syslog(found, line):
-            return found
+        parsed = self._syslog.parse(line)
+        if parsed is not None and _is_surely_syslog(parsed, line):
+            return parsed
         return self._web.apache(line) or self._web.nginx(line) or self._timed(line) or self._layouts.parse(line)
 
     def _timed(self, line: str) -> ParsedLine | None:
-        found = _TIMED.fullmatch(line)
-        if found is None:
+        """Parse a line that begins with an ISO or ctime timestamp, or return None for any other line."""
+        match = _TIMED.fullmatch(line)
+        if match is None:
             return None
-        parts = {name.removeprefix("c_"): text for name, text in found.groupdict().items() if text is not None}
+        parts = {name.removeprefix("c_"): text for name, text in match.groupdict().items() if text is not None}
         message = parts.pop("message")
-        start = max(found.end("second"), found.end("c_second"))
+        start = max(match.end("second"), match.end("c_second"))
         if "fraction" in parts and _NUMBER_COLUMN.match(line, start):
             message = line[start + 1 :]
             del parts["fraction"]
@@ -73,11 +75,14 @@ class LineParsers:
         return None if timestamp is None else after_time(timestamp, message)
 
 
-def _is_surely_syslog(found: ParsedLine, line: str) -> bool:
-    """Other programs also write a time, and then a word with a colon."""
-    if "facility" in found.fields:  # it has a priority
+def _is_surely_syslog(parsed: ParsedLine, line: str) -> bool:
+    """Return whether a line that the syslog parser accepted really is syslog.
+
+    Other programs also write a time followed by a word and a colon.
+    """
+    if "facility" in parsed.fields:  # it has a priority
         return True
-    host, app = found.fields["host"], found.fields["app"]
+    host, app = parsed.fields["host"], parsed.fields["app"]
     if app is None or severity_of_level(host) is not None or (host is None and severity_of_level(app) is not None):
         return False
-    return host is not None or found.fields["pid"] is not None or not line[0].isdigit()
+    return host is not None or parsed.fields["pid"] is not None or not line[0].isdigit()

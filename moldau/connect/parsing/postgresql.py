@@ -13,7 +13,7 @@ _QUERY = re.compile(
 
 
 def query_fields(message: str) -> dict[str, Any]:
-    """Return `duration_ms` and `statement`, as far as a message of the level LOG has them."""
+    """Return the fields `duration_ms` and `statement` from a PostgreSQL LOG message, where present."""
     query = _QUERY.match(message)
     assert query is not None  # all parts are optional
     fields = {"duration_ms": query["duration"] and float(query["duration"]), "statement": query["statement"]}
@@ -21,7 +21,7 @@ def query_fields(message: str) -> dict[str, Any]:
 
 
 def query_fields_of_line(line: str) -> dict[str, Any]:
-    """Return these fields for a line of the text log, with any `log_line_prefix`."""
+    """Return `duration_ms` and `statement` from a line of PostgreSQL's text log, with any `log_line_prefix`."""
     prefix, _, message = line.partition(":  ")
     if prefix.endswith("STATEMENT"):
         return {"statement": message}

@@ -1,6 +1,7 @@
-"""Reads the time field that a parser keeps because it is finer than milliseconds.
+"""Recovers the sub-millisecond digits of a log record's time.
 
-The field is the line's own text, in any format and perhaps without a zone. Only `timestamp` says which instant it is.
+Parsers keep the original time field if it is finer than milliseconds. That text may have any format and no zone, so it
+supplies only the extra digits. The record's `timestamp` supplies the instant.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from datetime import UTC
 from moldau.connect.parsing.timestamps import TimestampParser
 
 _ZONE_STEP_MS, _ZONE_MAX_MS = 15 * 60_000, 14 * 3_600_000
-# The digits from the milliseconds on: of a number since 1970 in any unit, or after a time of day.
+# These capture the fraction of a second, from an epoch number in any unit or from a time of day.
 _EPOCH_FRACTION = re.compile(r"[0-9]{10}([0-9]{4,9})")
 _CLOCK_FRACTION = re.compile(r":[0-9]{2}[.,]([0-9]{4,9})")
 
@@ -24,20 +25,23 @@ def zone_offset_ms(local_ms: int, utc_ms: int) -> int | None:
 
 
 class PreciseTimes:
+    """Combines a log record's `timestamp` with the finer digits in its original time field."""
+
     def __init__(self) -> None:
         self._times = TimestampParser(UTC, lambda: time.time_ns() // 1_000_000)
 
     def instant(self, text: str, timestamp_ms: int | None) -> tuple[int, str] | None:
-        """Return the milliseconds since 1970 and the finer digits. None if `timestamp` was not read from this text.
+        """Return the epoch milliseconds of a time text, and its digits after the milliseconds.
 
-        Without `timestamp`, a text without a zone is in UTC.
+        Return None if the text has no such digits, or does not agree with `timestamp_ms`. If `timestamp_ms` is None, a
+        text without a zone is read as UTC.
         """
         fraction = _CLOCK_FRACTION.search(text) or _EPOCH_FRACTION.match(text.replace(".", "").replace(",", ""))
         if fraction is None:
             return None
-        millis, finer_digits, own_ms = int(fraction[1][:3]), fraction[1][3:], self._times.read(text)
+        millis, finer_digits, parsed_ms = int(fraction[1][:3]), fraction[1][3:], self._times.read(text)
         if timestamp_ms is None:
-            return None if own_ms is None else (own_ms, finer_digits)
-        if own_ms is None:  # the source has its own format
+            return None if parsed_ms is None else (parsed_ms, finer_digits)
+        if parsed_ms is None:  # the text has a custom format
             return (timestamp_ms, finer_digits) if millis == timestamp_ms % 1000 else None
-        return None if zone_offset_ms(own_ms, timestamp_ms) is None else (timestamp_ms, finer_digits)
+        return None if zone_offset_ms(parsed_ms, timestamp_ms) is None else (timestamp_ms, finer_digits)

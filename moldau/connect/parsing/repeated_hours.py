@@ -1,13 +1,14 @@
-"""When summer time ends, an hour of local times comes twice. The first matching rule decides which one a line means.
+"""Resolves local times in the hour that occurs twice when summer time ends.
 
-1. If the line's envelope, such as that of a container runtime, has a time in one of the two hours, that hour is meant.
-2. If the later instant is more than five minutes in the future, the first hour is meant.
-3. If the later instant is within a minute of the clock, and the file or sender is new or has paused for a second, the
-   second hour is meant.
-4. The first hour is meant until the times of the file or sender step back by more than five minutes.
+The first matching rule decides which occurrence a log line means:
 
-The last rule needs sorted lines. A task warns once if it uses that rule, and counts `ambiguous_times`. The file source
-stores the rule's state in its offsets, so it survives a restart. `Parse` tells senders apart by the record's key.
+1. If the line's envelope (such as a container runtime's) has a time in one of the two hours, that hour is used.
+2. If the second occurrence is more than five minutes in the future, the first is used.
+3. If the second occurrence is within a minute of now, it is used, provided that the origin is new or has paused.
+4. The first is used until the origin's times jump back by more than five minutes.
+
+An origin is a file or a sender. The last rule is a guess that needs ordered lines, so it causes a warning. The file
+source stores that rule's state in its offsets.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ logger = logging.getLogger("moldau.connect")
 
 _ORIGIN_FIELDS = ("file", "sender", "tag", "key")
 _ORIGINS_MAX = 16_384
-_DISORDER_MS = 300_000  # lines may be this far out of order, and a writer's clock this far ahead
+_DISORDER_MS = 300_000  # the tolerance for lines that are out of order, and for a writer's clock that is ahead
 _LIVE_MS = 60_000
 _PAUSE_MS = 1000
 _DAY_MS = 86_400_000
@@ -44,28 +45,34 @@ class _Previous(NamedTuple):
 
 
 class RepeatedHours:
-    """The caller sets `line` before it parses one. While that is None, a time is the first of the two."""
+    """Chooses between the two meanings of a local time at the end of summer time.
+
+    The caller sets `line` to a line's context before it parses the line. If `line` is None, the earlier time is chosen.
+    """
 
     def __init__(self) -> None:
-        self.counts: Counter[str] = Counter()  # the caller may set its task's
+        self.counts: Counter[str] = Counter()  # the caller may replace it with the task's counters
         # The fields that name the line's origin, the time of reading, and the time of its envelope.
         self.line: tuple[Mapping[str, Any], int, int | None] | None = None
-        self.count = 0  # of the times that had two meanings
-        self.previous: dict[str, _Previous] = {}  # by origin: its last time that had two meanings
-        self._guessed_line: object = None  # several formats may try one line
-        self._warned_ms = 0  # a time of the last hour that was warned of
+        self.count = 0  # the number of ambiguous times seen
+        self.previous: dict[str, _Previous] = {}  # the last ambiguous time of each file or sender
+        self._guessed_line: object = None  # avoids counting a line twice if several formats try it
+        self._warned_ms = 0  # the log time of the last warning
 
     def last_of(self, own: Mapping[str, Any]) -> int | None:
-        """Return the last time that was chosen for an origin, for `resume` after a restart."""
+        """Return the last time chosen for the file or sender in `own`, or None. `resume` takes it after a restart."""
         previous = self.previous.get(_origin(own))
         return None if previous is None else previous.time_ms
 
     def resume(self, own: Mapping[str, Any], time_ms: int) -> None:
-        """Continue the order of an origin's lines after this time."""
+        """Restore the last time that was chosen for the file or sender in `own` before a restart."""
         self.previous[_origin(own)] = _Previous(time_ms, 0)
 
     def choose(self, first_ms: int, second_ms: int) -> int:
-        """One of the two. It is the same each time, if several formats try a line."""
+        """Return which of two instants the current line's ambiguous local time means.
+
+        The result stays the same if several formats parse the same line.
+        """
         self.count += 1
         if self.line is None:
             return first_ms
@@ -93,17 +100,20 @@ class RepeatedHours:
 
 
 def _origin(own: Mapping[str, Any]) -> str:
+    """Return a key that identifies the file or sender of a line."""
     return repr([own.get(name) for name in _ORIGIN_FIELDS])
 
 
 def _is_before_second(first_ms: int, second_ms: int, read_ms: int) -> bool:
+    """Return whether a line was read before the second occurrence of its local time, but not before the first."""
     return first_ms <= read_ms + _DISORDER_MS < second_ms
 
 
 def _is_second(first_ms: int, second_ms: int, read_ms: int, previous: _Previous | None) -> bool:
+    """Return whether an ambiguous local time means its second occurrence, judging by clock and line order."""
     if _is_before_second(first_ms, second_ms, read_ms):
         return False
-    # A backlog of the first hour also passes the clock's time, but without a pause.
+    # A backlog from the first hour can also match the current time, but its lines are read without a pause.
     if abs(read_ms - second_ms) <= _LIVE_MS and (previous is None or read_ms - previous.read_ms >= _PAUSE_MS):
         return True
     return previous is not None and first_ms < previous.time_ms - _DISORDER_MS <= second_ms

@@ -1,4 +1,4 @@
-"""The settings of parsers, which the file source, the listeners and the Parse transform share."""
+"""Declares the parser settings of log sources and the Parse transform, and builds parsers from them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from moldau.connect.patterns import timeout_setting
 from moldau.connect.settings import BadSettings, Setting, checking, declared
 
 NAMES = (*parsers.NAMES, "regex", "grok", "csv")
-# The parsers that the settings with each prefix apply to. The first prefix that fits counts.
+# For each prefix of a setting's name, the parsers that use such settings. The first matching prefix wins.
 _APPLIES_TO = {
     **dict.fromkeys(("parser.regex.timeout.ms", "parser.regex.syntax"), ("regex", "grok")),
     **dict.fromkeys(("parser.timestamp.", "parser.level."), ("auto", "json", "logfmt", "regex", "grok", "csv")),
@@ -33,7 +33,10 @@ _APPLIES_TO = {
 
 
 class ParserSettings:
-    """A mixin for a connector or a transform. Add `parser_problems` to those of its own check."""
+    """A mixin that adds the parser settings to a connector or transform.
+
+    The class that uses it must call `parser_problems` when it checks its settings.
+    """
 
     settings: Mapping[str, Any]
     has_header_lines: ClassVar[bool] = False  # whether it passes each file's first lines to `with_header`
@@ -120,7 +123,7 @@ class ParserSettings:
     later_removed: Collection[str] = ()  # the fields that transforms drop or mask by name
 
     def parser_problems(self) -> dict[str, str]:
-        """What is wrong with these settings, by name."""
+        """Validate the parser settings, and return an error message for each invalid setting."""
         problems = {}
         for name, setting in declared(ParserSettings).items():
             users = next((users for prefix, users in _APPLIES_TO.items() if name.startswith(prefix)), None)
@@ -141,30 +144,30 @@ class ParserSettings:
         return problems
 
     def grok_patterns(self) -> dict[str, str]:
-        """The named patterns of grok, with the user's own. Raises BadSettings."""
+        """Return grok's built-in and user-defined named patterns. Raise BadSettings for an invalid definition."""
         return grok_definitions(_lines(self.parser_definitions))
 
     def timestamp_parser(self, counts: Counter[str]) -> TimestampParser:
-        """A parser of times in `timezone`."""
+        """Return a new timestamp parser for the configured time zone and year."""
         times = TimestampParser(None if self.timezone is None else ZoneInfo(self.timezone), _now_ms, self.parser_year)
         times.repeated_hours.counts = counts
         return times
 
     def value_parser(self, counts: Counter[str]) -> ValueParser:
-        """A new parser, for one thread. Without the setting `parser`, each line is just the message."""
+        """Return a new parser for use by one thread. If `parser` is not set, each line becomes the message."""
         times = self.timestamp_parser(counts)
         parser = self._value_parser(times, counts)
         parser.repeated_hours = times.repeated_hours
         return parser
 
     def _value_parser(self, times: TimestampParser, counts: Counter[str]) -> ValueParser:
-        """Raises BadSettings."""
+        """Build the parser that the setting `parser` selects. Raise BadSettings if its settings are invalid."""
         if self.parser is None:
             return ValueParser(None, counts)
         if self.parser == "nginx" and self.parser_log_format is not None:
             with checking("parser.nginx.log_format"):
-                own = NginxFormat(self.parser_log_format, times)
-            return ValueParser(own.parse, counts)
+                log_format = NginxFormat(self.parser_log_format, times)
+            return ValueParser(log_format.parse, counts)
         formats = self.parser_time_format
         with checking("parser.timestamp.format"):
             read_time = None if formats is None else time_reader(formats, times)
@@ -183,6 +186,7 @@ class ParserSettings:
         return ValueParser(parse, counts, batches=batches)
 
     def _parser_expressions(self) -> list[Expression]:
+        """Compile the configured regular expressions or grok patterns. Raise BadSettings if one is invalid."""
         limit_ms, syntax = self.parser_timeout_ms, self.parser_syntax
         if self.parser == "regex":
             sources = [("parser.regex", self.parser_regex or "")]

@@ -1,13 +1,16 @@
-"""A line of any layout gets its severity if the level comes before the message.
+"""Determines the severity of a log line in any layout, and maps log levels to severities.
 
-That covers the defaults of Laravel (`production.ERROR:`), Celery (`ERROR/MainProcess`), Envoy (`[17][error]`), ASP.NET
-(`fail:`), Serilog (`[FTL]`), logrus (`ERRO[0007]`), slog (`ERROR+2`), Telegraf (`E!`) and others.
+The evidence is tried in this order:
 
-Implementation:
-A severity comes from, in this order: a syslog priority (<11>), a level word before the message ("ERROR", "[error]",
-"error:"), a field named level, the status of an access log. Records get only that (`stated_severity`). The quickstart's
-summary is an estimate, so it also takes doubtful levels and prose such as "failed" (`severity_of`).
-A few microseconds a line, so: literal prefixes, anchors and dictionaries.
+1. A syslog priority, such as `<11>`.
+2. A level before the message, such as `ERROR`, `[error]` or `error:`.
+3. A field named `level`.
+4. The HTTP status of an access log line.
+
+Records get their severity from `stated_severity`, which uses only this evidence. The quickstart's summary is an
+estimate, so it calls `severity_of`, which also accepts doubtful levels and words such as "failed".
+
+A line may take only a few microseconds, so the code relies on literal prefixes, anchored patterns and dictionaries.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ import re
 CRITICAL, ERROR, WARNING, INFO, DEBUG, PLAIN = "critical", "error", "warning", "info", "debug", "plain"
 SEVERITIES = (CRITICAL, ERROR, WARNING, INFO, DEBUG, PLAIN)
 
-# How far into a line a level may be.
+# A level is looked for only in this many bytes at the start of a line.
 _LEVEL_WITHIN = 160
 
 _PRIORITY = re.compile(rb"<(0?\d\d?|1[0-8]\d|19[01])>")
@@ -72,7 +75,7 @@ _SHORT_LEVELS = {
     }.items()
     for word in words.split()
 }
-# What single programs write first, or after their time: .NET's console, PHP, Telegraf, npm and Go's slog.
+# The level markers of .NET's console, PHP, Telegraf, npm and Go's slog. They begin the line or follow its time.
 _OWN_MARK = re.compile(
     rb"(?:\[?[0-9][^\s\]]{4,34}+(?: [0-9][^\s\]]{4,20}+(?: [\w/+:-]{1,40}+(?=\]))?)?\]? )?"
     rb"(?:(fail|crit|dbug|trce): [\w.+`-]{1,200}+\[-?[0-9]|PHP ([A-Z][a-z]++(?: fatal)?(?: error)?): "
@@ -115,16 +118,20 @@ _SEPARATED = bytes.maketrans(_AROUND + b"/", b" " * (len(_AROUND) + 1))
 
 
 def stated_severity(line: bytes) -> str:
-    """One of SEVERITIES; `plain` unless the line has a level of its own."""
+    """Return the severity that a line states explicitly, or `plain` if it states none."""
     return _severity(line, guess=False)
 
 
 def severity_of(line: bytes) -> str:
-    """One of SEVERITIES; a line without a level is judged by its words."""
+    """Return a line's severity, guessing from words such as "failed" if the line has no level."""
     return _severity(line, guess=True)
 
 
 def _severity(line: bytes, *, guess: bool) -> str:
+    """Return a line's severity from its syslog priority, level word, level field or HTTP status.
+
+    With `guess`, weaker evidence such as the word "failed" also counts. Without any evidence, return `plain`.
+    """
     if line[:1] == b"<" and (priority := _PRIORITY.match(line)) is not None:
         return _BY_PRIORITY[int(priority[1]) & 7]
     if b"\x1b" in line:
@@ -134,7 +141,7 @@ def _severity(line: bytes, *, guess: bool) -> str:
         return _GLOG[head[:1]]
     if (mark := _OWN_MARK.match(head)) is not None and (level := _OWN_MARKS.get(mark[mark.lastindex or 0])):
         return level
-    # Most lines hold none of the words, and this finds out at a fifth of the cost.
+    # Most lines have no level word. This test detects that at a fifth of the cost of the full search.
     tokens = [] if _ANY.isdisjoint(head.translate(_SEPARATED).split()) else head.split()
     if tokens and (level := _leading_level(tokens, head, guess=guess)) is not None:
         return level
@@ -150,12 +157,15 @@ def _severity(line: bytes, *, guess: bool) -> str:
 
 
 def without_colours(line: str) -> str:
-    """The line without a terminal's colour codes."""
+    """Return a line without terminal colour codes."""
     return _COLOUR.sub("", line)
 
 
 def _leading_level(tokens: list[bytes], head: bytes, *, guess: bool) -> str | None:
-    """A level among the fields before the message, which is taken to begin with two ordinary words in a row."""
+    """Return the severity of a level word that comes before a line's message, or None.
+
+    The message is assumed to begin at the first two consecutive ordinary words.
+    """
     words = in_a_row = 0
     for number, token in enumerate(tokens):
         if token in (b"-", b"|") and in_a_row <= 2:  # between fields: my app - INFO - text
@@ -183,7 +193,7 @@ def _leading_level(tokens: list[bytes], head: bytes, *, guess: bool) -> str | No
 
 
 def _is_in_sentence(tokens: list[bytes], number: int, head: bytes, *, after_word: bool) -> bool:
-    """Whether a level's name reads as part of the message: "Error handling is on", "got ERROR from the peer"."""
+    """Return whether the level word at `tokens[number]` is part of a sentence, as in "Error handling is on"."""
     token, following = tokens[number], b"".join(tokens[number + 1 : number + 2])
     if not token.isalpha():
         return False
@@ -193,6 +203,7 @@ def _is_in_sentence(tokens: list[bytes], number: int, head: bytes, *, after_word
 
 
 def _by_prose(tokens: list[bytes]) -> str:
+    """Guess a severity from words such as "failed", ignoring negations such as "no errors"."""
     words = [token.strip(_BRACKETS + b",;.!").lower() for token in tokens]
     for number, word in enumerate(words):
         is_none = (number and words[number - 1] in _NONE) or words[number + 1 : number + 2] in ([b"0"], [b"none"])
@@ -202,7 +213,7 @@ def _by_prose(tokens: list[bytes]) -> str:
     return PLAIN
 
 
-# Numeric levels: journald and GELF as in syslog, pino and bunyan in tens.
+# Numeric levels: journald and GELF use syslog's 0 to 7; pino and bunyan use 10 to 60.
 _NUMBERS = {str(number): severity for number, severity in enumerate(_BY_PRIORITY)} | {
     "10": DEBUG,
     "20": DEBUG,
@@ -218,12 +229,12 @@ _NAMES = {word.decode(): severity for word, severity in (_LEVELS | _SHORT_LEVELS
     "config": INFO,
 }
 _BY_LEVEL = _NUMBERS | _NAMES | {name.upper(): severity for name, severity in _NAMES.items()}
-# Go's slog writes a level between its four with the distance from one of them.
+# Go's slog writes a custom level as a standard level plus an offset, such as ERROR+2.
 _BETWEEN_LEVELS = re.compile(r"(debug|info|warn|error)[+-][0-9]{1,3}")
 
 
 def severity_of_level(level: object) -> str | None:
-    """The severity of a level such as "WARN", "Error" or 30; None if it is not a level."""
+    """Return the severity for a level such as "WARN", "Error" or 30, or None if it is not a level."""
     text = str(level)
     if severity := _BY_LEVEL.get(text):
         return severity
@@ -233,16 +244,17 @@ def severity_of_level(level: object) -> str | None:
 
 
 def severity_of_priority(priority: int) -> str:
-    """The severity of a syslog priority, from its lowest three bits."""
+    """Return the severity that the lowest three bits of a syslog priority encode."""
     return _BY_PRIORITY[priority & 7]
 
 
 def severity_of_otlp_number(number: object) -> str | None:
-    """The severity of OpenTelemetry's SeverityNumber; None unless it is from 1 to 24."""
+    """Return the severity for an OpenTelemetry SeverityNumber, or None if it is not from 1 to 24."""
     if type(number) is not int or not 1 <= number <= 24:
         return None
     return (DEBUG, DEBUG, INFO, WARNING, ERROR, CRITICAL)[(number - 1) // 4]
 
 
 def severity_of_status(status: str) -> str:
+    """Return the severity for an HTTP status: `error` for 5xx, `warning` for 4xx, and `info` below that."""
     return ERROR if status >= "5" else WARNING if status >= "4" else INFO

@@ -1,9 +1,4 @@
-"""`syslog` reads RFC 5424, RFC 3164, and the files of syslog daemons, which have no priority.
-
-A repeated parameter has its last value, and `NAME_all` has all its values. `empty_elements` has the ids of elements
-without parameters. Text before a colon is the `app` only if it looks like a program's name, so a JSON message stays
-whole.
-"""
+"""Parses syslog lines: RFC 5424, RFC 3164, and the files of syslog daemons, which omit the priority."""
 
 from __future__ import annotations
 
@@ -18,10 +13,11 @@ _ELEMENT = r'\[(?:[^"\]]++|"(?:[^"\\]++|\\.)*")*\]'
 _RFC_5424 = re.compile(
     rf"<(\d{{1,3}})>1 (\S+) (\S+) (\S+) (\S+) (\S+) (-|(?:{_ELEMENT})+)(?: (?:\ufeff)?(.*))?", re.DOTALL
 )
-# An element's id is repeated in the name of each field, so it is bounded. The last choice skips a word only once.
+# An element's id is limited in length, because it is repeated in each field name. The last alternative consumes a stray
+# word whole, so that it is not scanned again.
 _PARAMETER = re.compile(r'\[(\S[^\s\]]{0,127}+)[^\s\]]*+|([^\s="\]]++)="((?:[^"\\]++|\\.)*)"|[^\s="\]]++')
-# The tag is optional, so the text up to a colon is one only if it looks like a program's name. It is not the start of
-# JSON, XML, a pair, a URL, an address or a time.
+# The tag is optional, so text before a colon counts as a tag only if it looks like a program's name. This excludes the
+# start of JSON, XML, a pair, a URL, an address or a time.
 TAG = r"""(?![0-9.]++:[0-9]|\w++://)([^\s\[:"'{}<>=,;|]++)"""
 _RFC_3164 = re.compile(
     r"(?:<(\d{1,3})>)?(\w{3} [ \d]?\d \d\d:\d\d:\d\d(?:[.,]\d{1,9})?|\d{4}-\d\d-\d\dT\S+) "
@@ -38,11 +34,11 @@ class SyslogParser:
         self._time = times.read
 
     def parse(self, line: str) -> ParsedLine | None:
-        """Parse a line in either RFC's format."""
-        found = _RFC_3164.fullmatch(line)
-        if found is None:
+        """Parse a line in the format of RFC 3164 or RFC 5424, or return None if it has neither."""
+        match = _RFC_3164.fullmatch(line)
+        if match is None:
             return self._rfc_5424(line)
-        priority, time, host, app, pid, text = found.groups()
+        priority, time, host, app, pid, text = match.groups()
         timestamp = self._time(time)
         if (
             timestamp is None
@@ -54,10 +50,15 @@ class SyslogParser:
         return ParsedLine(timestamp, _severity(priority, fields), text, fields)
 
     def _rfc_5424(self, line: str) -> ParsedLine | None:
-        found = _RFC_5424.fullmatch(line)
-        if found is None:
+        """Parse an RFC 5424 syslog line, or return None if it has another format.
+
+        Each parameter of structured data becomes a field `ELEMENT.NAME`. If it is repeated, `ELEMENT.NAME_all` lists
+        all its values.
+        """
+        match = _RFC_5424.fullmatch(line)
+        if match is None:
             return None
-        priority, time, host, app, pid, message_id, data, text = found.groups()
+        priority, time, host, app, pid, message_id, data, text = match.groups()
         fields: dict[str, Any] = {
             name: None if value == "-" else value
             for name, value in (("host", host), ("app", app), ("pid", pid), ("msgid", message_id))
@@ -80,7 +81,7 @@ class SyslogParser:
 
 
 def _severity(priority: str | None, fields: dict[str, Any]) -> str | None:
-    """The priority's severity. Adds its facility to `fields`."""
+    """Return the severity of a syslog priority, if there is one, and add its facility to `fields`."""
     if priority is None:
         return None
     fields["facility"] = int(priority) >> 3

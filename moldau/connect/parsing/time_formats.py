@@ -1,17 +1,7 @@
-"""`parser.timestamp.format` takes a strftime pattern, a Java pattern, or a unit since 1970.
+"""Parses times in a user's format: a strftime pattern, a Java pattern, or an epoch unit such as UNIX_MS.
 
-- A pattern with `%` may have `%Y %y %m %b %B %d %e %j %a %A %H %I %p %M %S %f %z %Z %F %T %R %D`. `%L` and `%N` mean
-  `%f`.
-- A Java pattern may have `yyyy yy MM MMM dd DDD EEE HH hh a mm ss SSS z Z X x VV` and `'text'`. Unlike in
-  `SimpleDateFormat`, `S` is a fraction of a second, and an invalid date is not read.
-- `UNIX`, `UNIX_MS`, `UNIX_US` and `UNIX_NS` read a number with an optional fraction. `ISO8601` means the default forms.
-
-Names of months and days are English. A year of two digits is 20xx, and the time is not read if it is then more than a
-day in the future. `auto` reads such years only in the layouts of Spark and HDFS, where the year comes first.
-
-Implementation:
-Both kinds of pattern become one regular expression. `strptime` depends on the locale, and Java's SimpleDateFormat reads
-30 February as a day in March and a missing year as 1970. Here a time is right, or not read at all.
+Both kinds of pattern are translated to a regular expression. `strptime` is not used, because it depends on the locale.
+Parsing is stricter than in Java's SimpleDateFormat: 30 February is rejected, and a missing year does not become 1970.
 """
 
 from __future__ import annotations
@@ -28,7 +18,7 @@ TimeReader = Callable[[str], int | None]
 _NANOSECONDS = {"UNIX": 10**9, "%s": 10**9, "UNIX_MS": 10**6, "UNIX_US": 10**3, "UNIX_NS": 1}
 
 _ZONE = rf"(?P<zone>(?:UTC|GMT)?[+-]\d\d(?::?[0-5]\d)?|[A-Z][a-z]{{1,15}}/[\w/+-]{{1,60}}|{'|'.join(NAMED_ZONES)})"
-# By strftime's letter. A number has one digit only if no digit can follow it.
+# The pattern for each strftime letter. A number matches a single digit only if no second digit follows.
 _PARTS = {
     "Y": r"(?P<year>\d{4})",
     "y": r"(?P<year>\d\d)",
@@ -53,14 +43,18 @@ _JAVA = re.compile(r"(?P<field>([a-zA-Z])\2*)|''|'(?P<quoted>(?:[^']|'')+)'|(?P<
 
 
 def time_reader(formats: str, times: TimestampParser) -> TimeReader:
-    """A reader that tries the format on each line of `formats`. Raises ValueError."""
+    """Return a function that parses a time to epoch milliseconds, trying each format in turn.
+
+    `formats` has one format per line. Raise ValueError if a format is invalid.
+    """
     readers = [_reader(line.strip(), times) for line in formats.splitlines() if line.strip()]
     if not readers:
         raise ValueError("must not be empty")
-    return lambda text: next((found for read in readers if (found := read(text.strip())) is not None), None)
+    return lambda text: next((time_ms for read in readers if (time_ms := read(text.strip())) is not None), None)
 
 
 def _reader(form: str, times: TimestampParser) -> TimeReader:
+    """Return a function that parses times in one format. Raise ValueError if the format is invalid."""
     if form in _NANOSECONDS:
         return partial(since_1970, unit_ns=_NANOSECONDS[form])
     if form == "ISO8601":
@@ -81,7 +75,8 @@ def _reader(form: str, times: TimestampParser) -> TimeReader:
 
 
 def _strftime_parts(form: str) -> Iterator[str]:
-    for token in _STRFTIME.finditer(re.sub("%.", lambda found: _STRFTIME_SHORTHANDS.get(found[0], found[0]), form)):
+    """Yield a regular expression for each part of a strftime pattern."""
+    for token in _STRFTIME.finditer(re.sub("%.", lambda code: _STRFTIME_SHORTHANDS.get(code[0], code[0]), form)):
         letter = token[1]
         if letter is None or letter == "%":
             yield re.escape(letter or token[0])
@@ -92,6 +87,7 @@ def _strftime_parts(form: str) -> Iterator[str]:
 
 
 def _java_parts(form: str) -> Iterator[str]:
+    """Yield a regular expression for each part of a Java date pattern."""
     for token in _JAVA.finditer(form):
         field = token["field"]
         if token[0] == "'":
@@ -106,10 +102,11 @@ def _java_parts(form: str) -> Iterator[str]:
 
 
 def _read(pattern: re.Pattern[str], times: TimestampParser, text: str) -> int | None:
-    found = pattern.fullmatch(text)
-    if found is None:
+    """Parse a time with a compiled format, and return epoch milliseconds, or None if it is invalid."""
+    match = pattern.fullmatch(text)
+    if match is None:
         return None
-    part = found.groupdict().get
+    part = match.groupdict().get
     year, month, day = part("year"), part("month", ""), part("day", "")
     if day_of_year := part("day_of_year"):
         try:

@@ -1,13 +1,11 @@
-"""Without a format, times in these forms are parsed into milliseconds since 1970.
+"""Parses the common timestamp formats of logs into epoch milliseconds.
 
     2026-11-24T14:49:01.123Z      2026-11-24 14:49:01,123
     2026/11/24 14:49:01           2026-11-24 14:49:01 +0100
     24/Nov/2026:14:49:01 +0000    Tue Nov 24 14:49:01.123456 2026    Nov 24 14:49:01
 
-- A number is seconds, milliseconds, microseconds or nanoseconds since 1970. It may have a fraction and an exponent.
-- The ticks of .NET and of Windows (FILETIME) are read as UTC, for the years 2000 to 2099.
-- A time without a year gets `parser.year`, or else the latest year that puts it at most a day in the future.
-- A time without a zone is in `timezone`. An ambiguous zone name (`CST`, `IST`, `BST`) needs a `timezone` that uses it.
+A plain number is an epoch time, whose unit is inferred from its length. The ticks of .NET and Windows are recognized
+too.
 """
 
 from __future__ import annotations
@@ -23,7 +21,8 @@ from moldau.connect.parsing.repeated_hours import RepeatedHours, RepeatedMinute
 _DAY_MS = 86_400_000
 _MONTH_NAMES = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec"
 MONTHS = {name: number for number, name in enumerate(_MONTH_NAMES.split(), 1)}
-# Abbreviations in minutes east of UTC. None: ambiguous or rare, so only the configured zone can settle it.
+# Zone abbreviations, with their offset in minutes east of UTC. None marks an ambiguous or rare abbreviation, which is
+# accepted only if the configured zone uses it.
 NAMED_ZONES: dict[str, int | None] = {
     name: minutes
     for minutes, names in {
@@ -41,7 +40,8 @@ _CLOCK = (
 )
 _REGION = r"(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific|Etc)(?:/[A-Z][\w+-]{1,30}){1,2}"
 _OFFSET = r"[+-](?:0\d|1[0-4]):?(?:00|15|30|45)"
-# After a space, "-15" is more likely the start of the message, unless nothing or PostgreSQL's "[pid]" or level follows.
+# After a space, "-15" is more likely the start of the message. It counts as a zone only at the end of the time, or
+# before PostgreSQL's "[pid]" or level.
 _ZONE = (
     rf"(?:\s?(?P<zone>(?<!\s)[+-]\d\d(?::?\d\d)?|{_OFFSET}|[+-]\d\d(?=$|\]| \[| (?:LOG|INFO|WARN|ERROR|FATAL|DEBUG))"
     rf"|(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?|{_REGION}|{'|'.join(NAMED_ZONES)})(?!\w))?"
@@ -54,7 +54,7 @@ _YEAR = r"(?: (?P<year>(?:19|20)\d\d)(?!\w))?"
 CTIME = rf"(?:[A-Z][a-z]{{2}} )?(?P<day>[A-Z][a-z]{{2}} [ \d]?\d) {_CLOCK}{_ZONE}{_YEAR}"
 _FORMATS = tuple(map(re.compile, (ISO, ACCESS, CTIME)))
 _NUMBER = re.compile(r"([0-9]{1,21})(?:[.,]([0-9]*+))?(?:[eE]\+?([0-9]{1,2}))?")
-# The nanoseconds in a unit, by the digits of a number since 1970. That covers the years from 1973 to 2286.
+# The unit of an epoch time in nanoseconds, by its number of digits. This covers the years from 1973 to 2286.
 _UNITS_NS = {
     digits: unit for most, unit in ((10, 10**9), (13, 10**6), (16, 10**3), (19, 1)) for digits in (most - 1, most)
 }
@@ -66,7 +66,10 @@ _LEADING_EPOCH = re.compile(r"(?:type=\w+ msg=audit\()?(1\d{9}\.\d{3})")  # audi
 
 
 class TimestampParser:
-    """Parses timestamps. Those without a year get `year`, or else one from `now_ms`."""
+    """Parses timestamps into epoch milliseconds.
+
+    A time without a zone is in `zone`. A time without a year gets `year`, or else the most recent year that fits.
+    """
 
     def __init__(self, zone: tzinfo | None, now_ms: Callable[[], int], year: int | None = None) -> None:
         self._given_year = None if year is None else str(year)
@@ -78,28 +81,28 @@ class TimestampParser:
         self._year = lru_cache(2)(lambda day: datetime.fromtimestamp(day * _DAY_MS / 1000, UTC).year)
 
     def read(self, text: str) -> int | None:
-        """None if `text` is not a timestamp."""
+        """Parse a timestamp in any known format to epoch milliseconds, or return None if that fails."""
         if ":" not in text:
             return since_1970(text)
-        found = self._last.fullmatch(text)
-        if found is None:
+        match = self._last.fullmatch(text)
+        if match is None:
             for form in _FORMATS:
-                found = form.fullmatch(text)
-                if found is not None:
+                match = form.fullmatch(text)
+                if match is not None:
                     self._last = form
                     break
             else:
                 return None
-        return self.of(**found.groupdict())
+        return self.of(**match.groupdict())
 
     def find(self, line: str) -> int | None:
-        """The first timestamp in a line of any format; None if it has none, or an invalid one."""
-        found = _FORMATS[0].match(line)
-        if found is None and ":" in line:
+        """Return the first timestamp in a line as epoch milliseconds, or None if it is missing or invalid."""
+        match = _FORMATS[0].match(line)
+        if match is None and ":" in line:
             if (epoch := _LEADING_EPOCH.match(line)) is not None:
                 return since_1970(epoch[1])
-            found = min(filter(None, (form.search(line) for form in _FORMATS)), key=re.Match.start, default=None)
-        return None if found is None else self.of(**found.groupdict())
+            match = min(filter(None, (form.search(line) for form in _FORMATS)), key=re.Match.start, default=None)
+        return None if match is None else self.of(**match.groupdict())
 
     def of(
         self,
@@ -111,7 +114,10 @@ class TimestampParser:
         year: str | None = None,
         half: str | None = None,
     ) -> int | None:
-        """The time from the formats' named groups; None if it is invalid, such as 2026-13-45."""
+        """Return the epoch milliseconds for the matched parts of a timestamp, or None if they are invalid.
+
+        `day` is the date as written, `clock` has the hour and minute, and `half` is AM or PM.
+        """
         try:
             if half is not None and int(clock[:-3]) <= 12:
                 clock = f"{int(clock[:-3]) % 12 + (12 if half[0] in 'Pp' else 0)}{clock[-3:]}"
@@ -129,25 +135,33 @@ class TimestampParser:
         return time_ms
 
     def of_parts(self, year: str | None, month: int, day: str, clock: str, *more: str | None) -> int | None:
-        """`of` for a date in numbers. A year of two digits is in this century, and must not be in the future."""
+        """Return the epoch milliseconds for a date that is given as year, month and day, or None if it is invalid.
+
+        `more` has the remaining arguments of `of`. A two-digit year means 20xx, and the time may then be at most a day
+        in the future.
+        """
         if not 1 <= month <= 12:
             return None
         if year is None:
             return self.of(f"{_MONTH_NAMES[4 * month - 4 : 4 * month]:4}{day}", clock, *more)
-        found = self.of(f"{year if len(year) == 4 else '20' + year}-{month:02}-{day}", clock, *more)
-        return None if len(year) < 4 and found is not None and found > self._now_ms() + _DAY_MS else found
+        time_ms = self.of(f"{year if len(year) == 4 else '20' + year}-{month:02}-{day}", clock, *more)
+        return None if len(year) < 4 and time_ms is not None and time_ms > self._now_ms() + _DAY_MS else time_ms
 
     def _latest(self, day: str, clock: str, zone: str | None) -> int:
-        """With a day of grace for clocks that differ."""
+        """Return the epoch milliseconds for a date without a year, using the most recent year that fits.
+
+        The result may be up to a day in the future, to allow for clock differences.
+        """
         now_ms = self._now_ms()
         year = self._year((now_ms + _DAY_MS) // _DAY_MS)
         try:
-            found = self._minute(day, clock, zone, str(year))
+            time_ms = self._minute(day, clock, zone, str(year))
         except ValueError:  # 29 February
-            found = now_ms + 2 * _DAY_MS
-        return found if found <= now_ms + _DAY_MS else self._minute(day, clock, zone, str(year - 1))
+            time_ms = now_ms + 2 * _DAY_MS
+        return time_ms if time_ms <= now_ms + _DAY_MS else self._minute(day, clock, zone, str(year - 1))
 
     def _minute_of(self, day: str, clock: str, zone: str | None, year: str | None) -> int:
+        """Return the epoch milliseconds at the start of a minute, as a `RepeatedMinute` if it occurs twice."""
         if year is not None:
             date = int(year), MONTHS[day[:3]], int(day[4:])
         elif day[2] == "/":
@@ -166,13 +180,16 @@ class TimestampParser:
 
 
 def _in_zone(moment: datetime, zone: str) -> datetime:
-    """Raises ValueError for an ambiguous abbreviation that is not the configured zone's."""
+    """Return a time in the zone that a region name, an abbreviation or an offset describes.
+
+    Raise ValueError for an ambiguous abbreviation that the time's current zone does not use.
+    """
     if "/" in zone:
         return moment.replace(tzinfo=ZoneInfo(zone))
     if zone in NAMED_ZONES:
-        for each in (moment, moment.replace(fold=1)):
-            if zone == (each if each.tzinfo else each.astimezone()).tzname():
-                return each
+        for candidate in (moment, moment.replace(fold=1)):
+            if zone == (candidate if candidate.tzinfo else candidate.astimezone()).tzname():
+                return candidate
         minutes = NAMED_ZONES[zone]
         if minutes is None:
             raise ValueError(zone)
@@ -185,12 +202,15 @@ def _in_zone(moment: datetime, zone: str) -> datetime:
 
 
 def has_zone(text: str) -> bool:
-    """Whether the text is a date and a time with a zone."""
+    """Return whether a text is a timestamp that includes a time zone."""
     return any((parts := form.fullmatch(text)) is not None and parts["zone"] is not None for form in _FORMATS)
 
 
 def since_1970(text: str, unit_ns: int | None = None) -> int | None:
-    """Milliseconds from a number with an optional fraction and exponent. By default its size tells the unit."""
+    """Convert an epoch number to milliseconds, or return None if the text is not such a number.
+
+    `unit_ns` is the number's unit in nanoseconds. By default, the unit is inferred from the number of digits.
+    """
     if len(text) == 13 and unit_ns is None and text.isdecimal():  # the most common form
         return int(text)
     number = _NUMBER.fullmatch(text)

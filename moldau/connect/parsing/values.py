@@ -1,10 +1,7 @@
-"""A parsed value has `timestamp`, `severity` and `message`, then the source's own fields, and then the parser's.
+"""Applies a line parser to texts, and turns the results into record values.
 
-- A line without a time gets the time of its container runtime or syslog header. Without those, it gets the time of
-  reading and `timestamp_missing: true`. Other records do not have that field.
-- `severity` is the line's log level, or `error` for a crash or a status of 500. Words such as "failed" are ignored.
-- The further lines of a multiline record are appended to `message`.
-- Colour codes are removed, except in CSV and with a `log_format`.
+A value has `timestamp`, `severity` and `message`, then the source's own fields, and then the parsed fields. A log line
+that cannot be parsed is counted, and becomes the message.
 """
 
 from __future__ import annotations
@@ -28,12 +25,15 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _SMALLEST_BATCH = 8  # for fewer lines, the fast path costs more than it saves
-_SKIPPED_BATCHES = 20  # after the fast path found no line of its format
+_SKIPPED_BATCHES = 20  # batches that bypass the fast path after it has matched no line
 _ENCODER = msgspec.json.Encoder()
 
 
 class ValueParser:
-    """A line parser and its counters, for one thread. `own` are the caller's fields, such as {"file": path}."""
+    """Turns log lines into record values with a line parser, and counts failures. It is not thread-safe.
+
+    The argument `own` has the fields that the source adds, such as {"file": path}.
+    """
 
     needs_header = False  # whether each file needs its own parser, from `CsvValueParser.with_header`
 
@@ -46,11 +46,12 @@ class ValueParser:
         takes_record: Callable[[str], bool] = lambda _: False,
         batches: AccessBatches | None = None,
     ) -> None:
-        """`spans_lines`: whether a text is parsed as a whole if its first line has another format.
+        """Wrap the line parser `parse`, which normally sees only the first line of a multiline text.
 
-        `takes_record`: whether `parse` itself deals with a text of several lines, given the first of them.
+        If `takes_record(first_line)` is true, the parser gets the whole text instead. With `spans_lines`, it gets the
+        whole text after it has failed on the first line.
         """
-        self.repeated_hours = RepeatedHours()  # to be replaced by those of the times that `parse` reads
+        self.repeated_hours = RepeatedHours()  # the caller replaces it with the timestamp parser's instance
         self._parse = parse
         self._counts = counts
         self._spans_lines = spans_lines
@@ -60,43 +61,49 @@ class ValueParser:
         self._warnings = LogLimiter(logger)
 
     def without_blanks(self, texts: Sequence[str]) -> Sequence[str]:
-        """The texts of a file that become records. In a log, a blank line is a line like any other."""
+        """Return the texts that should become records. Logs keep their blank lines, but subclasses drop them."""
         return texts
 
     def parse(self, text: str) -> ParsedLine | None:
-        """Parse the first line, and add the others to its message. None, and counted, if it has another format."""
+        """Parse a text's first line, and append its further lines to the message.
+
+        If the text does not have the parser's format, count it and return None.
+        """
         if self._parse is None:
             return ParsedLine(None, None, text, {})
         first, line_feed, more = text.partition("\n")
         if line_feed and self._takes_record(first):
             first, more = text, ""
         try:
-            found = self._parse(first)
-            if more and found is not None:
-                return found._replace(message=f"{found.message}\n{more}", is_severity_final=False)
+            parsed = self._parse(first)
+            if more and parsed is not None:
+                return parsed._replace(message=f"{parsed.message}\n{more}", is_severity_final=False)
             if more and self._spans_lines:
-                found = self._parse(text)
+                parsed = self._parse(text)
         except PatternTimeout as error:
-            found = None
+            parsed = None
             self._counts["pattern_timeouts"] += 1
             self._warnings.warn("A line is not parsed: %s. The counter pattern_timeouts has further ones.", error)
-        if found is None:
+        if parsed is None:
             self._counts["unparsed_lines"] += 1
-        return found
+        return parsed
 
     def value(
         self, text: str, own: Mapping[str, Any], read_ms: int, time_ms: int | None = None, severity: str | None = None
     ) -> dict[str, Any]:
-        """One value. `time_ms` and `severity` come from the line's envelope, and apply if the line has none."""
+        """Return the record value for one text.
+
+        `time_ms` and `severity` come from the line's envelope, such as a syslog header, and apply if the line has none.
+        """
         self.repeated_hours.line = own, read_ms, time_ms
         return value_of(self.parse(text) or ParsedLine(None, None, text, {}), own, read_ms, time_ms, severity)
 
     def values(self, texts: Sequence[str], own: Mapping[str, Any], read_ms: int) -> list[dict[str, Any]]:
-        """One value for each text."""
+        """Return the record value for each text."""
         return self._all(texts, own, _as_dicts, lambda text: self.value(text, own, read_ms))
 
     def encoded(self, texts: Sequence[str], own: Mapping[str, Any], read_ms: int) -> list[bytes]:
-        """`values` as JSON, which for access logs is faster than `values` itself."""
+        """Return the record value for each text as JSON. For access logs, this is faster than `values`."""
         return self._all(texts, own, _as_json, lambda text: _ENCODER.encode(self.value(text, own, read_ms)))
 
     def _all(
@@ -106,6 +113,10 @@ class ValueParser:
         of_structs: Callable[[Iterable[Any]], list[Any]],
         of_text: Callable[[str], Any],
     ) -> list[Any]:
+        """Convert all texts, using the batch parser for access logs where possible and `of_text` for the rest.
+
+        `of_structs` converts the results of the batch parser.
+        """
         if self._batches is not None and len(texts) >= _SMALLEST_BATCH:
             if self._batches_to_skip:
                 self._batches_to_skip -= 1
@@ -119,7 +130,7 @@ class ValueParser:
 
 
 class DataParser(ValueParser):
-    """For formats whose lines are data: `fields` reads them, and blank lines are no records."""
+    """A parser for data formats such as CSV and JSON, which skips blank lines and can return plain fields."""
 
     def __init__(
         self,
@@ -139,7 +150,7 @@ class DataParser(ValueParser):
         return kept
 
     def data(self, text: str) -> dict[str, Any] | None:
-        """The fields of a row or an object, and no others. None, and counted, for any other text."""
+        """Return the fields of a row or object, without log fields. Count an invalid text and return None."""
         fields = self._fields(text)
         if fields is None:
             self._counts["unparsed_lines"] += 1
@@ -154,7 +165,7 @@ class JsonValueParser(DataParser):
 
 
 class CsvValueParser(DataParser):
-    """The parser of CSV, for a file that begins with `first_lines`, or for the columns of the settings."""
+    """Parses CSV rows, with the configured columns or with the header in a file's `first_lines`."""
 
     def __init__(self, form: CsvFormat, counts: Counter[str], first_lines: Sequence[str] = ()) -> None:
         self.needs_header = form.has_header
@@ -163,10 +174,10 @@ class CsvValueParser(DataParser):
         super().__init__(table.parse, table.fields, table.dialect.is_blank, counts)
 
     def without_blanks(self, texts: Sequence[str]) -> Sequence[str]:
-        """Also without the header, which is repeated in files that were concatenated."""
+        """Return the texts without blank lines and repeated headers, which occur in concatenated files."""
         texts, header = super().without_blanks(texts), self.table.header
         forms = {header.text, f"\ufeff{header.text}"}
-        if len(header.cells) < 2 or forms.isdisjoint(texts):  # a single name may also be a value
+        if len(header.cells) < 2 or forms.isdisjoint(texts):  # in a file with one column, a value may equal the name
             return texts
         kept = [text for text in texts if text not in forms]
         if not self._counts["repeated_headers"]:
@@ -177,7 +188,7 @@ class CsvValueParser(DataParser):
         return kept
 
     def with_header(self, *first_lines: str) -> CsvValueParser:
-        """The parser for a file that begins with these lines. The caller does not pass its header on as a record."""
+        """Return a parser for a CSV file that begins with these lines. The caller must skip the header lines."""
         parser = CsvValueParser(self._form, self._counts, first_lines)
         parser.repeated_hours = self.repeated_hours
         return parser
@@ -188,5 +199,5 @@ def _as_dicts(structs: Iterable[Any]) -> list[Any]:
 
 
 def _as_json(structs: Iterable[Any]) -> list[Any]:
-    # msgspec 0.22 never releases the iterator of anything but a list, and this one holds the fields of all lines.
+    # Pass a list, because msgspec 0.22 leaks any other iterator, and this iterator holds the fields of all lines.
     return _ENCODER.encode_lines(list(structs)).split(b"\n")[:-1]

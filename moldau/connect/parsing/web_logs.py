@@ -1,11 +1,4 @@
-"""`nginx` and `apache` read error logs, and access logs in the common or combined format.
-
-An access log's line has the text fields `client`, `user`, `method`, `path`, `protocol`, `referrer` and `agent`, and the
-integers `status` and `size`. `path` includes the query string. All text fields except `client` can be null, as `method`
-and `path` are for a malformed request. Further text at the end of the line is `rest`.
-
-A virtual `host` may come first. In a list of addresses, the first is `client` and the others are `proxies`.
-"""
+"""Parses the error logs of nginx and Apache httpd, and their access logs in common or combined format."""
 
 from __future__ import annotations
 
@@ -41,19 +34,19 @@ class WebLogParser:
         self._time = times.of
 
     def nginx(self, line: str) -> ParsedLine | None:
-        """A line of an access or an error log of nginx."""
+        """Parse a line of an nginx access log or error log, or return None if it is neither."""
         return self.access(line) or self._nginx_error(line)
 
     def apache(self, line: str) -> ParsedLine | None:
-        """A line of an access or an error log of httpd."""
+        """Parse a line of an Apache httpd access log or error log, or return None if it is neither."""
         return self._apache_error(line) if line.startswith("[") else self.access(line)
 
     def access(self, line: str) -> ParsedLine | None:
-        """The default access log format of both servers. The message is the request line."""
-        found = _ACCESS.fullmatch(line.rstrip())
-        if found is None:
+        """Parse an access log line in common or combined format, or return None. The request is the message."""
+        match = _ACCESS.fullmatch(line.rstrip())
+        if match is None:
             return None
-        groups = found.groups()
+        groups = match.groups()
         host, client, proxies, name, word, day, clock, second, zone, request, status, size = groups[:12]
         referrer, agent, rest = groups[12:]
         user = name or word
@@ -81,10 +74,10 @@ class WebLogParser:
         return ParsedLine(self._time(day, clock, second, None, zone), severity_of_status(status), request, fields)
 
     def _nginx_error(self, line: str) -> ParsedLine | None:
-        found = _NGINX_ERROR.fullmatch(line)
-        if found is None:
+        match = _NGINX_ERROR.fullmatch(line)
+        if match is None:
             return None
-        day, clock, second, level, pid, tid, connection, text = found.groups()
+        day, clock, second, level, pid, tid, connection, text = match.groups()
         message, client, context = text.partition(", client: ")
         fields = {
             "pid": int(pid),
@@ -95,10 +88,10 @@ class WebLogParser:
         return ParsedLine(self._time(day, clock, second), severity_of_level(level), message, fields)
 
     def _apache_error(self, line: str) -> ParsedLine | None:
-        found = _APACHE_ERROR.fullmatch(line)
-        if found is None:
+        match = _APACHE_ERROR.fullmatch(line)
+        if match is None:
             return None
-        day, clock, second, fraction, year, module, level, pid, tid, text = found.groups()
+        day, clock, second, fraction, year, module, level, pid, tid, text = match.groups()
         client = _APACHE_CLIENT.search(text)
         fields = {
             "module": module or None,
