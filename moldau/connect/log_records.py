@@ -72,7 +72,7 @@ class OmissionWarnings:
                 *(target, self._problem, field, self._effect, self._advice),
             )
             if self._is_exhausted(target):
-                logger.warning("%s %s too many fields of log records to name any more", target, self._problem)
+                logger.warning("%s %s too many fields of log records; no more are reported", target, self._problem)
 
     def _is_exhausted(self, target: str) -> bool:
         return len(self._warned) >= _WARNED_MAX or self._by_target[target] >= _TARGET_WARNED_MAX

@@ -70,12 +70,12 @@ _UNREAD_AT_STOP = (
 )
 _LONG_LINE = (
     "%s: a line of %s exceeds line.max.bytes=%d, so it is read in pieces, which are parsed separately. "
-    "Filters decide by its first piece. The counter long_lines has further ones."
+    "Filters decide by its first piece. Further cases are counted in long_lines."
 )
 _LONG_RECORD = (
     "%s: a multiline record of %s reaches line.max.bytes=%d, so its further lines are parsed and filtered as another "
     "record. Check the multiline settings or the quotes of CSV, or raise that limit. "
-    "The counter long_records has further ones."
+    "Further cases are counted in long_records."
 )
 _MISSING_ADVICE = "correct `file`, or end it with * if it may be absent. A new directory needs a restart of the task"
 _FROM_WILDCARD = re.compile(r"/[^/]*[*?[{\\].*")

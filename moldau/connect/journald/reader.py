@@ -210,7 +210,7 @@ class JournalReader:
         offset.sequence, offset.time_us, offset.is_complete = min(sequence, offset.sequence), 0, False
         self._tried.pop(file.id, None)
         self.report_loss(
-            1, f"{file.path} went back to an earlier state, so it is read from the time of its last record on"
+            1, f"{file.path} went back to an earlier state, so reading resumes after the last record's time"
         )
 
     def _has_other_history(self, file: JournalFile) -> bool:

@@ -155,7 +155,7 @@ class EventValues:
             except ValueError:
                 continue
             if is_repaired:
-                self.note_irregular(own, "it has a character that is not valid, which is spelled out")
+                self.note_irregular(own, "it has a character that is not valid, which is escaped")
             return string
         return None
 

@@ -30,7 +30,7 @@ _HEARTBEAT = b"\xc0"
 _NAME_MAX = 1024  # of a tag and a chunk id
 _BATCHES_PER_QUEUE = 8
 _NOT_TOGETHER = "its parts did not come together; see container.partial.wait.ms and queue.max.bytes"
-_ACK_OF_EACH_PART = "it needs each part stored before it sends the next; turn off Docker's fluentd-request-ack"
+_ACK_OF_EACH_PART = "the sender waits for an acknowledgement of each part; turn off Docker's fluentd-request-ack"
 _TIME_AS_TEXT = re.compile(rb"[ -~]+")  # packed entries never begin with such a byte
 
 

@@ -141,14 +141,14 @@ class Reader:
         """Read an array's header and return the number of its elements."""
         kind, size = self._head()
         if kind != _ARRAY:
-            raise Malformed("it has another value where the Forward protocol has an array")
+            raise Malformed("it has a value of the wrong type where the Forward protocol has an array")
         return int(size)
 
     def within_bytes(self) -> Reader:
         """Skip a string or a binary value, and return a reader of its content."""
         kind, size = self._head()
         if kind != _BYTES:
-            raise Malformed("it has another value where the Forward protocol has a string")
+            raise Malformed("it has a value of the wrong type where the Forward protocol has a string")
         start, self._at = self._at, self._at + size
         if self._at > self._end:
             raise _incomplete()

@@ -137,7 +137,7 @@ def _shared(kind: type[M], data: bytes | None, budget: ValueBudget) -> M | None:
 def _members(data: bytes, *names: bytes) -> dict[bytes, bytes]:
     """Return the undecoded values of the named members of a JSON object, omitting null values."""
     if not data.startswith(b"{"):
-        raise Malformed(f"it has another value where an object with {names[-1].decode()} is expected")
+        raise Malformed(f"it has a value of the wrong type where an object with {names[-1].decode()} is expected")
     return {name: value for name, value in lenient_json.members(data) if name in names and value != b"null"}
 
 

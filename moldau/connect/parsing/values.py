@@ -83,7 +83,7 @@ class ValueParser:
         except PatternTimeout as error:
             parsed = None
             self._counts["pattern_timeouts"] += 1
-            self._warnings.warn("A line is not parsed: %s. The counter pattern_timeouts has further ones.", error)
+            self._warnings.warn("A line is not parsed: %s. Further cases are counted in pattern_timeouts.", error)
         if parsed is None:
             self._counts["unparsed_lines"] += 1
         return parsed
@@ -182,7 +182,7 @@ class CsvValueParser(DataParser):
         kept = [text for text in texts if text not in forms]
         if not self._counts["repeated_headers"]:
             logger.info(
-                "A line that repeats its file's header is skipped. The counter repeated_headers has further ones."
+                "A line that repeats its file's header is skipped. Further cases are counted in repeated_headers."
             )
         self._counts["repeated_headers"] += len(texts) - len(kept)
         return kept

@@ -223,7 +223,7 @@ class RecordJoiner:
         if not is_whole:
             self._counts["incomplete_lines"] += 1
             if self._counts["incomplete_lines"] == 1:
-                logger.warning("A line is sent without its rest. The counter incomplete_lines has further ones.")
+                logger.warning("A line is sent without its rest. Further cases are counted in incomplete_lines.")
         line = b"".join(record.fragments).decode(errors="backslashreplace")
         if is_whole and self._unwrap is not None:
             line = line.removesuffix("\r")

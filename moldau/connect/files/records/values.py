@@ -148,7 +148,7 @@ class FileValues:
         else:
             self._warnings.warn(
                 "A line of %s does not have the parser's format, so it is sent in the field %s. "
-                "The counter unparsed_lines has further ones.",
+                "Further cases are counted in unparsed_lines.",
                 *(file, UNPARSED),
             )
         return [{UNPARSED: part} for part in oversized.pieces(text, most - oversized.size_of({UNPARSED: ""}))]

@@ -151,7 +151,7 @@ class Losses:
         what = "rotated or truncated" if path_exists else "moved or removed"
         self._context.notices.left_out[self._place_of(generation)] = (
             f"the file was {what} and its old content was not found; any further lines in it are lost"
-            + (", as are those of later rotations that were not found" if path_exists else "")
+            + (", as are any later rotations that were not found" if path_exists else "")
         )
 
     def _rescue(self, block: LineBlock) -> None:
