@@ -1,4 +1,4 @@
-"""What a user may do on a cluster, as the console and the HTTP listeners need to know it."""
+"""The interface through which the console and the HTTP listeners check a user's permissions."""
 
 from __future__ import annotations
 
@@ -15,16 +15,18 @@ class Permissions(Protocol):
     def allows_cluster(self, operation: AclOperation) -> bool: ...
 
     def allowed_topics(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
-        """The topics among `names` on which the operation is allowed."""
+        """Return the topics among `names` on which the user may perform the operation."""
         ...
 
     def visible_groups(self, names: Collection[str]) -> Collection[str]:
-        """The groups among `names` that the user may describe."""
+        """Return the groups among `names` that the user may describe."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class _FixedPermissions:
+    """Permissions that allow everything or nothing."""
+
     is_allowed: bool
 
     def allows_cluster(self, operation: AclOperation) -> bool:  # noqa: ARG002

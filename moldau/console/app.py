@@ -40,7 +40,7 @@ STATIC = Path(__file__).parent / "static"
 
 
 def build(site: Site, pages: Sequence[ConsolePage]) -> RequestGuard:
-    """The ASGI application."""
+    """Build the console's ASGI application from its pages."""
     routes = [
         Mount("/static", _Assets(directory=STATIC)),
         Route("/", partial(_start, site)),
@@ -50,10 +50,12 @@ def build(site: Site, pages: Sequence[ConsolePage]) -> RequestGuard:
         Route("/c/{cluster}/logout", partial(_log_out, site), methods=["POST"]),
         *(
             Route(
-                f"/c/{{cluster}}{each.path}", partial(_handle, site, pages, page, each.handler), methods=[each.method]
+                f"/c/{{cluster}}{route.path}",
+                partial(_handle, site, pages, page, route.handler),
+                methods=[route.method],
             )
             for page in pages
-            for each in page.routes
+            for route in page.routes
         ),
         Route("/{rest:path}", partial(_missing, site)),
     ]
@@ -74,7 +76,7 @@ def build(site: Site, pages: Sequence[ConsolePage]) -> RequestGuard:
 
 
 class _PathPrefix:
-    """Serves below a path prefix, whether or not the reverse proxy strips it."""
+    """Middleware that strips the console's path prefix from a request, if the reverse proxy has not done so."""
 
     def __init__(self, app: Starlette, root: str) -> None:
         self._app = app
@@ -96,10 +98,12 @@ class _Assets(StaticFiles):
 
 
 async def _start(site: Site, _: Request) -> Response:
+    """Redirect to the first cluster."""
     return RedirectResponse(site.url("c", next(iter(site.targets))), 303)
 
 
 async def _cluster(site: Site, pages: Sequence[ConsolePage], request: Request) -> Response:
+    """Redirect to the first page of a cluster."""
     first = next(page for page in pages if page.title)
     return RedirectResponse(site.url("c", request.path_params["cluster"], *first.path.strip("/").split("/")), 303)
 
@@ -112,13 +116,13 @@ async def _handle(
     site: Site, pages: Sequence[ConsolePage], page: ConsolePage, handler: PageHandler, request: Request
 ) -> Response:
     """Authenticate a request and call the page's handler."""
-    found = _session(site, request)
-    session = found or site.sessions.begin()
+    existing = _session(site, request)
+    session = existing or site.sessions.begin()
     before = session.id
     context: PageContext | None = None
     try:
         target = _target(site, request)
-        if found is None and request.headers.get("sec-fetch-site") == "cross-site":
+        if existing is None and request.headers.get("sec-fetch-site") == "cross-site":
             return HTMLResponse(site.render("again.html"))  # the SameSite=Strict cookie comes with the next request
         form = await _form(request)
         if request.method == "POST" and not session.has_csrf(_csrf(request, form)):
@@ -126,7 +130,7 @@ async def _handle(
         login = await run_in_threadpool(_login, site, session, target)
         if login is None:
             return _to_login(site, target, request)
-        await run_in_threadpool(lambda: login.tenant)  # pages, also error pages, then need no request for it
+        await run_in_threadpool(lambda: login.tenant)  # cached now, so that rendering an error page needs no request
         context = PageContext(
             site=site,
             pages=pages,
@@ -143,11 +147,11 @@ async def _handle(
         response = await run_in_threadpool(handler, context)
     except Exception as error:  # noqa: BLE001 - every error becomes a page
         response = _failed(site, request, session, error, context)
-    return _with_cookie(site, request, response, session, before if found else "")
+    return _with_cookie(site, request, response, session, before if existing else "")
 
 
 def _login(site: Site, session: BrowserSession, target: ConsoleCluster) -> ClusterLogin | None:
-    """The session's login for a cluster; None if the user must log in first."""
+    """Return the session's login for a cluster, or None if the user must log in first."""
     if target.name in session.logins:
         return session.logins[target.name]
     if target.mechanisms():
@@ -169,6 +173,7 @@ def _by_name(fields: Sequence[tuple[str, str]]) -> dict[str, list[str]]:
 def _failed(
     site: Site, request: Request, session: BrowserSession, error: Exception, context: PageContext | None = None
 ) -> Response:
+    """Return the response for an exception: an error page, or a redirect if the login is no longer valid."""
     known = describe_error(error)
     if known is None:
         log.exception("%s %s failed", request.method, quote(request.scope["path"]))
@@ -181,23 +186,24 @@ def _failed(
         return _to_login(site, target, request)
     if request.headers.get("hx-request"):
         # An htmx fragment cannot show an error: ignore a failed auto-refresh, otherwise load the whole page.
-        own = "x-refresh" in request.headers
+        is_refresh = "x-refresh" in request.headers
         return Response(
-            status_code=204, headers={} if own else {"hx-redirect": f"{site.options.root}{_request_path(request)}"}
+            status_code=204,
+            headers={} if is_refresh else {"hx-redirect": f"{site.options.root}{_request_path(request)}"},
         )
     back = _referrer_path(site, request) if request.method == "POST" else ""
     return _error_page(site, status, message, target=target, back=back, context=context)
 
 
 def _referrer_path(site: Site, request: Request) -> str:
-    """The path of the console page that submitted the form."""
+    """Return the path of the console page that submitted the form, or an empty string."""
     parts = urlsplit(request.headers.get("referer", ""))
     path = f"{parts.path}?{parts.query}" if parts.query else parts.path
     return path if path.startswith(f"{site.options.root}/c/") else ""
 
 
 def _error_page(site: Site, status: int, message: str, **more: Any) -> Response:
-    """`more` holds optional template values: `target`, `back`, and `context` for the navigation."""
+    """Render the error page. `more` may hold `target`, `back` and `context`, which the navigation uses."""
     return HTMLResponse(site.render("error.html", status=status, message=message, **more), status)
 
 
@@ -205,19 +211,20 @@ def _error_page(site: Site, status: int, message: str, **more: Any) -> Response:
 
 
 async def _show_login(site: Site, request: Request) -> Response:
-    found = _session(site, request)
-    session = found or site.sessions.begin()
+    existing = _session(site, request)
+    session = existing or site.sessions.begin()
     try:
         then = request.query_params.get("next", "")
         response = await run_in_threadpool(_login_page, site, _target(site, request), session, then, "", "")
     except Exception as error:  # noqa: BLE001 - every error becomes a page
         response = _failed(site, request, session, error)
-    return _with_cookie(site, request, response, session, session.id if found else "")
+    return _with_cookie(site, request, response, session, session.id if existing else "")
 
 
 def _login_page(
     site: Site, target: ConsoleCluster, session: BrowserSession, then: str, user: str, problem: str
 ) -> Response:
+    """Render the login form. `then` is the page to open after logging in."""
     mechanisms = target.mechanisms()
     notices, session.notices = session.notices, []
     text = site.render(
@@ -228,7 +235,7 @@ def _login_page(
         then=then,
         user=user,
         problem=problem,
-        passwords=any(each != TOKEN for each in mechanisms),
+        passwords=any(mechanism != TOKEN for mechanism in mechanisms),
         tokens=TOKEN in mechanisms,
     )
     return HTMLResponse(text, 401 if problem else 200)
@@ -248,6 +255,7 @@ async def _log_in(site: Site, request: Request) -> Response:
 
 
 def _try_login(site: Site, target: ConsoleCluster, session: BrowserSession, form: Mapping[str, str]) -> Response:
+    """Test the form's credentials at the broker. Log in and redirect, or show the form again with the error."""
     user, token = form.get("user", "").strip(), form.get("token", "").strip()
     then = _safe_redirect(site, target, form.get("next", ""))
     try:
@@ -261,16 +269,16 @@ def _try_login(site: Site, target: ConsoleCluster, session: BrowserSession, form
     return RedirectResponse(then, 303)
 
 
-def _accepted(ways: Sequence[Connection]) -> Connection:
-    """The first connection that the broker accepts. Raises LoginFailed, KafkaError, Unreachable."""
+def _accepted(candidates: Sequence[Connection]) -> Connection:
+    """Return the first connection whose login the broker accepts, or raise the most informative rejection."""
     rejections: list[MoldauError] = []
-    for each in ways:
+    for connection in candidates:
         try:
-            each.check()
+            connection.check()
         except (LoginFailed, KafkaError) as error:
             rejections.append(error)
         else:
-            return each
+            return connection
     raise most_specific(rejections)
 
 
@@ -292,13 +300,13 @@ def _to_login(site: Site, target: ConsoleCluster, request: Request) -> Response:
 
 
 def _request_path(request: Request) -> str:
-    """The requested path and query, without the proxy's prefix."""
+    """Return the requested path and query, without the proxy's prefix."""
     path = quote(request.scope["path"], safe="/")
     return f"{path}?{request.url.query}" if request.url.query else path
 
 
 def _safe_redirect(site: Site, target: ConsoleCluster, then: str) -> str:
-    """The redirect target after a login. It is never another site."""
+    """Return the URL to open after a login: `then` if it is a console page, or else the cluster's start page."""
     parts = urlsplit(then)
     if then.startswith("/c/") and not parts.netloc and "\\" not in then:
         return f"{site.options.root}{then}"
@@ -309,7 +317,10 @@ def _safe_redirect(site: Site, target: ConsoleCluster, then: str) -> str:
 
 
 def _cookie_name(request: Request) -> str:
-    """Cookies are not scoped by port, so the name contains it: otherwise two consoles would log each other out."""
+    """Return the name of the session cookie.
+
+    Cookies are not scoped by port, so the name contains the port. Otherwise two consoles would log each other out.
+    """
     port = request.url.port
     return f"moldau-console-{port}" if port else "moldau-console"
 
@@ -321,6 +332,7 @@ def _session(site: Site, request: Request) -> BrowserSession | None:
 
 
 def _with_cookie(site: Site, request: Request, response: Response, session: BrowserSession, known: str) -> Response:
+    """Set the session cookie on a response if the session's id differs from the browser's id, `known`."""
     if session.id != known:
         response.set_cookie(
             _cookie_name(request),
@@ -341,7 +353,7 @@ def _target(site: Site, request: Request) -> ConsoleCluster:
 
 
 async def _form(request: Request) -> list[tuple[str, str]]:
-    """The fields of a POSTed form. Raises PageError if it is too large or malformed."""
+    """Return the fields of a POSTed form. Raise PageError if the form is too large or malformed."""
     if request.method != "POST":
         return []
     body = bytearray()

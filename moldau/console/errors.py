@@ -21,7 +21,7 @@ class PageError(Exception):
 
 @contextmanager
 def input_errors(prefix: str = "") -> Iterator[None]:
-    """Report a ValueError as a mistake in the form."""
+    """Convert a ValueError from the block to a PageError, which reports it as invalid user input."""
     try:
         yield
     except ValueError as error:
@@ -29,14 +29,14 @@ def input_errors(prefix: str = "") -> Iterator[None]:
 
 
 def parse_id(text: str, what: str) -> int:
-    """A number from a URL or a form. `what` it should be is for the message. Raises PageError."""
+    """Parse a non-negative number from a URL or form, or raise a PageError that says it is not a `what`."""
     if not (text.isascii() and text.isdigit() and len(text) < 10):
         raise PageError(f"{text[:40]!r} is not a {what}.")
     return int(text)
 
 
 def describe_error(error: BaseException) -> tuple[int, str] | None:
-    """(status, message); None if the error indicates a bug in Moldau."""
+    """Return the HTTP status and message for an exception, or None if it indicates a bug in Moldau."""
     if isinstance(error, PageError):
         return error.status, str(error)
     if isinstance(error, NotFound):
@@ -55,6 +55,7 @@ def describe_error(error: BaseException) -> tuple[int, str] | None:
 
 
 def _of_code(code: int, text: str) -> tuple[int, str]:
+    """Return the HTTP status and message for a Kafka error code."""
     if code == ErrorCode.SASL_AUTHENTICATION_FAILED:
         return 401, f"the broker rejected the login: {text}"
     if code in DENIED_RESOURCES:

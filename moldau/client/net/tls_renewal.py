@@ -1,27 +1,13 @@
-"""Moldau's programs use new certificates without a restart.
+"""Replaces librdkafka clients when their certificate files change.
 
-They watch the files that their TLS settings name, and inline certificates in the file of `--command-config` or
-`[client] config`. Unusable files, such as a new key beside the old certificate, are logged, and the previous ones stay
-in use. A program that cannot verify a broker logs that TLS failed, and continues once its files are right.
-
-After a change:
-
-- Nodes, the console, HTTPS clients, log listeners, event stores, projections and Faust apps use the new files for their
-  next connection.
-- Connect tasks and stream programs commit, and start again inside their process, as after a rebalance.
-- Connect workers, registries and subscriptions leave their group and join it again.
-- `moldau consume` and `moldau produce` finish their batch, and continue with a new client.
-
-Implementation:
-Replaces librdkafka clients when their certificate files change: librdkafka reads them only when a client is created.
-
-Every client that lives long has one of two owners:
+librdkafka reads the files only when a client is created. Every long-lived client is renewed in one of two ways:
 
 - A client without state, such as an admin client, is held by a `RenewedClient`, which replaces it between calls.
-- A group member or transactional producer cannot be replaced unnoticed. Its loop asks a `TlsWatch`, commits its work,
-  and starts again as it does after an outage.
+- A group member or transactional producer cannot be replaced silently. Its loop checks a `TlsWatch`, commits its work,
+  and restarts as it does after an outage.
 
-Our own connections and HTTP clients need neither: see `moldau.security.tls.reloading`.
+Unusable files, such as a new key beside the old certificate, are logged, and the old client stays in use. Our own
+connections and HTTP clients reload their files through `moldau.security.tls.reloading` instead.
 """
 
 from __future__ import annotations
@@ -52,11 +38,14 @@ _REPORT_INTERVAL_S = 60.0
 
 
 class TlsWatch:
-    """Create it before the clients that it stands for. `settings` are theirs; without TLS it costs nothing."""
+    """Detects changes to the certificate files that some clients' `settings` name.
+
+    Create it before the clients, so that no change is missed. Without TLS it does nothing.
+    """
 
     def __init__(self, *settings: Mapping[str, str], clock: Callable[[], float] = time.monotonic) -> None:
-        self._settings = [one for one in settings if one.get("security.protocol", "").lower().endswith("ssl")]
-        self._paths = list(dict.fromkeys(path for one in self._settings for path in tls_files(one)))
+        self._settings = [config for config in settings if config.get("security.protocol", "").lower().endswith("ssl")]
+        self._paths = list(dict.fromkeys(path for config in self._settings for path in tls_files(config)))
         self._clock = clock
         self._due_s = 0.0
         self._stamps = file_stamps(self._paths)
@@ -64,7 +53,7 @@ class TlsWatch:
         self._is_outdated = False
 
     def is_outdated(self) -> bool:
-        """Whether the files have other content now, and a new client can use it. Cheap enough for every loop turn."""
+        """Return whether the files have new content that a new client can use. It is cheap to call in a loop."""
         if self._paths and not self._is_outdated and self._clock() >= self._due_s:
             self._due_s = self._clock() + CHECK_INTERVAL_S
             stamps = file_stamps(self._paths)
@@ -74,7 +63,10 @@ class TlsWatch:
         return self._is_outdated
 
     def _are_usable(self) -> bool:
-        """A file may be half written, or a key may be newer than its certificate."""
+        """Return whether librdkafka can load the changed files, and log the outcome.
+
+        A file may be half written, or a key may be newer than its certificate.
+        """
         names = ", ".join(self._paths)
         try:
             for settings in self._settings:
@@ -88,7 +80,10 @@ class TlsWatch:
 
 
 def _digest(paths: list[str]) -> bytes:
-    """Configuration management writes files again without changing them, which is no reason for a rebalance."""
+    """Return a hash of the contents of files and directories.
+
+    Contents are compared because deployment tools rewrite unchanged files, which should not cause a rebalance.
+    """
     digest = hashlib.sha256()
     for path in paths:
         try:
@@ -100,7 +95,7 @@ def _digest(paths: list[str]) -> bytes:
 
 
 class RenewedClient(Generic[T]):
-    """The client that `create` returns, created again after its files have changed. Thread-safe."""
+    """Holds the client that `create` returns, and replaces it when its certificates change. It is thread-safe."""
 
     def __init__(
         self, settings: Mapping[str, str], create: Callable[[], T], clock: Callable[[], float] = time.monotonic
@@ -110,12 +105,12 @@ class RenewedClient(Generic[T]):
         self._clock = clock
         self._lock = threading.Lock()
         self._retry_s = 0.0
-        self._retired: list[tuple[float, T]] = []  # with the time until which it is kept
+        self._retired: list[tuple[float, T]] = []  # replaced clients, and until when each is kept
         self._watch = TlsWatch(settings, clock=clock)
         self._client = create()
 
     def get(self) -> T:
-        """The current client. The old one stays while a new one cannot be created, as during an outage."""
+        """Return the current client. The old client stays in use until a new one can be created."""
         with self._lock:
             if self._retired and self._retired[0][0] < self._clock():
                 del self._retired[0]
@@ -136,7 +131,7 @@ class RenewedClient(Generic[T]):
 
 
 class TlsErrorLog:
-    """An `error_cb` that logs failed handshakes, once a minute. librdkafka's calls only report that they timed out."""
+    """An `error_cb` that logs failed TLS handshakes once a minute. librdkafka's calls only report a timeout."""
 
     def __init__(self) -> None:
         self._due_s = -math.inf

@@ -1,4 +1,4 @@
-"""Builds the pipeline graph from one sample of a cluster and of its parts. Pure."""
+"""Builds the pipeline graph from one sample of a cluster and of its processes' reports. It does no I/O."""
 
 from __future__ import annotations
 
@@ -58,9 +58,9 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 RateOf = Callable[[Hashable, int | None], float | None]
 N = TypeVar("N", int, float)
 
-ERRORS_MAX = 20  # of a node
+ERRORS_MAX = 20  # per node
 
-_COMMITS_PER_S = 10  # of sources and programs, by default
+_COMMITS_PER_S = 10  # the default commit rate of source connectors and stream programs
 _GROUP_STATES = {"stable": NodeState.RUNNING, "empty": NodeState.EMPTY, "dead": NodeState.EMPTY}
 _CONNECTOR_STATES = {"RUNNING": NodeState.RUNNING, "PAUSED": NodeState.PAUSED, "STOPPED": NodeState.STOPPED}
 _WORST_FIRST = (NodeState.FAILED, NodeState.UNREACHABLE, NodeState.STARTING, NodeState.REBALANCING)
@@ -68,9 +68,11 @@ _WORST_FIRST = (NodeState.FAILED, NodeState.UNREACHABLE, NodeState.STARTING, Nod
 
 @dataclass(frozen=True, slots=True)
 class PipelineSample:
-    """`connect` is None if no worker is configured. Without `shows_missing`, a topic that is not in `cluster` is left
-    out: it may exist, hidden by ACLs. `passed`: the running counts of records for `metered_offsets`.
-    `services`: the nodes that only a supervisor knows.
+    """Everything that was read from a cluster and its processes to build one pipeline graph.
+
+    `connect` is None if no worker is configured. If `shows_missing` is False, topics that are not in `cluster` are left
+    out of the graph, because ACLs may only be hiding them. `passed` has the running record counts for the offsets from
+    `metered_offsets`. `services` has the nodes that only a supervisor knows.
     """
 
     cluster: ClusterState
@@ -88,25 +90,30 @@ class PipelineSample:
 
 
 def build_graph(sample: PipelineSample, rate_of: RateOf = lambda _key, _count: None) -> PipelineGraph:
-    """`rate_of` turns the value of a counter into its rate."""
+    """Build the pipeline graph of a sample. `rate_of` converts a counter's key and value to its rate."""
     return _GraphBuilder(sample, rate_of).build()
 
 
 def read_offsets(sample: PipelineSample) -> set[ReadOffset]:
-    """The offsets whose lag the graph of this sample needs from its `extents`."""
+    """Return the consumer offsets whose lag must be read to build the graph of this sample."""
     builder = _GraphBuilder(sample, lambda _key, _count: None)
     builder.build()
     return builder.offsets
 
 
 def metered_offsets(sample: PipelineSample) -> dict[MeterKey, int]:
-    """The offsets that the graph of this sample has rates of: log ends, and those of consumers without a counter."""
+    """Return the offsets from which the graph's rates are computed.
+
+    These are the log end offsets, and the offsets of consumers that report no record count.
+    """
     builder = _GraphBuilder(sample, lambda _key, _count: None)
     builder.build()
     return builder.metered
 
 
 class _GraphBuilder:
+    """Collects the nodes and edges of one sample, and notes which offsets their lags and rates need."""
+
     def __init__(self, sample: PipelineSample, rate_of: RateOf) -> None:
         self._sample = sample
         self._rate_of = rate_of
@@ -120,6 +127,7 @@ class _GraphBuilder:
         self.metered: dict[MeterKey, int] = {}
 
     def build(self) -> PipelineGraph:
+        """Build the graph. Processes that report their own status come first, then other groups, then topics."""
         sample = self._sample
         problems = list(sample.problems)
         if sample.connect is not None:
@@ -147,6 +155,7 @@ class _GraphBuilder:
     # Parts that report about themselves.
 
     def _connector(self, connector: ConnectorStatus, connect: ConnectStatus) -> None:
+        """Add the node and edges of a source or sink connector."""
         activity = connect.activity.get(connector.name, ConnectorActivity())
         errors = activity.errors
         is_sink = connector.kind == "sink"
@@ -171,7 +180,7 @@ class _GraphBuilder:
             self._nodes.append(replace(node, rate=rate))
             return
         group = self._sample.groups.get(node.group or "")
-        topics = topics or sorted({*activity.topics, *(topics_of(group) if group else ())})  # topics.regex
+        topics = topics or sorted({*activity.topics, *(topics_of(group) if group else ())})  # a sink with topics.regex
         rates = {topics[0]: rate} if connect.is_counted and len(topics) == 1 else {}
         node = self._reads(node, topics, group.committed if group else {}, rates)
         if dead_letters := connector.config.get("errors.deadletterqueue.topic.name"):
@@ -182,10 +191,11 @@ class _GraphBuilder:
     def _program(
         self, name: str, parts: Sequence[PartStatus[ProgramReport]], discovered: Mapping[str, DiscoveredProgram]
     ) -> None:
+        """Add the node and edges of a stream program, combining the reports of all its instances."""
         reports = [part.report for part in parts if part.report is not None]
         plan = next((report for report in reports if report.steps), None)
         errors = [error for report in reports for error in report.errors]
-        dropped = sum(n for each in reports for reason, n in each.dropped.items() if reason not in EXPECTED_DROPS)
+        dropped = sum(n for status in reports for reason, n in status.dropped.items() if reason not in EXPECTED_DROPS)
         app = name if plan is None else plan.name
         node = PipelineNode(
             NodeKind.PROGRAM,
@@ -202,7 +212,7 @@ class _GraphBuilder:
             internal = discovered[app].internal_topics if app in discovered else ()
             self._nodes.append(self._group_reads(replace(node, internal_topics=internal), group) if group else node)
             return
-        # The counters of some of the processes would understate the program's rates.
+        # If an instance's report is missing, the counters would understate the program's rates.
         is_whole = not any(part.problem for part in parts) and (group is None or len(group.members) <= len(parts))
         read = sum((Counter(report.records_in) for report in reports), Counter[str]())
         written = sum((Counter(report.records_out) for report in reports), Counter[str]())
@@ -219,16 +229,20 @@ class _GraphBuilder:
         self._nodes.append(replace(node, records=records if is_whole else None))
 
     def _projection(self, name: str, parts: Sequence[PartStatus[ProjectionReport]]) -> None:
+        """Add the node and edges of a projection, combining the reports of all its processes."""
         reports = [part.report for part in parts if part.report is not None]
         errors = [error for report in reports for error in report.errors]
         node = PipelineNode(NodeKind.PROJECTION, name, _part_state(parts), error_count=len(errors))
         node = replace(node, errors=_recent(errors))
-        # Processes of one projection share a checkpoint, so the furthest one has it.
-        report = max((each for each in reports if each.topic), key=lambda each: sum(each.position), default=None)
+        # The processes of one projection share a checkpoint, so the most advanced report is the current one.
+        report = max(
+            (status for status in reports if status.topic), key=lambda status: sum(status.position), default=None
+        )
         if report is not None:
-            node = replace(node, records=sum(each.events for each in reports), detail=", ".join(report.tables))
+            node = replace(node, records=sum(status.events for status in reports), detail=", ".join(report.tables))
             node = replace(node, progress=PartProgress(set_aside=parked_events(report.parked, "view parked")))
-            # The position lists one topic after the other, so it cannot be read beyond a topic that is hidden.
+            # `position` lists the partitions topic by topic. After a hidden topic, whose partition count is unknown,
+            # the offsets cannot be matched to partitions.
             topics = list(takewhile(self._topics.__contains__, [report.topic, *report.other_topics]))
             keys = [key for topic in topics for key in self._topics[topic].keys]
             offsets = dict(zip(keys, report.position, strict=False))
@@ -237,6 +251,7 @@ class _GraphBuilder:
         self._nodes.append(node)
 
     def _subscription(self, name: str, parts: Sequence[PartStatus[SubscriptionReport]]) -> None:
+        """Add the node and edges of an event subscription, combining the reports of all its processes."""
         reports = [part.report for part in parts if part.report is not None]
         name = next((report.group for report in reports if report.group), name)
         partitions = {
@@ -260,6 +275,7 @@ class _GraphBuilder:
         self._nodes.append(self._reads(node, topics, offsets, {}, from_start=False))
 
     def _service(self, node: PipelineNode) -> None:
+        """Add the node of a supervised service. If its group never shows up, the service counts as waiting."""
         if group := self._sample.groups.get(node.group or ""):
             node = self._group_reads(node, group)
         if node.group and not (group and (group.members or group.committed)):
@@ -270,6 +286,7 @@ class _GraphBuilder:
     # What only the cluster knows.
 
     def _other_groups(self, discovered: Mapping[str, DiscoveredProgram]) -> None:
+        """Add a node for each group that does not belong to an existing node."""
         claimed = {node.group for node in self._nodes}
         taken = {node.id for node in self._nodes}
         for name, group in self._sample.groups.items():
@@ -289,11 +306,12 @@ class _GraphBuilder:
                 continue  # the group in which schema registries elect their leader
             elif self._sample.connect is None and name.startswith(SINK_GROUP_PREFIX):
                 node = replace(node, kind=NodeKind.SINK, name=name.removeprefix(SINK_GROUP_PREFIX))
-            if node.id in taken:  # a configured program has the name of another one's group
+            if node.id in taken:  # a configured program has the same name as this group
                 node = replace(node, kind=NodeKind.GROUP)
             self._nodes.append(self._group_reads(node, group))
 
     def _dead_letters(self, node: PipelineNode, group: GroupDescription) -> None:
+        """Add an edge from a share group's node to its dead-letter topic, if it has one."""
         if topic := (group.share_configs or {}).get(DEAD_LETTER_TOPIC, "").strip():
             # An operator sees a tenant's group and topic with a prefix, which the config lacks.
             owner, separator, _ = group.name.partition(NAME_SEPARATOR)
@@ -301,6 +319,7 @@ class _GraphBuilder:
             self._writes(node, prefixed if separator and prefixed in self._topics else topic, None, dead_letter=True)
 
     def _group_reads(self, node: PipelineNode, group: GroupDescription) -> PipelineNode:
+        """Add the edges of a node that is known only by its group, and return the node with its lag and rate."""
         if group.kind == SHARE:
             self._dead_letters(node, group)
             progress = replace(node.progress, rejections={**node.progress.rejections, **share_rejections(group)})
@@ -312,6 +331,7 @@ class _GraphBuilder:
         return self._reads(node, topics_of(group), group.committed, {}, from_start=from_start)
 
     def _topic_nodes(self) -> None:
+        """Add a node for each topic. An internal topic gets a node only if an edge leads to or from it."""
         folded = {topic for node in self._nodes for topic in node.internal_topics}
         folded |= internal_topics(self._topics.values(), self._sample.groups)
         for name in self._linked - self._topics.keys():
@@ -351,7 +371,10 @@ class _GraphBuilder:
         lookups: Sequence[str] = (),
         work: int = 0,
     ) -> PipelineNode:
-        """Add a consumer's edges, and return it with lag and rate. Without `rates`, its offsets give them."""
+        """Add the edges from `topics` to a consumer's node, and return the node with its lag, rate and progress.
+
+        If a topic is not in `rates`, its rate is computed from `offsets`. The topics in `lookups` have no lag.
+        """
         lags: list[RecordCount | None] = []
         shown_rates = []
         unread_counts: dict[PartitionKey, RecordCount | None] = {}
@@ -362,7 +385,7 @@ class _GraphBuilder:
             if self._is_missing(topic) and topic not in lookups:
                 unread = RecordCount(0)
             lag = None if unread is None else unread.records
-            if topic not in lookups:  # they are replayed at each start, and their offsets may never be committed
+            if topic not in lookups:  # lookup topics are reread at each start, and may never be committed
                 lags.append(unread)
             if topic in node.internal_topics:
                 continue
@@ -400,28 +423,34 @@ class _GraphBuilder:
         return replace(progress, inputs=(*progress.inputs, *waiting))
 
     def _is_missing(self, topic: str) -> bool:
+        """Return whether a topic is known not to exist, rather than being hidden or unread."""
         return topic not in self._topics and self._sample.shows_missing and self._sample.extents.is_read
 
     def _offset_rate(self, node: PipelineNode, topic: str, offsets: Mapping[PartitionKey, int]) -> float | None:
+        """Return the rate at which a node consumes a topic, computed from how its offsets advance."""
         keys = [key for key in self._topics[topic].keys if key in offsets] if topic in self._topics else []
         # A partition's first commit is a jump, not a rate: it starts a new counter.
         return self._rate_of((node.id, topic, len(keys)), self._passed(node.id, {key: offsets[key] for key in keys}))
 
     def _passed(self, owner: str, offsets: Mapping[PartitionKey, int]) -> int:
-        """A running count of the records that these offsets have passed."""
+        """Register offsets for metering, and return the running count of the records that they have passed."""
         self.metered.update(((owner, key), offset) for key, offset in offsets.items())
         return sum(self._sample.passed.get((owner, key), offset) for key, offset in offsets.items())
 
     def _partition_lags(
         self, node: PipelineNode, topic: str, offsets: Mapping[PartitionKey, int], from_start: bool
     ) -> dict[PartitionKey, RecordCount | None]:
-        """Return the lag of each partition. One without an offset is left out, unless it is read `from_start`."""
+        """Return a consumer's lag in each partition of a topic.
+
+        A partition without an offset is included only with `from_start`.
+        """
         keys = self._topics[topic].keys if topic in self._topics else ()
         wanted = [(key, offsets.get(key, 0)) for key in keys if from_start or key in offsets]
         self.offsets.update(wanted)
         return {key: self._unread(node, key, offset) for key, offset in wanted}
 
     def _unread(self, node: PipelineNode, key: PartitionKey, offset: int) -> RecordCount | None:
+        """Return how many records a node has left to process in a partition, or None if that is unknown."""
         unread, group = self._sample.extents.unread(key, offset), self._sample.groups.get(node.group or "")
         if unread is None or group is None or group.kind != SHARE:
             return unread
@@ -430,16 +459,18 @@ class _GraphBuilder:
         return unfinished_records(scan, range(offset, extents.ends[key]), group.share_lag.get(key), gets_aborted(group))
 
     def _writes(self, node: PipelineNode, topic: str, rate: float | None, *, dead_letter: bool = False) -> None:
+        """Add an edge from a node to a topic. For a dead-letter topic, also count the unread records."""
         if self._link(topic):
             self._written.setdefault(topic, []).append(rate)
             self._edges.append(PipelineEdge(node.id, node_id(NodeKind.TOPIC, topic), rate, dead_letter=dead_letter))
         for key in self._topics[topic].keys if dead_letter and topic in self._topics else ():
-            # Any group that reads them takes care of them, such as that of `moldau group retry`.
+            # A dead letter counts as handled once any group has read it, such as the group of `moldau group retry`.
             offset = max((group.committed.get(key, 0) for group in self._sample.groups.values()), default=0)
             self.offsets.add((key, offset))
             self._dead_letter_counts[node.id] += (self._sample.extents.unread(key, offset) or RecordCount(0)).records
 
     def _link(self, topic: str) -> bool:
+        """Return whether a topic is shown in the graph. If it is, note that it has an edge."""
         is_shown = topic in self._topics or self._sample.shows_missing
         if is_shown:
             self._linked.add(topic)
@@ -447,9 +478,9 @@ class _GraphBuilder:
 
 
 def _total(values: Iterable[N | None]) -> N | None:
-    """The sum, or None if any value is unknown."""
+    """Return the sum, or None if any value is unknown."""
     listed = list(values)
-    return None if None in listed else sum(each for each in listed if each is not None)
+    return None if None in listed else sum(value for value in listed if value is not None)
 
 
 def _total_count(counts: Sequence[RecordCount | None]) -> RecordCount | None:
@@ -457,9 +488,10 @@ def _total_count(counts: Sequence[RecordCount | None]) -> RecordCount | None:
 
 
 def _without_markers(offset_rate: float | None, reported: float | None, partitions: int) -> float | None:
-    """The rate of a topic that the user may not read. Each transaction adds a marker, which doubles a low rate.
+    """Estimate the record rate of a topic whose records cannot be counted.
 
-    The rate that its writers report is used if markers can explain the difference. Otherwise others write too.
+    `offset_rate` includes transaction markers, which can double a low rate. The rate `reported` by the known writers is
+    used if markers can explain the difference. Otherwise there are more writers, and `offset_rate` is used.
     """
     if offset_rate is None or not reported:
         return offset_rate
@@ -468,18 +500,20 @@ def _without_markers(offset_rate: float | None, reported: float | None, partitio
 
 
 def _by_name(parts: Iterable[PartStatus[R]]) -> dict[str, list[PartStatus[R]]]:
-    found: dict[str, list[PartStatus[R]]] = {}
+    grouped: dict[str, list[PartStatus[R]]] = {}
     for part in parts:
-        found.setdefault(part.name, []).append(part)
-    return found
+        grouped.setdefault(part.name, []).append(part)
+    return grouped
 
 
 def _part_state(parts: Sequence[PartStatus[R]]) -> NodeState:
+    """Return the worst state among the processes of one program, projection or subscription."""
     states = [NodeState.UNREACHABLE if part.problem or not part.report else part.report.state for part in parts]
     return next((state for state in _WORST_FIRST if state in states), states[0])
 
 
 def _connector_state(connector: ConnectorStatus, errors: Sequence[PipelineError]) -> NodeState:
+    """Derive a node state from the states and errors of a connector and its tasks."""
     state = _CONNECTOR_STATES.get(connector.state, NodeState.STARTING)
     if connector.failed or (state is NodeState.RUNNING and any(error.fatal for error in errors)):
         return NodeState.FAILED
@@ -488,5 +522,6 @@ def _connector_state(connector: ConnectorStatus, errors: Sequence[PipelineError]
 
 
 def _recent(errors: Iterable[PipelineError]) -> tuple[PipelineError, ...]:
+    """Return the errors to show for a node: fatal errors first, then the newest. Expected drops are omitted."""
     shown = [error for error in errors if error.reason not in EXPECTED_DROPS]
     return tuple(sorted(shown, key=lambda error: (not error.fatal, -(error.time_ms or 0)))[:ERRORS_MAX])

@@ -1,4 +1,4 @@
-"""Recognizes stream programs and their internal topics from a cluster's groups and topic names alone. Pure."""
+"""Recognizes stream programs and their internal topics, using only a cluster's groups and topic names."""
 
 from __future__ import annotations
 
@@ -20,19 +20,22 @@ _OWN_CLIENT_ID = re.compile(rf"(?!{CONNECT_WORKER}).*@(\S+:\d+)?")
 
 
 class DiscoveredProgram(NamedTuple):
-    """`library` is empty if the group has no member that tells."""
+    """A stream program that was recognized from its group. `library` is empty if the group has no members."""
 
     library: str
     internal_topics: tuple[str, ...]
 
 
 def discover_programs(groups: Mapping[str, GroupDescription], topics: Iterable[str]) -> dict[str, DiscoveredProgram]:
-    """The groups that are stream programs. A group without members is one if it has internal topics."""
+    """Return the groups that are stream programs, with their libraries and internal topics.
+
+    A group without members counts as a program if it has internal topics.
+    """
     groups = {name: group for name, group in groups.items() if group.kind != SHARE}
     libraries = {name: library for name, group in groups.items() if (library := _library(group)) or not group.members}
     internal: dict[str, list[str]] = {}
     for topic in topics:
-        suffix = next((each for each in (*_INTERNAL, _JOIN_TABLE, _MANIFEST) if topic.endswith(each)), None)
+        suffix = next((ending for ending in (*_INTERNAL, _JOIN_TABLE, _MANIFEST) if topic.endswith(ending)), None)
         owner = None if suffix is None else _owner(topic.removesuffix(suffix), libraries)
         if suffix == _MANIFEST and topic != f"{owner}-program{_MANIFEST}":
             continue
@@ -46,7 +49,7 @@ def discover_programs(groups: Mapping[str, GroupDescription], topics: Iterable[s
 
 
 def internal_topics(topics: Collection[TopicDescription], groups: Mapping[str, GroupDescription]) -> set[str]:
-    """The topics in which brokers, registries, Connect workers and stream programs keep their own state."""
+    """Return the topics in which brokers, registries, Connect workers and stream programs keep their state."""
     names = {topic.name for topic in topics}
     workers = [
         name
@@ -61,11 +64,12 @@ def internal_topics(topics: Collection[TopicDescription], groups: Mapping[str, G
 
 
 def topics_of(group: GroupDescription) -> list[str]:
-    """The topics that a group is assigned or has offsets for."""
+    """Return the topics that a group is assigned or has offsets for."""
     return sorted({topic for topic, _ in group.partitions})
 
 
 def _library(group: GroupDescription) -> str:
+    """Return the name of the stream library that a group's members use, or an empty string."""
     if group.kind == STREAMS or group.assignor == "stream":
         return KAFKA_STREAMS
     if any("-StreamThread-" in member.client_id for member in group.members):
@@ -75,7 +79,7 @@ def _library(group: GroupDescription) -> str:
 
 
 def _owner(stem: str, programs: Mapping[str, str]) -> str | None:
-    """The program in `PROGRAM-STORE`. Both may contain dashes: the longest name wins."""
+    """Return the program in a name of the form `PROGRAM-STORE`, or None. The longest match wins."""
     while stem := stem.rpartition("-")[0]:
         if stem in programs:
             return stem

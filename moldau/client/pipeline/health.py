@@ -1,6 +1,7 @@
-"""Derives the health of every part from successive samples of its offsets and counters. Pure: the time is an argument.
+"""Derives the health of each connector, program and consumer from samples of its offsets and counters.
 
-No rule here looks at the text of an error, so a part is found to be blocked whatever the cause (decision D20).
+No rule looks at the text of an error, so a blocked node is detected whatever the cause. The module does no I/O, and
+gets the time as an argument.
 """
 
 from __future__ import annotations
@@ -25,7 +26,10 @@ _IDLE_STATES = {NodeState.EMPTY: "has no members", NodeState.PAUSED: "is paused"
 
 
 class _Wait(NamedTuple):
-    """An input that has not moved since `since_ms`. It has not yet reached `goal`, which was its end at `goal_ms`."""
+    """Tracks an input with unread records, whose offset has not moved since `since_ms`.
+
+    `goal` was the input's end offset at `goal_ms`. A reader that takes long to reach it is working through a backlog.
+    """
 
     waiting: WaitingInput
     since_ms: int
@@ -35,7 +39,7 @@ class _Wait(NamedTuple):
 
 @dataclass(slots=True)
 class _History:
-    """What earlier samples have shown of one part. `rejection` describes the last counter that rose, and when."""
+    """What earlier samples showed about one node. `rejection` has the reason and time of its last rejection."""
 
     counters: dict[tuple[str, str], int]
     seen_ms: int = 0
@@ -46,7 +50,7 @@ class _History:
 
 
 class HealthTracker:
-    """Remembers since when each input has stood still, and when each part last rejected a record."""
+    """Assesses the health of pipeline nodes from how long their inputs stall and when they reject records."""
 
     def __init__(self, timeout_ms: int = HEALTH_TIMEOUT_MS) -> None:
         self._timeout_ms = timeout_ms
@@ -66,8 +70,9 @@ class HealthTracker:
         return replace(graph, nodes=nodes)
 
     def _assess(self, node: PipelineNode, now_ms: int) -> PartHealth:
+        """Update a node's history with the current sample, and return the node's health."""
         counters = node.progress.rejections
-        # The counts of the very first sample may be days old. Those of a part that appears later are new.
+        # The counts in the very first sample may be days old. The counts of a node that appears later are recent.
         history = self._histories.setdefault(node.id, _History({} if self._has_sample else dict(counters)))
         for counter, count in counters.items():
             if count > history.counters.get(counter, 0):
@@ -82,7 +87,7 @@ class HealthTracker:
         return health
 
     def _advance(self, before: dict[str, _Wait], inputs: list[WaitingInput], now_ms: int) -> dict[str, _Wait]:
-        """Return the waits after this sample. The clock of an input restarts when it moves."""
+        """Return the updated waiting time of each input. An input's clock restarts when its offset moves."""
         waits, busy_readers = {}, set()
         for waiting in inputs:
             wait = before.get(waiting.name) or _Wait(waiting, now_ms, waiting.end, now_ms)
@@ -95,13 +100,14 @@ class HealthTracker:
             elif waiting.offset == NO_OFFSET and waiting.end <= wait.goal:
                 wait = wait._replace(since_ms=now_ms)
             waits[waiting.name] = wait._replace(waiting=waiting)
-        # A consumer works off a backlog one partition after the other. Its other partitions only wait for their turn.
+        # A consumer works through a backlog one partition at a time, so its other partitions are not blocked.
         return {
             name: wait._replace(since_ms=now_ms) if wait.waiting.reader in busy_readers else wait
             for name, wait in waits.items()
         }
 
     def _judge(self, node: PipelineNode, history: _History, now_ms: int) -> PartHealth:
+        """Classify a node as blocked, idle, degraded, unknown or OK, and give the reason."""
         progress = node.progress
         limit_ms = self._timeout_ms + (0 if node.is_waiting or node.state in DOWN_STATES else progress.hold_ms)
         if overdue := [wait for wait in history.waits.values() if now_ms - wait.since_ms >= limit_ms]:
@@ -121,7 +127,7 @@ class HealthTracker:
         return PartHealth(Health.UNKNOWN if progress.unmeasured else Health.OK, now_ms, progress.unmeasured or remark)
 
     def _degradation(self, node: PipelineNode, history: _History, now_ms: int) -> str:
-        """Return why the part is degraded, or an empty string."""
+        """Return why a node is degraded, or an empty string if it is not."""
         recent_ms = now_ms - self._timeout_ms
         if node.state is NodeState.FAILED:
             return "it has failed"
@@ -137,8 +143,8 @@ class HealthTracker:
 
 
 def _waiting_inputs(node: PipelineNode) -> list[WaitingInput]:
-    """Return the inputs that have to move. A part that cannot tell whether input waits counts as having some."""
-    # A program or a sink that hangs is removed from its group, so having no members does not excuse it.
+    """Return the inputs on which a node must make progress. A process that is down always counts as having one."""
+    # A program or sink that hangs is removed from its group, so an empty group does not make it idle.
     if node.state in _IDLE_STATES and (node.state is not NodeState.EMPTY or node.kind is NodeKind.GROUP):
         return []
     inputs = list(node.progress.inputs)

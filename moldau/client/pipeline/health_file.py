@@ -1,6 +1,6 @@
-"""The file `health.json` in the status directory, through which `moldau up` tells its console what it has observed.
+"""Reads and writes `health.json`, through which `moldau up` passes the pipeline's health to its console.
 
-The console watches a cluster only while somebody is logged in, so it cannot know by itself what happened before.
+The console watches a cluster only while somebody is logged in, so it has no history of its own.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ class _Observation(msgspec.Struct):
 
 
 def write_health(graph: PipelineGraph, directory: str) -> None:
-    """Store the parts of a graph. A failure is only logged."""
+    """Write the nodes that have a health to the health file in `directory`. A failure is only logged."""
     nodes = [replace(node, progress=PartProgress()) for node in graph.nodes if node.health]
     LastReportFile(_NAME, directory).write(_Observation(time.time(), nodes))
 
 
 def read_health() -> dict[str, PipelineNode]:
-    """Return the stored parts by id, or none if their observer has stopped or there is no status directory."""
+    """Return the nodes in the health file, by id. The result is empty if the file is missing or outdated."""
     stored = LastReportFile(_NAME).read(_Observation)
     return {node.id: node for node in stored.nodes} if stored and time.time() - stored.time_s < _VALID_S else {}

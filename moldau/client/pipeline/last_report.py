@@ -1,7 +1,7 @@
-"""The last report of a program or projection that failed: `PORT.json` in the directory `$MOLDAU_STATUS_DIR`.
+"""Stores the last report of a failed program or projection, as `$MOLDAU_STATUS_DIR/PORT.json`.
 
-It is named after the port of the HTTP listener, which is all that the process and its observers both know. It is
-replaced by a rename and not synced. A missing or damaged file only costs the explanation of a failure.
+The file is named after the HTTP port, the only identifier that both the process and its observers know. It is replaced
+by a rename and is not synced, because losing it only loses the explanation of a failure.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ logger = logging.getLogger("moldau.client")
 
 
 class LastReportFile:
-    """Does nothing without a directory or a port. `directory` defaults to the environment's."""
+    """The JSON file in which a process leaves its last status report.
+
+    `directory` defaults to `$MOLDAU_STATUS_DIR`. Without a directory or a port, all methods do nothing.
+    """
 
     def __init__(self, port: int | str, directory: str | None = None) -> None:
         directory = os.environ.get(STATUS_DIR, "") if directory is None else directory

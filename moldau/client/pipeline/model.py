@@ -10,8 +10,8 @@ from datetime import UTC, datetime
 from enum import StrEnum
 from typing import NamedTuple
 
-CLUSTER_UNREADABLE = "the cluster cannot be read"  # starts one of a graph's problems
-SHARE_GROUP = "share group"  # starts the detail of such a group's node
+CLUSTER_UNREADABLE = "the cluster cannot be read"  # the prefix of one of a graph's `problems`
+SHARE_GROUP = "share group"  # the prefix of the `detail` of a share group's node
 NO_OFFSET = -1
 HEALTH_TIMEOUT_MS = 120_000  # twice the commit interval of Kafka Connect, the longest of the common consumers
 
@@ -56,7 +56,7 @@ class Health(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class PartHealth:
-    """The measured health of a part. `since_ms` is wall-clock time. `reason` never quotes a record."""
+    """The health of a pipeline node. `since_ms` is wall-clock time. `reason` never quotes a record."""
 
     state: Health
     since_ms: int
@@ -71,10 +71,11 @@ class PartHealth:
 
 
 class WaitingInput(NamedTuple):
-    """Input that waits for a part, such as a partition with lag. `description` is shown if it waits too long.
+    """Input that a pipeline node has not processed yet, such as a partition with lag.
 
-    A change of `offset` is progress, and so is a change of the counter `work`. Inputs with one `reader` share its time.
-    A consumer with `NO_OFFSET` may have started at the end, so only records that arrive later wait for it.
+    `description` is shown if the input waits too long. A change of `offset` or of the counter `work` is progress.
+    Inputs with the same `reader` are processed in turn. A consumer with `NO_OFFSET` may have started at the end, so
+    only records that arrive later count as waiting.
     """
 
     name: str
@@ -87,23 +88,23 @@ class WaitingInput(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PartProgress:
-    """The measurements from which a part's health is derived."""
+    """The measurements from which a pipeline node's health is derived."""
 
     inputs: tuple[WaitingInput, ...] = ()
     rejections: Mapping[tuple[str, str], int] = field(default_factory=dict)
-    """Running counters. The key has what a rise means, and a name that tells apart counters with one meaning."""
+    """Running counters, keyed by the reason to show when one rises, and by a name that makes the key unique."""
     set_aside: str = ""
-    """Describes input that it has set aside for later, such as parked events."""
+    """Describes input that the node has set aside for later, such as parked events."""
     unmeasured: str = ""
     """Why its progress cannot be measured."""
     missing_topics: tuple[str, ...] = ()
-    """Its input topics, if none of them exists."""
+    """The node's input topics, if none of them exists."""
     hold_ms: int = 0
     """How long it is configured to collect records before it commits them."""
 
 
 def node_id(kind: NodeKind, name: str) -> str:
-    """Unique in a graph and stable, such as ``topic:orders``. It contains the name as it is: escape it."""
+    """Return a node's stable, unique id, such as ``topic:orders``. The name in it is not escaped."""
     return f"{kind}:{name}"
 
 
@@ -142,7 +143,7 @@ class PipelineNode:
     lag: int | None = None
     """Records that it has yet to consume and commit; 0 if it has processed everything. Topics and sources have none."""
     records: int | None = None
-    """What ``rate`` is the rate of: the sum of a topic's end offsets, or a part's count of records."""
+    """The counter behind ``rate``: the sum of a topic's end offsets, or a part's count of records."""
     error_count: int = 0
     errors: tuple[PipelineError, ...] = ()
     """The most recent errors: fatal ones first, then the newest first."""
@@ -151,9 +152,9 @@ class PipelineNode:
     group: str | None = None
     """The consumer group that it reads with."""
     internal_topics: tuple[str, ...] = ()
-    """A program's changelog and repartition topics, which are no nodes."""
+    """A program's changelog and repartition topics, which get no nodes of their own."""
     is_lag_exact: bool = True
-    """Otherwise ``lag`` is an upper bound: some of its offsets may be markers, aborted or compacted."""
+    """If False, ``lag`` is an upper bound: some of its offsets may be markers, aborted or compacted."""
     is_waiting: bool = False
     """A connector runs, but its target or its schema registry is unavailable."""
     dead_letters: int = field(default=0, compare=False)
@@ -164,12 +165,12 @@ class PipelineNode:
 
     @property
     def shown_state(self) -> str:
-        """Its health if that is a problem, unless it has failed; otherwise its state."""
+        """The state to display: `blocked` or `degraded` if that applies to a node that is up, or else `state`."""
         return self.problem.state if self.problem and self.state not in DOWN_STATES else self.state
 
     @property
     def problem(self) -> PartHealth | None:
-        """Its health if it is blocked or degraded, and otherwise None."""
+        """The node's health if it is blocked or degraded, or else None."""
         return self.health if self.health is not None and self.health.is_problem else None
 
     @property
@@ -196,7 +197,7 @@ class PipelineGraph:
     edges: tuple[PipelineEdge, ...] = ()
     """Both ends of each edge are in ``nodes``."""
     problems: tuple[str, ...] = ()
-    """One sentence for each thing that could not be read, so that the graph may be incomplete."""
+    """One sentence for each thing that could not be read. If there are any, the graph may be incomplete."""
 
     def node(self, kind: NodeKind, name: str) -> PipelineNode | None:
         return next((node for node in self.nodes if node.kind is kind and node.name == name), None)

@@ -1,6 +1,6 @@
-"""Samples a cluster and its parts, and returns the pipeline graph.
+"""Samples a cluster and its connectors, programs and projections, and returns the pipeline graph.
 
-The order of the requests makes a lag of 0 trustworthy: first what was consumed, then the end offsets.
+Consumed offsets are read before end offsets, so that a lag of 0 can be trusted.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ _Addresses = Mapping[str, str] | Sequence[PartAddress]
 
 
 class PipelineSampler:
-    """Takes samples with one user's `settings`, and keeps rates and health. Not thread-safe. Raises ConfigError."""
+    """Samples a pipeline with one user's `settings`, and tracks rates and health between samples.
+
+    It is not thread-safe. The constructor raises ConfigError for an invalid URL.
+    """
 
     def __init__(
         self,
@@ -69,37 +72,44 @@ class PipelineSampler:
         self._rates = RateTracker()
 
     def with_parts(self, sample: PipelineSample) -> PipelineSample:
-        """Add the parts' reports. They are polled at the same time, so those that hang cost one timeout."""
+        """Return the sample with fresh reports from Connect, programs, projections and subscriptions.
+
+        They are polled in parallel, so several hanging processes cost only one timeout.
+        """
         with ThreadPoolExecutor(_THREADS_MAX, "pipeline") as threads:
             connect = self._connect and threads.submit(self._connect.poll)
-            programs = [threads.submit(each.poll) for each in self._programs]
-            projections = [threads.submit(each.poll) for each in self._projections]
+            programs = [threads.submit(poller.poll) for poller in self._programs]
+            projections = [threads.submit(poller.poll) for poller in self._projections]
             subscriptions = [threads.submit(poller.poll) for poller in self._subscriptions]
         return replace(
             sample,
             connect=connect.result() if connect else None,
-            programs=[each.result() for each in programs],
-            projections=[each.result() for each in projections],
+            programs=[status.result() for status in programs],
+            projections=[status.result() for status in projections],
             subscriptions=[status.result() for status in subscriptions],
         )
 
     def with_cluster(self, sample: PipelineSample, brokers: BrokerPool) -> PipelineSample:
-        """Add topics, groups and offsets. Raises Unreachable, LoginFailed, KafkaError."""
+        """Return the sample with fresh topics, groups and offsets.
+
+        Raise Unreachable, LoginFailed or KafkaError on failure.
+        """
         brokers.refresh()
-        found = all_groups(brokers)
-        problems = [f"the groups of broker {node} are missing: {why}" for node, why in found.silent.items()]
+        result = all_groups(brokers)
+        problems = [f"the groups of broker {node} are missing: {why}" for node, why in result.silent.items()]
         problems += [
             f"the offsets of share group {name} are missing: {group.offsets_problem}"
-            for name, group in found.groups.items()
+            for name, group in result.groups.items()
             if group.offsets_problem
         ]
         sample = replace(
-            sample, cluster=cluster_state(brokers), groups=found.groups, in_flight=found.in_flight, problems=problems
+            sample, cluster=cluster_state(brokers), groups=result.groups, in_flight=result.in_flight, problems=problems
         )
         sample = replace(sample, extents=self._extents.read(brokers, sample.cluster, read_offsets(sample)))
         return replace(sample, passed=self._meter.advance(brokers, sample.cluster.topics, metered_offsets(sample)))
 
     def graph(self, sample: PipelineSample) -> PipelineGraph:
+        """Build the graph of a sample, with rates and health that take earlier samples into account."""
         now_s = self._now()
         graph = build_graph(sample, lambda key, count: self._rates.rate(key, count, now_s))
         return self._health.assess(graph, time.time_ns() // 1_000_000)
@@ -110,9 +120,10 @@ def empty_sample() -> PipelineSample:
 
 
 class PipelineMonitor:
-    """The pipeline of one cluster, for a supervisor. Not thread-safe. Raises ConfigError for an invalid URL.
+    """Watches the pipeline of one cluster for a supervisor. It is not thread-safe.
 
-    Parts are given by the names of their nodes, and their URLs. `status_dir`: see the package's docstring.
+    `programs`, `projections` and `subscriptions` map node names to URLs. An invalid URL raises ConfigError.
+    `status_dir` is the directory in which failed processes leave their last reports.
     """
 
     def __init__(
@@ -142,7 +153,10 @@ class PipelineMonitor:
         self._last = empty_sample()
 
     def sample(self, services: Sequence[PipelineNode] = ()) -> PipelineGraph:
-        """The current graph. What is down becomes a problem; without the cluster, every lag is None."""
+        """Take a sample and return the current graph.
+
+        Anything unreachable is listed in the graph's `problems`. If the cluster is unreachable, every lag is None.
+        """
         sample = self._sampler.with_parts(replace(self._last, services=services))
         try:
             self._last = self._sampler.with_cluster(sample, self._brokers)

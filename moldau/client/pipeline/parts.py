@@ -36,7 +36,7 @@ _TOPICS_BUDGET_S = 0.5  # in one poll; the next one continues
 
 
 class PartAddress(NamedTuple):
-    """A program's or projection's HTTP listener. Without `name`, the process reports it."""
+    """The HTTP address of a program or projection. If `name` is empty, the name from its report is used."""
 
     name: str
     url: str
@@ -55,13 +55,16 @@ class PartRejected(MoldauError):
 
 
 class PartClient(WorkerClient):
-    """GET requests to a program or projection. `settings`: the client settings with the CA and the login."""
+    """An HTTP client for a stream program or projection. `settings` supply the CA and the login."""
 
     def __init__(self, url: str, settings: Mapping[str, str], timeout_s: float) -> None:
         super().__init__(url, "the address of a program or projection", settings, timeout_s)
 
     def get(self, target: str, kind: Any = Any) -> Any:
-        """The response, decoded as `kind`. Raises PartUnreachable, PartRejected."""
+        """Send a GET request and decode the JSON response as `kind`.
+
+        Raise PartUnreachable or PartRejected on failure.
+        """
         try:
             status, body, _ = self._http.request("GET", self._path + target, None, self._headers)
             if status == 200:
@@ -80,7 +83,11 @@ class _ErrorBody(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class PartStatus(Generic[R]):
-    """With a `problem`, `report` is the last one seen, or None. A failed process's last report has no problem."""
+    """The result of polling one process.
+
+    If polling failed, `problem` says why, and `report` is the last report seen, or None. `problem` is empty if the
+    report came from the file that a failed process left.
+    """
 
     name: str
     url: str
@@ -89,7 +96,7 @@ class PartStatus(Generic[R]):
 
 
 class PartPoller(Generic[R]):
-    """Polls one process. Raises ConfigError for an invalid URL."""
+    """Polls the status of one process. The constructor raises ConfigError for an invalid URL."""
 
     def __init__(
         self, address: PartAddress, kind: type[R], settings: Mapping[str, str], timeout_s: float, status_dir: str | None
@@ -101,14 +108,15 @@ class PartPoller(Generic[R]):
         self._last: R | None = None
 
     def poll(self) -> PartStatus[R]:
+        """Request the process's report. If the process is down, fall back to the report that it left in a file."""
         problem = ""
         try:
             self._last = self._client.get(STATUS_PATH, self._kind)
         except PartRejected as error:
             self._last, problem = None, f"{self._client.url} responds: {error}"
         except PartUnreachable as error:
-            if left := self._file.read(self._kind):
-                self._last = left
+            if stored := self._file.read(self._kind):
+                self._last = stored
             else:
                 problem = str(error)
         name = self._name or (self._last and self._last.name) or self._client.url.partition("//")[2]
@@ -117,7 +125,11 @@ class PartPoller(Generic[R]):
 
 @dataclass(frozen=True, slots=True)
 class ConnectStatus:
-    """`activity` has every connector, with counts if `is_counted`: the worker is ours. With a `problem` it is stale."""
+    """The connectors of a Connect cluster, and the activity of each.
+
+    `is_counted` says whether `activity` has record counts, which only Moldau's workers report. If `problem` is set, the
+    data comes from an earlier poll.
+    """
 
     connectors: tuple[ConnectorStatus, ...] = ()
     activity: Mapping[str, ConnectorActivity] = field(default_factory=dict)
@@ -126,15 +138,16 @@ class ConnectStatus:
 
 
 class ConnectPoller:
-    """Polls a worker of ours or of Kafka Connect."""
+    """Polls the connectors of a Moldau or Kafka Connect worker."""
 
     def __init__(self, client: ConnectClient) -> None:
         self._client = client
         self._last = ConnectStatus()
-        self._is_ours = True  # until it says that it has no such route
+        self._is_ours = True  # until the worker rejects a request for ACTIVITY_PATH
         self._topics: dict[str, tuple[float, list[str]]] = {}
 
     def poll(self) -> ConnectStatus:
+        """Return the current status. If the worker cannot be read, return the previous status with a `problem`."""
         try:
             connectors = tuple(self._client.connectors())
             activity = self._activity(connectors)
@@ -148,37 +161,48 @@ class ConnectPoller:
         return ConnectStatus(self._last.connectors, self._last.activity, problem=problem)
 
     def _activity(self, connectors: tuple[ConnectorStatus, ...]) -> dict[str, ConnectorActivity]:
+        """Return the activity of each connector.
+
+        Moldau's worker reports it in one request. Kafka Connect needs a request per connector for its topics, so each
+        poll refreshes only the oldest entries.
+        """
         if self._is_ours:
             try:
-                found = msgspec.convert(self._client.ask("GET", ACTIVITY_PATH), prepared(dict[str, ConnectorActivity]))
-                return {each.name: found.get(each.name, ConnectorActivity()) for each in connectors}
+                activity = msgspec.convert(
+                    self._client.ask("GET", ACTIVITY_PATH), prepared(dict[str, ConnectorActivity])
+                )
+                return {connector.name: activity.get(connector.name, ConnectorActivity()) for connector in connectors}
             except ConnectRejected:
                 self._is_ours = False
         began_s = time.monotonic()
         never: tuple[float, list[str]] = (began_s - _TOPICS_EVERY_S, [])
-        self._topics = {each.name: self._topics.get(each.name, never) for each in connectors}
+        self._topics = {connector.name: self._topics.get(connector.name, never) for connector in connectors}
         for name, (read_s, _) in sorted(self._topics.items(), key=lambda item: item[1][0]):
             if read_s > never[0] or time.monotonic() - began_s > _TOPICS_BUDGET_S:
                 break
             self._topics[name] = began_s, self._active_topics(name)
-        return {each.name: ConnectorActivity(self._topics[each.name][1], errors=_failures(each)) for each in connectors}
+        return {
+            status.name: ConnectorActivity(self._topics[status.name][1], errors=_failures(status))
+            for status in connectors
+        }
 
     def _active_topics(self, name: str) -> list[str]:
         try:
-            found = self._client.ask("GET", f"/connectors/{quote(name, safe='')}/topics")
+            response = self._client.ask("GET", f"/connectors/{quote(name, safe='')}/topics")
         except ConnectRejected:  # topic.tracking.enable=false
             return []
-        return msgspec.convert(found[name]["topics"], list[str])
+        return msgspec.convert(response[name]["topics"], list[str])
 
 
 def _failures(connector: ConnectorStatus) -> list[PipelineError]:
-    """The failures in Kafka Connect's status, which names no record."""
+    """Return the errors of a failed connector and its failed tasks, taken from their stack traces."""
     traces = [connector.trace] if connector.state == FAILED else []
     traces += [task.trace for task in connector.tasks if task.state == FAILED]
     return [PipelineError(_root_cause(trace), fatal=True) for trace in traces]
 
 
 def _root_cause(trace: str) -> str:
+    """Return the line of a Python or Java stack trace that names the root cause."""
     lines = trace.strip().splitlines() or ["failed without a trace"]
     if lines[0].startswith("Traceback"):
         return lines[-1]

@@ -1,4 +1,4 @@
-"""Extracts from a group's offsets and from a connector's report what `health` needs to know. Pure."""
+"""Extracts the measurements for health checks from a group's offsets and from a connector's report."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ def waiting_partitions(
     group: GroupDescription | None,
     work: int,
 ) -> Iterator[WaitingInput]:
-    """Yield the partitions that have unread records, or no leader that could tell. `work`: see `WaitingInput`."""
+    """Yield a WaitingInput for each partition that has unread records or is unavailable.
+
+    `work` is a counter of other progress, such as restored records.
+    """
     owners = {} if group is None or group.kind == SHARE else group.owners_of(unread)
     share_counts = {} if group is None else group.share_counts
     for key, count in unread.items():
@@ -40,7 +43,7 @@ def waiting_partitions(
 
 
 def uncommitted_partitions(group: GroupDescription, ends: Mapping[PartitionKey, int]) -> Iterator[WaitingInput]:
-    """Yield the assigned partitions that have no offset yet. Kafka's console consumer is known to commit none."""
+    """Yield the assigned partitions without a committed offset. Skip Kafka's console consumer, which commits none."""
     for key, owner in group.owners.items():
         if key in ends and key not in group.committed and not group.name.startswith("console-consumer-"):
             name = f"{key[0]}-{key[1]}"
@@ -49,7 +52,10 @@ def uncommitted_partitions(group: GroupDescription, ends: Mapping[PartitionKey, 
 
 
 def share_rejections(group: GroupDescription) -> dict[tuple[str, str], int]:
-    """Return a share group's counters, the most serious last. Each partition's counters restart with its leader."""
+    """Return a share group's counts of redelivered, expired and rejected records, the most serious last.
+
+    The counts are kept per partition, because they restart when a partition's leader changes.
+    """
     reasons = {"redelivered": "its records are redelivered", "expired": "its locks expire", "rejected": REJECTS}
     return {
         (reason, str(key)): getattr(counts, counter)
@@ -59,7 +65,10 @@ def share_rejections(group: GroupDescription) -> dict[tuple[str, str], int]:
 
 
 def connector_progress(activity: ConnectorActivity) -> PartProgress:
-    """Return what a connector's tasks report. A source has no lag, so only its tasks know whether input waits."""
+    """Convert the reports of a connector's tasks to the measurements from which its health is derived.
+
+    A source connector has no lag, so only its tasks know whether input is waiting.
+    """
     inputs = [
         WaitingInput(f"task {number}", f"task {number} makes no progress", work=task.stalled_since_ms)
         for number, task in enumerate(activity.tasks)
@@ -76,6 +85,6 @@ def connector_progress(activity: ConnectorActivity) -> PartProgress:
 
 
 def parked_events(count: int, command: str) -> str:
-    """Describe a part's parked events, which `command` lists. Return an empty string if there are none."""
+    """Return a message about parked events that points to `command`, or an empty string if there are none."""
     subject = "1 event is" if count == 1 else f"{count} events are"
     return f"{subject} parked; see `moldau eventstore {command} --help`" if count else ""

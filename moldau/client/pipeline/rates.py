@@ -1,4 +1,4 @@
-"""Rates per second from counters that are sampled now and then. Pure: the time is an argument."""
+"""Computes rates per second from counters that are sampled at irregular times."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ FORGET_S = 15.0  # an average over a longer gap says nothing about the present
 
 
 class RateTracker:
-    """The rate of each counter over the last `window_s`, or since the previous sample if that is older."""
+    """Computes each counter's rate over the last `window_s`, or since the previous sample if that is older."""
 
     def __init__(self, window_s: float = WINDOW_S) -> None:
         self._window_s = window_s
@@ -18,7 +18,10 @@ class RateTracker:
         self._swept_s = 0.0
 
     def rate(self, key: Hashable, count: int | None, now_s: float) -> float | None:
-        """Add a sample. None for the first one, and after the counter went back, as it does at a restart."""
+        """Add a sample of a counter and return its rate.
+
+        Return None for the first sample, and after a counter reset.
+        """
         self._sweep(now_s)
         if count is None:
             return None
@@ -32,6 +35,7 @@ class RateTracker:
         return (count - first) / (now_s - first_s) if now_s > first_s else None
 
     def _sweep(self, now_s: float) -> None:
+        """Periodically forget the counters that are no longer sampled."""
         if now_s - self._swept_s > FORGET_S:
             self._swept_s = now_s
-            self._samples = {key: each for key, each in self._samples.items() if now_s - each[-1][0] <= FORGET_S}
+            self._samples = {key: series for key, series in self._samples.items() if now_s - series[-1][0] <= FORGET_S}

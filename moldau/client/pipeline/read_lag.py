@@ -1,8 +1,7 @@
-"""The lag of a read_committed consumer, which is 0 once it has seen every record.
+"""Measures the lag of a read_committed consumer, so that it is 0 once the consumer has seen every record.
 
-Consumers commit the offset after their last record. Transaction markers and aborted records that follow it keep the
-committed offset below the end offset forever, so the records after it are counted. Those of an open transaction are
-lag.
+A consumer commits the offset after its last record. If transaction markers or aborted records follow, that offset never
+reaches the end offset. The remaining records are therefore counted. Records in an open transaction count as lag.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from moldau.client.net.broker_pool import BrokerPool
 
 
 class LogExtents(NamedTuple):
-    """`ends` are high watermarks. `scans`: what is known of the records after an offset."""
+    """The start offsets and high watermarks of partitions, and the record counts after consumers' offsets."""
 
     starts: Mapping[PartitionKey, int] = {}
     ends: Mapping[PartitionKey, int] = {}
@@ -26,23 +25,23 @@ class LogExtents(NamedTuple):
     is_read: bool = False  # the cluster has responded
 
     def unread(self, key: PartitionKey, offset: int) -> RecordCount | None:
-        """The records from an offset to the end; None if the partition's leader did not respond."""
+        """Return the number of records from an offset to the end, or None if the leader did not respond."""
         return self.scan(key, offset).count(self.ends[key]) if key in self.ends else None
 
     def scan(self, key: PartitionKey, offset: int) -> RangeScan:
-        """What is known of the records from an offset, or from the log start offset if that is later."""
+        """Return the record count that starts at `offset`, or at the log start offset if that is later."""
         offset = max(offset, self.starts.get(key, 0))
         return self.scans.get((key, offset)) or RangeScan(key, offset, offset)
 
 
 class ExtentReader:
-    """Remembers what it has fetched, so that a consumer that stands still costs few further fetches."""
+    """Reads log ends and counts unread records. It caches counts, so a stalled consumer costs few fetches."""
 
     def __init__(self) -> None:
         self._counter = RecordCounter()
 
     def read(self, brokers: BrokerPool, state: ClusterState, offsets: Collection[ReadOffset]) -> LogExtents:
-        """The extents of all partitions, for consumers at `offsets`. Raises KafkaError, LoginFailed."""
+        """Read the end offsets of all partitions, and count the records after each consumer offset in `offsets`."""
         ends = partition_offsets(brokers, state.leaders, state.leaders, LATEST)
         behind = [(key, offset) for key, offset in offsets if offset < ends.get(key, 0)]
         starts = partition_offsets(brokers, state.leaders, {key for key, _ in behind}, EARLIEST)

@@ -1,6 +1,6 @@
-"""What connect workers, stream programs and projections report about themselves, as JSON. Pure.
+"""The JSON reports that Connect workers, stream programs and projections publish about themselves.
 
-Counters start with the process or task. Fields may be added, and each has a default, so versions can differ.
+Counters restart with the process or task. A new field must have a default, so that different versions work together.
 """
 
 from __future__ import annotations
@@ -24,16 +24,19 @@ _NEEDS_READ = "The message is hidden: it may quote a record, and that needs READ
 
 
 def without_message(error: PipelineError, why: str = _NEEDS_READ) -> PipelineError:
-    """For a reader who may not see the record."""
+    """Return the error with its message replaced by `why`, for a user who may not see the record."""
     return replace(error, message=why, origin="")
 
 
 class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a connector's task knows about its progress, and its offsets do not show.
+    """What a connector's task knows about its progress beyond its offsets.
 
-    `stalled_since_ms`: when a source last committed or found no input, unless that was just now. `has_unreadable`: a
-    source skips input that it cannot read. `hold_ms`: how long the task may collect records before it commits them.
-    `has_differences`: a sink knows that its target differs from its source. `lacks_input`: a source has found none.
+    Attributes:
+        stalled_since_ms: When a source last committed or found no input, or None if that was just now.
+        has_unreadable: A source skips input that it cannot read.
+        hold_ms: How long the task may collect records before it commits them.
+        has_differences: A sink knows that its target differs from its source.
+        lacks_input: A source has not found any input yet.
     """
 
     stalled_since_ms: int | None = None
@@ -44,7 +47,11 @@ class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class ConnectorActivity(msgspec.Struct, frozen=True):
-    """`records`: committed records. `skipped`: by errors.tolerance, with or without a dead letter, or lost."""
+    """The topics, counters and errors of one connector.
+
+    `records` counts committed records. `skipped` counts records that were lost or skipped under `errors.tolerance`,
+    including dead letters.
+    """
 
     topics: list[str] = []
     records: int = 0
@@ -54,11 +61,12 @@ class ConnectorActivity(msgspec.Struct, frozen=True):
 
 
 class TopologyStep(msgspec.Struct, frozen=True):
-    """One operator. `parent` is the index of the step before it; None for a source, and if it has several `inputs`.
+    """One step in a stream program's topology.
 
-    `kind`: source, filter, map, aggregate, join (of a stream and a table), repartition, operator or sink. `topic` is
-    what it reads, joins or writes. `name` is that of an operator, or of the one that a repartition sends to.
-    `watermark`: the event time in ms that its input has reached.
+    `kind` is source, filter, map, aggregate, join (of a stream and a table), repartition, operator or sink. `parent` is
+    the index of the previous step. It is None for a source and for a step with several `inputs`. `topic` is what the
+    step reads, joins or writes. `name` is the operator's name; a repartition has the name of the operator that it
+    feeds. `watermark` is the event time in ms that the step's input has reached.
     """
 
     kind: str = ""
@@ -75,7 +83,8 @@ class TopologyStep(msgspec.Struct, frozen=True):
 class ColumnOrigin(msgspec.Struct, omit_defaults=True):
     """The parts of input records that a column is computed from: `fields` of the values, and perhaps the key.
 
-    `is_nested`: one of the fields may contain others. `is_unknown`: it may be any part, including the headers.
+    `is_nested` means that one of the fields may contain other fields. `is_unknown` means that the column may come from
+    any part of a record, including its headers.
     """
 
     fields: list[str] = []
@@ -85,11 +94,15 @@ class ColumnOrigin(msgspec.Struct, omit_defaults=True):
 
 
 class TableReport(msgspec.Struct, frozen=True):
-    """`columns`: the type of each, without the value of a reduce. `keys` identify a row; `times` are in epoch ms.
+    """The schema of a table in a stream program.
 
-    With sessions and sliding windows, `times` has the window's start and end, and `window_ms` is None.
-    `fields`: the input fields that each column is computed from. A count has none.
-    `origins`: the same through all earlier steps. The origin of "*" applies to the columns without their own.
+    Attributes:
+        columns: The type of each column, except the value of a reduce.
+        keys: The columns that identify a row.
+        times: The columns with times in epoch ms. Sessions and sliding windows have both a start and an end.
+        window_ms: The window size. It is None for sessions and sliding windows.
+        fields: The input fields that each column is computed from. A count has none.
+        origins: The source of each column, traced through all earlier steps. "*" covers the unlisted columns.
     """
 
     name: str = ""
@@ -103,7 +116,7 @@ class TableReport(msgspec.Struct, frozen=True):
 
 
 class RestoreProgress(msgspec.Struct, frozen=True):
-    """In offsets of the changelogs that a process reads after its snapshots."""
+    """The progress of restoring state, counted in the changelog offsets that follow the snapshots."""
 
     done: int = 0
     total: int = 0
@@ -112,7 +125,8 @@ class RestoreProgress(msgspec.Struct, frozen=True):
 class ProgramReport(msgspec.Struct, frozen=True):
     """One instance of a stream program, with all its `processes`. The counters are as of their last commits.
 
-    `lookups` are the topics that it reads as tables, from the beginning at each start. `dropped` is by reason.
+    `lookups` are the topics that the program reads as tables, from the beginning at each start. `dropped` counts the
+    dropped records by reason.
     """
 
     name: str = ""
@@ -143,18 +157,18 @@ class ProgramReport(msgspec.Struct, frozen=True):
 
     @property
     def external_topics(self) -> set[str]:
-        """All topics that it reads or writes, except its internal ones."""
+        """All topics that the program reads or writes, except its internal topics."""
         return {*self.source_topics, *self.joined_topics, *self.outputs, *self.dead_letters}
 
     def limited_to(self, visible: Collection[str]) -> ProgramReport:
-        """For a reader who may describe only these topics: without the names of the others."""
+        """Return the report without the names of topics outside `visible`, for a user who may not see them."""
         hidden = self.external_topics.difference(visible)
         if not hidden:
             return self
 
         def is_shown(topic: str) -> bool:
-            """The internal topics of a join have its topic in their names."""
-            return topic not in hidden and not any(f"-{each}-" in topic for each in hidden & {*self.joined_topics})
+            """Return whether a topic may be named. A join's internal topics would reveal the joined topic."""
+            return topic not in hidden and not any(f"-{joined}-" in topic for joined in hidden & {*self.joined_topics})
 
         def shown(topics: list[str]) -> list[str]:
             return list(filter(is_shown, topics))
@@ -185,21 +199,22 @@ class ProgramReport(msgspec.Struct, frozen=True):
 
 
 def earliest_watermarks(reports: Sequence[ProgramReport]) -> list[TopologyStep]:
-    """The steps of the first report that has any, each with the earliest of the reports' watermarks."""
+    """Return a program's steps, each with the earliest watermark that any of the instances reports."""
     steps = next((report.steps for report in reports if report.steps), [])
     alike = [report.steps for report in reports if len(report.steps) == len(steps)]
-    times = ([each.watermark for each in same if each.watermark is not None] for same in zip(*alike, strict=True))
+    times = ([step.watermark for step in same if step.watermark is not None] for same in zip(*alike, strict=True))
     return [
-        msgspec.structs.replace(step, watermark=min(each, default=None))
-        for step, each in zip(steps, times, strict=True)
+        msgspec.structs.replace(step, watermark=min(watermarks, default=None))
+        for step, watermarks in zip(steps, times, strict=True)
     ]
 
 
 class ProjectionReport(msgspec.Struct, frozen=True):
-    """`position`: the next offset of each partition; empty until the checkpoint is read. `rate`: events per second.
+    """The status that a projection's process reports.
 
-    `lag`: the events after `position`; an upper bound unless `is_lag_exact`. `parked` includes the events that wait for
-    a parked one. The partitions of `other_topics` follow those of `topic` in `position`.
+    `position` has the next offset of each partition, first for `topic` and then for `other_topics`. It is empty until
+    the checkpoint is read. `lag` counts the events after `position`, and is an upper bound if `is_lag_exact` is False.
+    `rate` is in events per second. `parked` includes the events that wait behind a parked event.
     """
 
     name: str = ""
@@ -217,7 +232,10 @@ class ProjectionReport(msgspec.Struct, frozen=True):
 
 
 class PartitionReport(msgspec.Struct, frozen=True):
-    """`offset`: of the oldest unfinished event. `problem`: why the partition makes no progress."""
+    """A subscription's status in one partition.
+
+    `offset` is the offset of the oldest unfinished event. `problem` says why the partition makes no progress.
+    """
 
     offset: int = 0
     lag: int = 0
@@ -226,7 +244,7 @@ class PartitionReport(msgspec.Struct, frozen=True):
 
 
 class SubscriptionReport(msgspec.Struct, frozen=True):
-    """Of one process: `lag` and `parked` cover the `partitions` that it owns. Counters start with the process."""
+    """The status of one process of a subscription. `lag` and `parked` cover only the partitions that it owns."""
 
     name: str
     topic: str

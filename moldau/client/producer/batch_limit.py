@@ -16,15 +16,16 @@ from moldau.core.base.errors import MoldauError
 logger = logging.getLogger("moldau.client")
 
 DEFAULT_BYTES = 1_000_000  # librdkafka's batch.size, which is just below the limit of Kafka's topics
-CAUTIOUS_BYTES = 16_384  # the Java producer's
-_HEADER_BYTES = 128  # of a batch and of its compression
+CAUTIOUS_BYTES = 16_384  # the Java producer's batch.size
+_HEADER_BYTES = 128  # room for the batch header and the compression framing
 
 
 def batch_settings(cluster: Admin, topics: Iterable[str], rejecting: Collection[str] = ()) -> dict[str, int]:
-    """`batch.size` for a producer that writes to these topics; empty if the default fits.
+    """Return the `batch.size` setting for a producer that writes to `topics`, or nothing if the default fits.
 
-    A topic may not exist yet, and a writer need not have the right to describe its configs. Such a topic is taken to
-    have the default limit, unless it is one of `rejecting`, which have rejected a batch for its size.
+    A topic's limit may be unreadable, because the topic is missing or the user may not describe its configs. The
+    default limit is then assumed. A small limit is assumed for the topics in `rejecting`, which have already rejected a
+    batch as too large.
     """
     limits = [
         max_message_bytes(cluster, topic) or (CAUTIOUS_BYTES if topic in rejecting else DEFAULT_BYTES)
@@ -36,6 +37,7 @@ def batch_settings(cluster: Admin, topics: Iterable[str], rejecting: Collection[
 
 
 def max_message_bytes(cluster: Admin, topic: str) -> int | None:
+    """Return a topic's `max.message.bytes`, or None if it cannot be read."""
     try:
         configs = cluster.topic_configs(topic)
     except (KafkaException, MoldauError) as error:

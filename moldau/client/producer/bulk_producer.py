@@ -1,8 +1,8 @@
 """A transactional producer in our own codec, for sources with many records.
 
 It exists for speed: librdkafka needs a call and several objects per record, which costs more than reading a line of a
-file. Encoding whole batches makes such sources about twice as fast. It has no recovery: any failure ends it, and the
-caller produces the uncommitted records again with librdkafka. Blocking; not thread-safe.
+file. Encoding whole batches makes such sources about twice as fast. The producer does not recover from failures.
+Instead, the caller produces the uncommitted records again with librdkafka. It blocks and is not thread-safe.
 """
 
 from __future__ import annotations
@@ -36,17 +36,17 @@ from moldau.core.protocol.partitioner import partition_of, partitions_of
 
 R = TypeVar("R")
 
-LINGER_S = 1.0  # a batch that is not full is sent, when more is appended, if its first record is so old
+LINGER_S = 1.0  # a partly filled batch of this age is sent during the next append
 IN_FLIGHT = 5  # requests per broker: the limit for an idempotent producer
 RECORD_BYTES = 1_000_000  # larger values are rejected, as in librdkafka
 _RETRY_TIMEOUT_S = 60.0
 _TOPIC_CREATION_S = 10.0  # for automatic topic creation
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.0005, 0.05
-_METADATA_MAX_AGE_S = 300.0  # then the partitions are looked up again: there may be more
-_IDLE_S = 60.0  # then the connections may have been closed
+_METADATA_MAX_AGE_S = 300.0  # after this time, look for added partitions
+_IDLE_S = 60.0  # after this idle time, brokers may have closed the connections
 _Headers = tuple[tuple[str, bytes], ...]
 
-_CACHED_KEYS_MAX = 1000  # cached keys
+_CACHED_KEYS_MAX = 1000
 
 # Retriable errors during coordinator lookup, and during topic creation.
 _COORDINATOR_MOVED = frozenset({ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR})
@@ -54,12 +54,12 @@ _TOPIC_NOT_READY = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LE
 
 
 def supports_settings(settings: Mapping[str, Any]) -> bool:
-    """Whether this producer supports all of librdkafka's `settings`."""
+    """Return whether `BulkProducer` supports all of these librdkafka settings."""
     return settings.keys() <= CONNECTION_SETTINGS | {"compression.type"} and can_log_in(settings)
 
 
 class BulkProducer:
-    """Call `open`, then `append` and `commit` as often as needed.
+    """A fast transactional producer. Call `open` once, then `append` and `commit` as often as needed.
 
     Every call may raise MoldauError or OSError. After that, only `close` may be called.
     """
@@ -76,7 +76,7 @@ class BulkProducer:
         self._batches: dict[PartitionKey, OpenBatch] = {}
         self._sent: dict[Address, deque[PendingResponse]] = {}
         self._added: set[PartitionKey] = set()  # partitions in the transaction
-        self._keyless_runs = 0  # each goes to the next partition
+        self._keyless_runs = 0  # rotates the partition for records without a key
         self._known_s = self._used_s = time.monotonic()
 
     def connect(self, topic: str) -> None:
@@ -97,23 +97,23 @@ class BulkProducer:
         _with_retries(begin, NOT_APPLIED | _COORDINATOR_MOVED)
 
     def append(self, topic: str, key: bytes, values: Sequence[bytes], headers: _Headers = ()) -> None:
-        """Records with one key and the same headers, in order."""
+        """Append one record per value, in order. All records have the same key and headers."""
         place, writer = self._partition_of(topic, key), self._writer(key, headers)
         at = 0
         while at < len(values):
             batch = self._batch(place)
-            some = values[at : at + RECORDS_MAX - batch.count]
-            written = writer.write(batch.count, some)
-            if len(written) > RECORD_BYTES and max(map(len, some)) > RECORD_BYTES:
+            chunk = values[at : at + RECORDS_MAX - batch.count]
+            written = writer.write(batch.count, chunk)
+            if len(written) > RECORD_BYTES and max(map(len, chunk)) > RECORD_BYTES:
                 raise _too_large(topic)
-            self._add(place, written, len(some))
-            at += len(some)
+            self._add(place, written, len(chunk))
+            at += len(chunk)
         self._send_lingering()
 
     def append_records(self, topic: str, records: Sequence[OutgoingRecord]) -> None:
-        """Any records of one topic, in order. They are partitioned as by Java's producer."""
-        for partition, own in self._partitioned(topic, records).items():
-            place, left = (topic, partition), iter(own)
+        """Append records to one topic, in order. They are partitioned as the Java producer does it."""
+        for partition, group in self._partitioned(topic, records).items():
+            place, left = (topic, partition), iter(group)
             while length_hint(left):
                 batch = self._batch(place)
                 if batch.fill(left) > RECORD_BYTES:
@@ -123,12 +123,12 @@ class BulkProducer:
         self._send_lingering()
 
     def delete(self, topic: str, key: bytes) -> None:
-        """A tombstone."""
+        """Append a tombstone for `key`."""
         place = self._partition_of(topic, key)
         self._add(place, self._writer(key).write_tombstone(self._batch(place).count), 1)
 
     def _send_lingering(self) -> None:
-        """Send what has waited for `LINGER_S`."""
+        """Send the batches that have been open for at least `LINGER_S`."""
         now = time.monotonic()
         for place in [place for place, batch in self._batches.items() if now - batch.began_s >= LINGER_S]:
             self._send(place)
@@ -144,7 +144,7 @@ class BulkProducer:
             self._end(committed=True)
 
     def close(self) -> None:
-        """Abort what was not committed, if that can be done at once."""
+        """Abort the open transaction if that is safe, and close the connections."""
         try:
             if self._added and self._drain():
                 self._end(committed=False)
@@ -155,6 +155,7 @@ class BulkProducer:
     # -- batches
 
     def _writer(self, key: bytes, headers: _Headers = ()) -> SameKeyEncoder:
+        """Return the cached record encoder for a key and headers."""
         writer = self._writers.get((key, headers))
         if writer is None:
             if len(self._writers) >= _CACHED_KEYS_MAX:
@@ -169,12 +170,14 @@ class BulkProducer:
         return batch
 
     def _add(self, place: PartitionKey, written: bytes, count: int) -> None:
+        """Add encoded records to a partition's open batch, and send the batch if it is full."""
         batch = self._batches[place]
         batch.add_encoded(written, count)
         if batch.is_full:
             self._send(place)
 
     def _send(self, place: PartitionKey) -> None:
+        """Send a partition's open batch to its leader, without waiting for the response."""
         self._add_partitions([place])
         batch = self._batches.pop(place)
         leader = self._leaders.of(place)
@@ -235,20 +238,21 @@ class BulkProducer:
         return place
 
     def _partitioned(self, topic: str, records: Sequence[OutgoingRecord]) -> Mapping[int, list[OutgoingRecord]]:
+        """Group records by partition. Records with neither a key nor a partition go to one partition per call."""
         count = self._partition_count(topic)
         chosen = set(map(attrgetter("partition"), records)) - {None}
-        if missing := [each for each in chosen if not 0 <= each < count]:
+        if missing := [partition for partition in chosen if not 0 <= partition < count]:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {topic} has no partition {missing[0]}")
         if count == 1:
             return {0: list(records)}
         self._keyless_runs += 1
         keyless = self._keyless_runs % count
-        by_key = iter(partitions_of([each.key for each in records if each.key is not None], count))
-        found: defaultdict[int, list[OutgoingRecord]] = defaultdict(list)
+        by_key = iter(partitions_of([record.key for record in records if record.key is not None], count))
+        grouped: defaultdict[int, list[OutgoingRecord]] = defaultdict(list)
         for record in records:
             partition = keyless if record.key is None else next(by_key)
-            found[partition if record.partition is None else record.partition].append(record)
-        return found
+            grouped[partition if record.partition is None else record.partition].append(record)
+        return grouped
 
     def _partition_count(self, topic: str) -> int:
         if not self._added and not self._batches:
@@ -258,11 +262,12 @@ class BulkProducer:
         return self._leaders.partitions[topic]
 
     def _find(self, topic: str) -> int:
+        """Look up a topic's leaders, allowing automatic creation. Return an error code, or 0 if it is ready."""
         self._leaders.refresh({*self._leaders.partitions, topic}, create=True)
         return 0 if self._leaders.of((topic, 0)) is not None else ErrorCode.LEADER_NOT_AVAILABLE
 
     def _refresh_between_transactions(self) -> None:
-        """Between transactions: reconnect, since brokers close idle connections, and look for added partitions."""
+        """Reconnect if the connections were idle for long, and refresh old metadata to find added partitions."""
         now = time.monotonic()
         if now - self._used_s > _IDLE_S:
             self._leaders.close()
@@ -298,7 +303,7 @@ def _too_large(topic: str) -> KafkaError:
 
 
 def _with_retries(ask: Callable[[], int], retriable: Collection[int], longest_s: float = _RETRY_TIMEOUT_S) -> None:
-    """Retry while the error code is in `retriable`. Raises KafkaError for any other error."""
+    """Call `ask` until its error code is not in `retriable`, or time runs out. Raise KafkaError on failure."""
     deadline, wait_s = time.monotonic() + longest_s, _FIRST_WAIT_S
     while True:
         try:

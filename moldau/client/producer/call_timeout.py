@@ -9,7 +9,7 @@ from moldau.client.errors import ResponseTimeout
 
 
 def call_within(limit_s: float, what: str, call: Callable[[], object]) -> None:
-    """Call `call` and raise what it raises, or ResponseTimeout after `limit_s`.
+    """Run `call` and pass on its exception. Raise ResponseTimeout if it takes longer than `limit_s`.
 
     A call that takes longer cannot be stopped. It continues in a daemon thread, and the client that it uses must not be
     used again.

@@ -17,7 +17,7 @@ _PLAIN_START = b"\0\0"  # no attributes, and the batch's timestamp
 
 
 class OutgoingRecord(Protocol):
-    """What the bulk producer reads of a record. None as the timestamp means now."""
+    """The fields of a record that the bulk producer reads. A timestamp of None means the current time."""
 
     @property
     def key(self) -> bytes | None: ...
@@ -32,6 +32,8 @@ class OutgoingRecord(Protocol):
 
 
 class _Varints(dict[int, bytes]):
+    """A bounded cache of zigzag varint encodings, by number."""
+
     def __missing__(self, number: int) -> bytes:
         if len(self) >= _CACHED_VARINTS_MAX:
             self.clear()
@@ -43,7 +45,7 @@ _VARINTS = _Varints()
 
 
 class OpenBatch:
-    """Encoded records of one partition. Those without a timestamp of their own have `timestamp`."""
+    """A partition's batch that is being filled. Records without their own timestamp get `timestamp`."""
 
     __slots__ = ("began_s", "count", "max_timestamp", "parts", "size", "timestamp")
 
@@ -59,19 +61,19 @@ class OpenBatch:
         return self.size >= BATCH_BYTES or self.count == RECORDS_MAX
 
     def add_encoded(self, written: bytes, count: int) -> None:
-        """Records with the batch's timestamp."""
+        """Add `count` records that are already encoded with the batch's timestamp."""
         self.parts.append(written)
         self.count += count
         self.size += len(written)
         self.max_timestamp = max(self.max_timestamp, self.timestamp)
 
     def fill(self, records: Iterator[OutgoingRecord]) -> int:
-        """Take records until the batch is full or they end. Returns the size of the largest one."""
+        """Encode and add records until the batch is full or the iterator ends. Return the largest record's size."""
         varints, join, parts, room = _VARINTS, b"".join, self.parts, BATCH_BYTES - self.size
         before, largest, timed = len(parts), 0, 0
-        headers: Sequence[tuple[str, bytes | None]] = ()  # the last record's: a source often gives all the same
+        headers: Sequence[tuple[str, bytes | None]] = ()  # the previous record's headers, which often repeat
         written_headers = _ZERO
-        # The deltas come first, so that no record is taken without one.
+        # The deltas come first in `zip`, so that no record is consumed after they run out.
         for delta, record in zip(map(OFFSET_DELTAS.__getitem__, range(self.count, RECORDS_MAX)), records, strict=False):
             key, value, start = record.key, record.value, _PLAIN_START
             if timestamp := record.timestamp:  # librdkafka reads 0 as now, too
@@ -107,7 +109,7 @@ class OpenBatch:
 
 
 def encode_headers(headers: Sequence[tuple[str, bytes | None]]) -> bytes:
-    """Return the end of a record: the number of its headers, then each name and value."""
+    """Encode a record's headers: their count, then each name and value."""
     parts = [_VARINTS[len(headers)]]
     for name, value in headers:
         written = name.encode()

@@ -23,9 +23,11 @@ _BEFORE_PLACE, _NO_HEADERS = b"\0\0", b"\0"
 
 
 class _Pieces(dict[int, bytes]):
-    """By value length: the bytes before the value or, with `place_size`, those before the offset delta.
+    """A cache of the record bytes that depend only on the value's length, keyed by that length.
 
-    The latter start with the end of the previous record, which saves one piece per record.
+    By default a piece is the key and the value's length. If `place_size`, the size of the offset delta, is given, a
+    piece is the bytes before the offset delta. That piece starts with the previous record's headers, which saves one
+    piece per record.
     """
 
     def __init__(self, key: bytes, headers: bytes, place_size: int = 0) -> None:
@@ -45,7 +47,7 @@ class _Pieces(dict[int, bytes]):
 
 
 class SameKeyEncoder:
-    """Writes records with this key. `headers` are those of each record with a value, encoded with their count."""
+    """Encodes records that share one key. `headers` are already encoded, and are not added to tombstones."""
 
     def __init__(self, key: bytes, headers: bytes = _NO_HEADERS) -> None:
         self._headers = headers
@@ -72,6 +74,6 @@ class SameKeyEncoder:
         return b"".join(pieces)
 
     def write_tombstone(self, place: int) -> bytes:
-        """A record without a value."""
+        """Encode a tombstone with the offset delta `place`."""
         record = _BEFORE_PLACE + OFFSET_DELTAS[place] + self._key + b"\1" + _NO_HEADERS
         return zigzag(len(record)) + record

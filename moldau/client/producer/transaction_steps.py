@@ -1,4 +1,4 @@
-"""The steps of Kafka's transaction protocol that our two producers share. Pure.
+"""Builds the requests of Kafka's transaction protocol for our two transactional producers.
 
 A step returns the request, its response class and its version. The producers send it and decide what to retry:
 `BulkProducer` gives up where librdkafka can take over, and `TransactionalProducer` recovers by itself.
@@ -48,7 +48,7 @@ FENCED = frozenset(
 class TransactionSteps:
     """The producer id, epoch and sequence numbers of a transactional id, and the requests that carry them.
 
-    `is_tv2`: use transaction version 2 (KIP-890), where Produce adds its partition and each EndTxn bumps the epoch.
+    `is_tv2` selects transaction version 2 (KIP-890), where Produce adds its partition and each EndTxn bumps the epoch.
     """
 
     def __init__(self, transactional_id: str, timeout_ms: int) -> None:
@@ -59,7 +59,7 @@ class TransactionSteps:
         self._sequences: dict[PartitionKey, int] = {}
 
     def init(self) -> Step[InitProducerIdResponse]:
-        """Request a new epoch, which fences earlier producers and aborts their open transaction."""
+        """Build the InitProducerId request, which fences earlier producers and aborts their open transaction."""
         return InitProducerIdRequest(self.transactional_id, self._timeout_ms), InitProducerIdResponse, _INIT_PRODUCER_ID
 
     def start_epoch(self, response: InitProducerIdResponse | EndTxnResponse) -> None:
@@ -67,15 +67,15 @@ class TransactionSteps:
         self.producer_id, self.epoch, self._sequences = response.producer_id, response.producer_epoch, {}
 
     def sequence(self, partition: PartitionKey) -> int:
-        """The sequence number of the partition's next record."""
+        """Return the sequence number of the partition's next record."""
         return self._sequences.get(partition, 0)
 
     def advance(self, partition: PartitionKey, sequence: int, count: int) -> None:
-        """Continue after a batch of `count` records that starts at `sequence`."""
+        """Move the partition's sequence number past a batch of `count` records that starts at `sequence`."""
         self._sequences[partition] = (sequence + count) & _SEQUENCE_MASK
 
     def add_partitions(self, partitions: Iterable[PartitionKey]) -> Step[AddPartitionsToTxnResponse]:
-        """Add partitions to the transaction. `add_partitions_error` reads the response."""
+        """Build the request that adds partitions to the transaction. `add_partitions_error` reads its response."""
         topics: dict[str, AddPartitionsToTxnTopic] = {}
         for topic, partition in partitions:
             topics.setdefault(topic, AddPartitionsToTxnTopic(topic)).partitions.append(partition)
@@ -88,18 +88,21 @@ class TransactionSteps:
         return request, AddPartitionsToTxnResponse, _ADD_PARTITIONS
 
     def produce(self, data: TopicProduceData, timeout_ms: int) -> Step[ProduceResponse]:
-        """Write batches in the transaction, with acks=all."""
+        """Build a transactional Produce request with acks=all."""
         request = ProduceRequest(self.transactional_id, ACKS_ALL, timeout_ms, [data])
         return request, ProduceResponse, None if self.is_tv2 else _PRODUCE_TV1
 
     def end(self, *, commit: bool) -> Step[EndTxnResponse]:
-        """Commit or abort the transaction."""
+        """Build the EndTxn request that commits or aborts the transaction."""
         request = EndTxnRequest(self.transactional_id, self.producer_id, self.epoch, commit)
         return request, EndTxnResponse, None if self.is_tv2 else _END_TXN_TV1
 
 
 def add_partitions_error(response: AddPartitionsToTxnResponse) -> int:
-    """The error code of the partition that failed, or 0. The others then report OPERATION_NOT_ATTEMPTED."""
+    """Return the error code of the partition that made an AddPartitionsToTxn request fail, or 0.
+
+    The other partitions only report OPERATION_NOT_ATTEMPTED.
+    """
     topics = response.results_by_topic_v3_and_below
     codes = [part.partition_error_code for topic in topics for part in topic.results_by_partition]
     causes = [code for code in codes if code not in (ErrorCode.NONE, ErrorCode.OPERATION_NOT_ATTEMPTED)]

@@ -1,4 +1,4 @@
-"""Reads what the planner needs from a running cluster, which may also be Apache Kafka, and plans."""
+"""Reads the replica layout of a running Moldau or Apache Kafka cluster, and plans reassignments for it."""
 
 from __future__ import annotations
 
@@ -31,9 +31,11 @@ class PlacementImpossible(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class ClusterLayout:
-    """`replicas` are those after the reassignments in progress. `directories` are by running broker.
+    """A cluster's replicas, disks and placement constraints, from which a reassignment is planned.
 
-    `confined`: topics that only some brokers can host. `audit_topics` must stay with their brokers.
+    `replicas` assumes that the running reassignments have finished. `directories` has the log directories of each
+    running broker. `confined` maps topics to the only brokers that can host them. `audit_topics` must stay on their
+    brokers.
     """
 
     state: ClusterState
@@ -51,10 +53,10 @@ class ClusterLayout:
         factor: int | None = None,
         only_drains: bool = False,
     ) -> Plan:
-        """Plan for these topics, or for all. Brokers in `without` and those that are down lose their replicas.
+        """Plan replica moves for `topics`, or for all topics.
 
-        With `only_drains`, just the partitions of `without` change, and brokers that are down keep theirs.
-        Raises NotFound, PlacementImpossible.
+        Brokers that are in `without` or down lose their replicas. With `only_drains`, only the replicas on the brokers
+        in `without` move. Raise NotFound for an unknown topic or broker, and PlacementImpossible if no plan exists.
         """
         if missing := set(topics).difference(topic.name for topic in self.state.topics):
             raise NotFound(f"topic {min(missing)} does not exist")
@@ -78,7 +80,7 @@ class ClusterLayout:
         return Plan(result.moves) if only_drains else result
 
     def _loads(self) -> dict[PartitionKey, dict[int, tuple[int, int]]]:
-        """The size and traffic of each replica."""
+        """Return the (size, traffic) of each replica, by partition and broker."""
         loads: dict[PartitionKey, dict[int, tuple[int, int]]] = {}
         for broker_id, directories in self.directories.items():
             for topic in (topic for directory in directories for topic in directory.topics):
@@ -95,6 +97,10 @@ class ClusterLayout:
         without: Collection[int],
         absent: BrokerState,
     ) -> list[Broker]:
+        """Describe the brokers for the planner, with their disk usage adjusted for running reassignments.
+
+        Brokers in `without` are leaving. Other brokers that are down get the state `absent`.
+        """
         arriving: Counter[int] = Counter()
         releasing: Counter[int] = Counter()
         for partition in partitions:
@@ -121,7 +127,7 @@ class ClusterLayout:
 
 
 def read_layout(connection: Connection) -> ClusterLayout:
-    """Raises KafkaError, Unreachable."""
+    """Read the cluster's replicas, disks and balancer config. Raise KafkaError or Unreachable on failure."""
     moving = list_reassignments(connection)  # first, so that a reassignment that finishes meanwhile is not missed
     with BrokerPool(connection) as brokers:
         state = cluster_state(brokers)
@@ -132,13 +138,13 @@ def read_layout(connection: Connection) -> ClusterLayout:
     confined = constrained_topics(connection, [topic.name for topic in state.topics])
     config = BalancerConfig()
     with suppress(ConfigError):  # Apache Kafka stores any text
-        own = next(filter(None, settings), {})
-        config = parse(BalancerConfig, {key: own[key] for key in table(BalancerConfig) if key in own})
-    return ClusterLayout(state, replicas, directories, confined, {own.get(AUDIT_TOPIC, "") for own in settings}, config)
+        values = next(filter(None, settings), {})
+        config = parse(BalancerConfig, {key: values[key] for key in table(BalancerConfig) if key in values})
+    return ClusterLayout(state, replicas, directories, confined, {row.get(AUDIT_TOPIC, "") for row in settings}, config)
 
 
 def _settings(brokers: BrokerPool, broker_id: int) -> dict[str, str]:
-    """Empty without the right to read them."""
+    """Return a broker's balancer and audit configs. The result is empty if the user may not read them."""
     names = [AUDIT_TOPIC, *table(BalancerConfig)]
     (result,) = describe_configs(brokers.node(broker_id), BROKER_RESOURCE, [str(broker_id)], names)
     return {config.name: config.value for config in result.configs if config.value is not None}

@@ -50,12 +50,13 @@ class PartitionReassignment:
 def target_replicas(
     replicas: Mapping[PartitionKey, Sequence[int]], moving: Iterable[PartitionReassignment]
 ) -> dict[PartitionKey, Sequence[int]]:
-    """The replicas after all reassignments in progress have finished. A new plan starts from these.
+    """Return the replicas that each partition will have when the running reassignments have finished.
 
-    During a reassignment the metadata lists both old and new replicas, and a plan would keep that many for good.
+    During a reassignment the metadata lists both old and new replicas. A plan based on that list would permanently
+    raise the replication factor.
     """
     wanted = {
-        (each.topic, each.partition): tuple(id for id in each.replicas if id not in each.removing) for each in moving
+        (move.topic, move.partition): tuple(id for id in move.replicas if id not in move.removing) for move in moving
     }
     return {key: wanted.get(key, now) for key, now in replicas.items()}
 
@@ -66,12 +67,12 @@ def encode_plan(targets: Targets) -> str:
 
 
 def decode_plan(text: str) -> dict[PartitionKey, list[int]]:
-    """Parse a plan, which may be empty. Raises ValueError."""
+    """Parse a JSON reassignment plan into target replicas by partition. Raise ValueError if it is invalid."""
     try:
-        found: Any = load_document(json.loads, text)
+        document: Any = load_document(json.loads, text)
     except ValueError as error:
         raise ValueError(f"it is not valid JSON: {error}") from None
-    parts = found.get("partitions") if isinstance(found, dict) else None
+    parts = document.get("partitions") if isinstance(document, dict) else None
     if not isinstance(parts, list):
         raise ValueError(
             'it names no partitions: {"partitions": [{"topic": ..., "partition": ..., "replicas": [...]}]}'
@@ -89,7 +90,7 @@ def decode_plan(text: str) -> dict[PartitionKey, list[int]]:
 
 
 def names_log_dirs(text: str) -> bool:
-    """Whether a valid plan asks for specific log directories. Kafka's tool writes "any" where it does not."""
+    """Return whether a valid plan asks for specific log directories, rather than for "any"."""
     return any(
         part.get("log_dirs") not in (None, [], ["any"] * len(part["replicas"]))
         for part in json.loads(text)["partitions"]
@@ -97,19 +98,22 @@ def names_log_dirs(text: str) -> bool:
 
 
 def reassign(connection: Connection, targets: Targets) -> None:
-    """Start reassignments, or cancel them with None. Raises the first rejection; the others proceed."""
+    """Start reassignments. A target of None cancels the partition's reassignment.
+
+    If some partitions are rejected, the rest still proceed and the first error is raised.
+    """
     topics: dict[str, list[ReassignablePartition]] = {}
     for (name, index), replicas in targets.items():
         part = ReassignablePartition(index, None if replicas is None else list(replicas))
         topics.setdefault(name, []).append(part)
-    request = AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(*each) for each in topics.items()])
+    request = AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(*item) for item in topics.items()])
     response = ask_cluster(connection, request, AlterPartitionReassignmentsResponse)
     raise_for_error(response.error_code, response.error_message)
     for topic in response.responses:
         for part_response in topic.partitions:
-            done = targets.get((topic.name, part_response.partition_index)) is None
+            is_cancel = targets.get((topic.name, part_response.partition_index)) is None
             # A reassignment may have finished before its cancellation.
-            if not (done and part_response.error_code == ErrorCode.NO_REASSIGNMENT_IN_PROGRESS):
+            if not (is_cancel and part_response.error_code == ErrorCode.NO_REASSIGNMENT_IN_PROGRESS):
                 text = part_response.error_message or "it cannot be reassigned"
                 raise_for_error(part_response.error_code, f"{topic.name}-{part_response.partition_index}: {text}")
 
@@ -132,9 +136,10 @@ def list_reassignments(connection: Connection) -> list[PartitionReassignment]:
 
 
 def constrained_topics(connection: Connection, names: Sequence[str]) -> dict[str, list[int]]:
-    """In a mixed cluster: the topics with configs that only Moldau's brokers support, and those brokers.
+    """Return the topics that only Moldau's brokers can host, each with the ids of those brokers.
 
-    Only a broker that supports such a config reports it, so one of those is asked.
+    These topics have configs that Apache Kafka does not support or report. The result is empty if the cluster does not
+    mix both kinds of brokers.
     """
     with BrokerPool(connection) as brokers:
         ids = sorted(brokers.nodes())
@@ -145,7 +150,7 @@ def constrained_topics(connection: Connection, names: Sequence[str]) -> dict[str
 
 
 def _settings(broker: BrokerConnection, kind: int, names: Sequence[str]) -> list[str]:
-    """The resources that have `moldau.*` configs; for topics, only overrides count."""
+    """Return the named brokers or topics that have Moldau-specific configs. For topics, only overrides count."""
     return [
         result.resource_name
         for result in describe_configs(broker, kind, names)

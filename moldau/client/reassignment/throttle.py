@@ -1,7 +1,7 @@
-"""The replication throttle of a reassignment (KIP-73). Rejections are raised as KafkaError.
+"""Sets and removes the replication throttle of a reassignment (KIP-73). Rejections raise KafkaError.
 
-A throttle has two parts: topics list their throttled replicas as PARTITION:BROKER, and brokers have a rate. No
-controller removes either when a reassignment ends. A list of `*` is an operator's own, and is never changed here.
+A throttle has two parts: topics list their throttled replicas as PARTITION:BROKER, and brokers have a rate. The
+controller removes neither when a reassignment ends. A list of `*` was set by an operator, and is never changed here.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ ReplicaLists = dict[tuple[str, str], frozenset[str]]
 def planned_moves(
     current: Mapping[PartitionKey, Sequence[int]], targets: Mapping[PartitionKey, Sequence[int]]
 ) -> list[PartitionReassignment]:
-    """The reassignments that `targets` will start. `current` has the replicas that hold the data."""
+    """Return the reassignments that changing the replicas from `current` to `targets` would start."""
     return [
         PartitionReassignment(
             *key,
@@ -49,7 +49,10 @@ def planned_moves(
 
 
 def with_moves(lists: ReplicaLists, moves: Iterable[PartitionReassignment]) -> ReplicaLists:
-    """Add the replicas of `moves`. Every existing replica is listed as a leader, because leadership can change."""
+    """Return the throttled replica lists with the replicas of `moves` added.
+
+    Every existing replica is listed as a leader, because leadership can change.
+    """
     result = dict(lists)
     for move in moves:
         if not move.adding:
@@ -63,26 +66,26 @@ def with_moves(lists: ReplicaLists, moves: Iterable[PartitionReassignment]) -> R
 
 
 def partitions_of(lists: ReplicaLists) -> set[PartitionKey]:
-    """The partitions that are listed by number."""
+    """Return the partitions that the throttled replica lists name explicitly."""
     return {(topic, _partition(entry)) for (topic, _), entries in lists.items() for entry in entries - {WILDCARD}}
 
 
 def without(lists: ReplicaLists, keys: set[PartitionKey]) -> ReplicaLists:
-    """Remove the replicas of these partitions."""
+    """Return the throttled replica lists without the entries for the partitions in `keys`."""
     kept = {
-        (topic, name): frozenset(each for each in entries if each == WILDCARD or (topic, _partition(each)) not in keys)
+        (topic, name): frozenset(item for item in entries if item == WILDCARD or (topic, _partition(item)) not in keys)
         for (topic, name), entries in lists.items()
     }
     return {key: entries for key, entries in kept.items() if entries}
 
 
 def _partition(entry: str) -> int:
-    """-1 for an entry without a partition number, which Kafka accepts."""
+    """Return the partition of a PARTITION:BROKER entry, or -1 if it is empty, which Kafka accepts."""
     return int(entry.partition(":")[0] or -1)
 
 
 def replica_lists(brokers: BrokerPool, topics: Iterable[str] | None = None) -> ReplicaLists:
-    """The throttled replicas of these topics, or of all whose configs the user may describe."""
+    """Read the throttled replica lists of `topics`, or of all topics whose configs the user may describe."""
     if topics is None:
         topics = [name for name, topic in all_topics(brokers).items() if "DESCRIBE_CONFIGS" in topic.may]
     lists: ReplicaLists = {}
@@ -96,7 +99,7 @@ def replica_lists(brokers: BrokerPool, topics: Iterable[str] | None = None) -> R
 
 
 def set_throttle(brokers: BrokerPool, moves: Sequence[PartitionReassignment], rate: int, timeout_s: float) -> list[int]:
-    """Limit `moves` to `rate` bytes per second and broker. Returns the brokers that are down and did not get it."""
+    """Limit `moves` to `rate` bytes per second on each broker. Return the brokers that could not be reached."""
     copying = [move for move in moves if move.adding]
     before = replica_lists(brokers, {move.topic for move in copying})
     _write_lists(brokers, before, with_moves(before, copying), timeout_s)
@@ -107,13 +110,16 @@ def set_throttle(brokers: BrokerPool, moves: Sequence[PartitionReassignment], ra
 def remove_throttle(
     brokers: BrokerPool, is_finished: Callable[[PartitionKey], bool], timeout_s: float
 ) -> set[PartitionKey]:
-    """Remove the throttle of finished partitions and return them. The rates are removed with the last partition."""
+    """Remove the throttle from finished partitions, and return those partitions.
+
+    The brokers' rates are removed when no throttled partition is left.
+    """
     before = replica_lists(brokers)
     finished = set(filter(is_finished, partitions_of(before)))
     after = without(before, finished)
     if finished and not after:
-        # First, so that a call that is interrupted can be repeated. A broker that is down keeps its rate, which has
-        # no effect without listed replicas.
+        # The rates are removed first, so that an interrupted call can be repeated. A broker that is down keeps its
+        # rate, which has no effect without listed replicas.
         brokers.refresh()
         _on_brokers(brokers.nodes(), lambda id: alter_broker_configs(brokers, id, {}, RATES))
     _write_lists(brokers, before, after, timeout_s)
@@ -121,17 +127,17 @@ def remove_throttle(
 
 
 def rates(brokers: BrokerPool) -> set[int]:
-    """The different rates that running brokers have."""
-    found: set[int] = set()
+    """Return the distinct throttle rates that are set on the running brokers."""
+    values: set[int] = set()
     for id in brokers.nodes():
         with suppress(Unreachable):
             settings = describe_broker_configs(brokers, id, RATES)
-            found.update(int(each.value) for each in settings if each.is_dynamic and each.value)
-    return found
+            values.update(int(config.value) for config in settings if config.is_dynamic and config.value)
+    return values
 
 
 def _on_brokers(ids: Iterable[int], change: Callable[[int], None]) -> list[int]:
-    """Only a broker itself accepts changes to its settings. Returns those that cannot be reached."""
+    """Call `change` with each broker's id, and return the ids of the brokers that were unreachable."""
     unreachable = []
     for id in sorted(ids):
         try:
@@ -142,6 +148,7 @@ def _on_brokers(ids: Iterable[int], change: Callable[[int], None]) -> list[int]:
 
 
 def _write_lists(brokers: BrokerPool, before: ReplicaLists, after: ReplicaLists, timeout_s: float) -> None:
+    """Write the throttled replica lists that changed, and wait until the broker reports the new values."""
     topics = {key[0] for key in {*before, *after} if before.get(key) != after.get(key)}
     for topic in sorted(topics):
         values = {name: ",".join(sorted(after[topic, name])) for name in (LEADERS, FOLLOWERS) if (topic, name) in after}

@@ -39,7 +39,10 @@ class _Entry:
 
 
 class RefreshingCache:
-    """Values older than `fresh_s` are refreshed in the background; those older than `stale_s`, before returning."""
+    """A cache that refreshes a value in the background once it is older than `fresh_s`.
+
+    If a value is older than `stale_s`, the caller waits for the refresh.
+    """
 
     def __init__(self, executor: Executor, *, fresh_s: float = 4.0, stale_s: float = 12.0, now: Clock = time.monotonic):
         self._executor = executor
@@ -49,14 +52,17 @@ class RefreshingCache:
         self._entries: dict[str, _Entry] = {}
 
     def get(self, key: str, load: Callable[[], T]) -> CachedValue[T]:
-        """The value of `key`, loaded by `load`, which may block. Its error is raised only if there is no value."""
+        """Return the value of `key`, calling `load` if necessary.
+
+        An error from `load` is raised only if no cached value can be returned.
+        """
         entry = self._entries.setdefault(key, _Entry())
         loaded_at = entry.loaded_at
-        rests = entry.error is not None and self._now() < entry.rest_until
-        if loaded_at is None and rests:
+        backs_off = entry.error is not None and self._now() < entry.rest_until
+        if loaded_at is None and backs_off:
             assert entry.error is not None
             raise entry.error
-        if loaded_at is None or (self._now() - loaded_at > self._stale_s and not rests):
+        if loaded_at is None or (self._now() - loaded_at > self._stale_s and not backs_off):
             self._load(entry, load, wait=True)
         elif self._now() - loaded_at > self._fresh_s and not entry.lock.locked():
             self._executor.submit(self._load, entry, load, wait=False)
@@ -64,7 +70,7 @@ class RefreshingCache:
         return CachedValue(entry.value, max(0.0, self._now() - entry.loaded_at), entry.problem)
 
     def known(self, key: str) -> Any:
-        """The cached value of `key`, however old, or None."""
+        """Return the cached value of `key`, however old it is, or None."""
         entry = self._entries.get(key)
         return None if entry is None else entry.value
 
@@ -73,6 +79,7 @@ class RefreshingCache:
         self._entries = {}
 
     def _load(self, entry: _Entry, load: Callable[[], Any], *, wait: bool) -> None:
+        """Load an entry's value. On failure, record the error and keep the old value, unless access was denied."""
         asked_at = self._now()
         if not entry.lock.acquire(blocking=wait):
             return

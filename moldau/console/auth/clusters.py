@@ -28,30 +28,33 @@ class ConsoleCluster:
         self._mechanisms: tuple[str, ...] | None = None
 
     def mechanisms(self) -> tuple[str, ...]:
-        """The SASL mechanisms that the listener accepts; empty without SASL. Raises Unreachable."""
+        """Return the SASL mechanisms that the cluster's listener accepts, if any. Raise Unreachable if it is down."""
         if self._mechanisms is None:
             self._mechanisms = accepted_mechanisms(self.connection, "moldau-console")
         return self._mechanisms
 
     def with_password(self, user: str, password: str) -> list[Connection]:
-        """One connection per accepted password mechanism: the user may have credentials for only one."""
-        accepted = [each for each in PASSWORD_MECHANISMS if each in self.mechanisms()] or [PASSWORD_MECHANISMS[0]]
+        """Return a connection for each accepted password mechanism, since the user may have credentials for
+        only one.
+        """
+        accepted = [name for name in PASSWORD_MECHANISMS if name in self.mechanisms()] or [PASSWORD_MECHANISMS[0]]
         return [
-            self._as({"sasl.mechanism": each, "sasl.username": user, "sasl.password": password}) for each in accepted
+            self._as({"sasl.mechanism": name, "sasl.username": user, "sasl.password": password}) for name in accepted
         ]
 
     def with_token(self, token: str) -> Connection:
-        """A connection that authenticates with an access token."""
+        """Return a connection that authenticates with an access token."""
         return self._as({"sasl.mechanism": TOKEN, "sasl.password": token})
 
     def _as(self, credentials: Mapping[str, str]) -> Connection:
+        """Return the cluster's connection with these SASL credentials added."""
         protocol = "sasl_ssl" if self.tls else "sasl_plaintext"
         settings = {**self.connection.settings, **credentials, "security.protocol": protocol}
         return replace(self.connection, settings=settings)
 
 
 def subject_of(token: str) -> str:
-    """The token's subject, for display only: the broker verifies the token."""
+    """Return a JWT's subject for display. The token is not verified here, because the broker does that."""
     try:
         claims = token.split(".")[1]
         subject = json.loads(urlsafe_b64decode(claims + "=" * (-len(claims) % 4)))["sub"]

@@ -29,7 +29,10 @@ _NO_STORE = (b"cache-control", b"no-store")
 
 
 class RequestGuard:
-    """`public` is the HOST[:PORT] that browsers use, if it is not a loopback address."""
+    """Middleware that rejects unknown hosts and cross-site requests, and adds security headers.
+
+    `public` is the HOST[:PORT] that browsers use, if that is not a loopback address.
+    """
 
     def __init__(self, app: ASGIApp, public: str = "") -> None:
         self._app = app
@@ -46,16 +49,16 @@ class RequestGuard:
 
         async def send_guarded(message: Message) -> None:
             if message["type"] == "http.response.start":
-                given = list(message.get("headers", ()))
-                if not any(name == b"cache-control" for name, _ in given):
-                    given.append(_NO_STORE)
-                message["headers"] = [*given, *HEADERS]
+                existing = list(message.get("headers", ()))
+                if not any(name == b"cache-control" for name, _ in existing):
+                    existing.append(_NO_STORE)
+                message["headers"] = [*existing, *HEADERS]
             await send(message)
 
         await app(scope, receive, send_guarded)
 
     def rejection_reason(self, method: str, headers: dict[str, str]) -> str:
-        """The reason for rejecting a request; empty if it is allowed."""
+        """Return why a request must be rejected, or an empty string if it is allowed."""
         host = headers.get("host", "")
         name = _name(host)
         if name not in self._hosts:
@@ -69,6 +72,7 @@ class RequestGuard:
 
 
 def _name(host: str) -> str:
+    """Return the host name in HOST[:PORT], or an empty string if it is invalid."""
     try:
         return urlsplit(f"//{host}").hostname or ""
     except ValueError:

@@ -1,26 +1,10 @@
-"""The console makes every request as the logged-in user. It has no database or permissions of its own.
+"""Keeps browser sessions and their logins to clusters, in memory only.
 
-| The cluster's listener | Login |
-|---|---|
-| SASL with SCRAM or PLAIN | the name and password of a cluster user; SCRAM is tried first |
-| SASL with OAUTHBEARER | an access token from the identity provider |
-| no SASL | none; the cluster is shown only if the console listens on a loopback address |
+The console has no database or permissions of its own. It makes every request as the logged-in user, so the broker's
+ACLs apply. A password stays in memory until the user logs out or the session expires.
 
-- The broker's ACLs apply, also to a URL that someone else has shared. The audit log records changes under the user's
-  name. Credentials in a profile are not used.
-- The password stays in the console's memory until the user logs out or the session expires.
-- Pages offer only what the broker allows. A user without cluster permissions cannot list users. Such a user sees a
-  connector only if they may write to its topics, or may see both its topics and its consumer group.
-- The console contacts only the services that it was started with. It sends the user's login to them only over HTTPS or
-  on the same machine. A profile may name its own schema registry.
-- Cross-site requests and unknown host names are rejected. `--url` adds a host name.
-- A console that the broker starts for `moldau.console.listener` uses the broker's SASL listener, if there is one.
-
-Implementation:
-Browser sessions and their logins to clusters, kept in memory only.
-
-Data read for one user never reaches another: connections, caches and stores belong to one login. For a cluster without
-authentication, all sessions share one anonymous login.
+Data that is read for one user never reaches another, because connections, caches and stores belong to one login. For a
+cluster without authentication, all sessions share one anonymous login.
 """
 
 from __future__ import annotations
@@ -70,31 +54,32 @@ class ClusterLogin:
 
     @cached_property
     def tenant(self) -> str:
-        """The user's tenant; empty without one. The first use asks the broker. Raises Unreachable, LoginFailed."""
+        """The user's tenant, or an empty string. The first access asks the broker, and can fail."""
         if not self.user and not self.target.tls:
             return ""  # neither a login nor a certificate
         with self.brokers() as brokers:
             return own_tenant(brokers)
 
     def other_name(self, topic: str) -> str:
-        """A tenant's topic has two names, `orders` and `red.orders`: the one that this user does not see.
+        """Return a topic's alternative name, with the tenant prefix added or removed.
 
-        For a user who may not list the tenants, every prefix that could be a tenant's counts as one.
+        The tenant `red` sees `orders` where an operator sees `red.orders`. A topic outside any tenant keeps its name.
+        If the user may not list tenants, every prefix that is a valid tenant name is treated as a tenant.
         """
         if self.tenant:
             return self.tenant + NAME_SEPARATOR + topic
-        prefix, _, own = topic.partition(NAME_SEPARATOR)
-        if not own or tenant_name_problem(prefix):
+        prefix, _, unprefixed = topic.partition(NAME_SEPARATOR)
+        if not unprefixed or tenant_name_problem(prefix):
             return topic
         tenants = self.cached_with_brokers("tenant names", visible_tenants).value
-        return own if tenants is None or prefix in tenants else topic
+        return unprefixed if tenants is None or prefix in tenants else topic
 
     def cached(self, key: str, load: Callable[[Connection], T]) -> CachedValue[T]:
-        """The cached result of `load`. It may block, and runs in the background once a value is cached."""
+        """Return the cached result of `load`. The first call blocks, and later refreshes run in the background."""
         return self._cache.get(key, lambda: load(self.connection))
 
     def cached_with_brokers(self, key: str, load: Callable[[BrokerPool], T]) -> CachedValue[T]:
-        """Like `cached`, but `load` gets pooled broker connections."""
+        """Return the cached result of `load`, which is called with pooled broker connections."""
 
         def with_links() -> T:
             with self.brokers() as brokers:
@@ -103,7 +88,7 @@ class ClusterLogin:
         return self._cache.get(key, with_links)
 
     def known(self, key: str) -> Any:
-        """The cached value, or None. Never blocks."""
+        """Return the cached value of `key`, or None, without blocking."""
         return self._cache.known(key)
 
     def forget(self) -> None:
@@ -125,10 +110,11 @@ class ClusterLogin:
             brokers.close()
 
     def admin(self) -> Admin:
-        """An admin client for changes to topics."""
+        """Return a new admin client that uses this login."""
         return Admin(replace(self.connection, settings=for_librdkafka(self.connection.settings)))
 
     def _idle_brokers(self) -> BrokerPool | None:
+        """Take an idle broker pool that still works, or return None. Stale pools are closed."""
         while self._idle:
             used_at, brokers = self._idle.pop()
             if time.monotonic() - used_at < IDLE_LINK_S:
@@ -142,7 +128,7 @@ class ClusterLogin:
 
     @contextmanager
     def stream(self) -> Iterator[bool]:
-        """Take a slot for one record stream. Yields False if all slots are in use."""
+        """Reserve one of the login's slots for streaming records. Yield False if all slots are in use."""
         room = self._streams.acquire(blocking=False)
         try:
             yield room
@@ -160,7 +146,7 @@ class ClusterLogin:
 
 
 class BrowserSession:
-    """One browser. `notices` are shown on the next page, once."""
+    """One browser's session, with its logins to clusters. `notices` are shown once, on the next page."""
 
     def __init__(self, now: float) -> None:
         self.id = secrets.token_urlsafe(32)
@@ -185,7 +171,7 @@ class BrowserSessions:
         self._lock = threading.Lock()
 
     def find(self, session_id: str, *, used: bool = True) -> BrowserSession | None:
-        """The session of a cookie, unless it has expired. `used` resets its idle time."""
+        """Return the session with this id, or None if it has expired. `used` resets its idle time."""
         self.expire_idle()
         session = self._sessions.get(session_id)
         if session is not None and used:
@@ -197,7 +183,7 @@ class BrowserSessions:
         session = BrowserSession(self._now())
         with self._lock:
             if len(self._sessions) >= SESSIONS_MAX:
-                self._end(min(self._sessions.values(), key=lambda each: (bool(each.logins), each.used_at)))
+                self._end(min(self._sessions.values(), key=lambda other: (bool(other.logins), other.used_at)))
             self._sessions[session.id] = session
         return session
 
@@ -220,22 +206,25 @@ class BrowserSessions:
             login.close()
 
     def anonymous_login(self, target: ConsoleCluster) -> ClusterLogin:
-        """The shared anonymous login for a cluster without authentication."""
+        """Return the shared anonymous login for a cluster without authentication."""
         with self._lock:
             if target.name not in self._shared:
                 self._shared[target.name] = ClusterLogin(target, target.connection, "", self._executor)
             return self._shared[target.name]
 
     def logins(self) -> list[ClusterLogin]:
-        """Every login that is in use."""
+        """Return all active logins, including the shared anonymous ones."""
         with self._lock:
-            return [*self._shared.values(), *(each for one in self._sessions.values() for each in one.logins.values())]
+            return [
+                *self._shared.values(),
+                *(login for session in self._sessions.values() for login in session.logins.values()),
+            ]
 
     def expire_idle(self) -> None:
         """Close the sessions that have expired."""
         earliest = self._now() - self._idle_s
         with self._lock:
-            for session in [each for each in self._sessions.values() if each.used_at < earliest]:
+            for session in [other for other in self._sessions.values() if other.used_at < earliest]:
                 self._end(session)
 
     def close(self) -> None:

@@ -1,1 +1,1 @@
-"""Reads event topics for the pages of the event store, within bounds."""
+"""Reads a bounded part of event topics for the console's event store pages."""
