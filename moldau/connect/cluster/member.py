@@ -62,7 +62,7 @@ class ClusterMember:
             membership.describe()
         if both := sorted(state.connectors.keys() & set(files)):
             raise ConfigError(
-                f"the cluster already has a connector {both[0]}, and the file's would share its offsets: "
+                f"the cluster already has a connector {both[0]}, and the one in the file would share its offsets: "
                 "rename or remove the one in the file, or delete the cluster's"
             )
         # As in Kafka Connect, a level applies to the workers that are running when it is set.

@@ -92,7 +92,9 @@ class TopicLog(Generic[S]):
 
         with self._moved:
             if not self._moved.wait_for(has_arrived, timeout_s or self._connection.timeout_s):
-                raise Unreachable(f"topic {self.name} was not read to its end in time: {self._problem or 'it is long'}")
+                raise Unreachable(
+                    f"topic {self.name} was not read to its end in time: {self._problem or 'large topic'}"
+                )
         return self.state
 
     def _ends(self, *, with_open: bool) -> dict[PartitionKey, int]:

@@ -23,7 +23,7 @@ class BinaryDataConverter(ByteArrayConverter):
         own = {name: text for name, text in settings.items() if not name.startswith(_PREFIX)}
         name = parse_settings({_DELEGATE.name: _DELEGATE}, own, type(self).__name__)[_DELEGATE.name]
         if name is None and len(own) < len(settings):
-            raise BadSettings({_DELEGATE.name: "missing, although it has settings"})
+            raise BadSettings({_DELEGATE.name: "missing, although settings of the delegate converter are given"})
         try:
             self._delegate = None if name is None else create_converter(name, under(settings, _PREFIX))
         except BadSettings as bad:

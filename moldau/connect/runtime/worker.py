@@ -142,7 +142,7 @@ class ConnectWorker:
         with self._changing:
             for name, kept in self._file.connectors.items() if self._file else ():
                 if name in self._connectors:
-                    logger.warning("%s runs as its file says, not as it was once created over REST", name)
+                    logger.warning("%s runs with its file's settings; the version created over REST is ignored", name)
                 else:
                     self._restore(name, {**kept.config, "name": name}, TaskState(kept.state), kept.passwords)
 

@@ -129,7 +129,7 @@ class Transform(_Configured, ABC):
     named_columns: Sequence[str] = ()  # the fields in the rows of a change event that a setting names
     keeps_values = False  # whether each column of a captured row keeps its name and value
     parses = False  # whether its results are log records, whose fields must not stop a sink
-    masks_copies = False  # whether it masks copies of removed values in log records
+    masks_copies = False  # whether the chain must track log records, for the masking of copies
     removed_by_name: Collection[str] = ()  # the fields that it drops or masks
     old_and_new_names: Sequence[tuple[str, str]] = ()  # of the fields that it renames
     added_fields: Collection[str] = ()  # the fields that it sets by name

@@ -96,7 +96,7 @@ class MarkedStep:
                 self._repeated_topics.add(record.topic)
                 logger.warning(
                     "The transform %s skips the rows of %s that capture reads again. If some of them never had an "
-                    "event, insert those again; a snapshot signal would send all",
+                    "event, insert those rows again. A snapshot signal would send every row",
                     *(step.name, record.topic),
                 )
             return None

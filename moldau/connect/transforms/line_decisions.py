@@ -1,8 +1,8 @@
-"""Filters and routers decide only once for a line that is read in pieces, because it exceeds `line.max.bytes`.
+"""Makes filters and routers decide only once for a line that exceeds `line.max.bytes` and is read in pieces.
 
 They see the first piece, and the other pieces are dropped, skipped or routed with it. A Python transform also gets the
-other pieces of a line that it keeps. If it drops one, the task warns and counts the transform's `dropped_pieces`. If
-the task restarts within the line, the rest counts as a new line.
+later pieces of a line that it keeps. The decisions are only in memory: after a restart, the rest of a line counts as a
+new line.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ logger = logging.getLogger("moldau.connect")
 _DECISIONS_MAX = 10_000
 _DROPPED_PIECE = (
     "Transform %s has kept the first piece of a line above line.max.bytes, but dropped a later one, which lacks the "
-    "line's fields. Raise line.max.bytes. The step's counter dropped_pieces has further ones."
+    "line's fields. Raise line.max.bytes. The step's counter dropped_pieces counts further cases."
 )
 
 Apply = Callable[[Record], Outcome]
@@ -28,15 +28,15 @@ T = TypeVar("T")
 
 
 class LineDecisions:
-    """What the steps of one chain did with the first pieces of the latest long lines."""
+    """Remembers what each step did with the first piece of a long line, so that later pieces follow it."""
 
     def __init__(self) -> None:
         self._topics: dict[Hashable, list[str]] = {}  # by line, step and the topic before that step
-        self._matches: dict[Hashable, bool] = {}  # by the same: whether the step's predicate has matched
+        self._matches: dict[Hashable, bool] = {}  # whether the predicate has matched, by the same key
         self._warnings = LogLimiter(logger)
 
     def once(self, line: Hashable, step_name: str, apply: Apply) -> Apply:
-        """Wrap a filter's `apply` for a piece of `line`. It is called only for the first piece."""
+        """Wrap a filter so that it runs only on the first piece of `line`, and later pieces get the same topics."""
 
         def decide(record: Record) -> Outcome:
             key = line, step_name, record.topic
@@ -47,7 +47,10 @@ class LineDecisions:
         return decide
 
     def following_first(self, line: Hashable, step_name: str, apply: Apply, counts: Counter[str]) -> Apply:
-        """Wrap a user's `apply`. It may remove data, so it gets each piece of a line that it keeps."""
+        """Wrap a user's transform so that later pieces of `line` are dropped or routed like the first.
+
+        The transform still runs on each piece of a line that it keeps, because it may remove data.
+        """
 
         def decide(record: Record) -> Outcome:
             key = line, step_name, record.topic
@@ -68,7 +71,7 @@ class LineDecisions:
         return decide
 
     def from_first_match(self, line: Hashable, step_name: str, test: Callable[[Record], bool], apply: Apply) -> Apply:
-        """Apply a step to the first piece of `line` that its predicate matches, and to all later ones."""
+        """Wrap a step so that it applies to the first piece of `line` that passes `test`, and to all later pieces."""
 
         def decide(record: Record) -> Outcome:
             key = line, step_name, record.topic

@@ -27,7 +27,7 @@ _BECOMES = {
 
 
 class MissingFields:
-    """Looks at the first `most_records` that reach a step, until it has seen all of the step's fields."""
+    """Checks that the fields which a step names occur in its first `most_records` records, and warns otherwise."""
 
     def __init__(self, step: str, fields: Iterable[NamedField], most_records: int = DEFAULT_RECORDS) -> None:
         self._step = step
@@ -70,6 +70,7 @@ class MissingFields:
         self.unseen = {}
 
     def _advice(self, field: NamedField) -> str:
+        """Return a hint for the warning about a missing field, such as a similar name."""
         if _BECOMES.get(field.name) in self._known:
             return f"parsers turn it into {_BECOMES[field.name]}"
         # The names come from records, and could be the data that the step is meant to remove.
@@ -80,7 +81,10 @@ class MissingFields:
 
 
 def _is_match(field: NamedField, matches: Callable[[str], bool], name: str) -> bool:
-    """A nested name has a NUL between its parts, because most of Kafka's transforms do not look into structs."""
+    """Return whether a record's field `name` satisfies a field that a setting names.
+
+    The parts of a nested name are joined by NUL, because most of Kafka's transforms do not look into structs.
+    """
     if field.is_nested:
         name = name.replace("\0", ".")
     while not matches(name):
@@ -91,6 +95,7 @@ def _is_match(field: NamedField, matches: Callable[[str], bool], name: str) -> b
 
 
 def _names(value: Any, prefix: str, depth: int) -> Iterator[str]:
+    """Yield the names of all fields in a value, down to `depth`. Nested names are joined by NUL."""
     if type(value) is msgspec.Raw:
         try:
             value = msgspec.json.decode(value)

@@ -1,16 +1,7 @@
-"""The type `python:MODULE:FUNCTION` makes your function a transform or a predicate.
+"""Wraps a user's function, named as `python:MODULE:FUNCTION`, as a transform or a predicate.
 
-A transform gets a `Record`, and returns a record, a list of records or None. It may also yield records. A predicate
-returns true or false. An exception rejects the record.
-
-- The function gets its own copy of the key, value and headers, so it may change them in place.
-- The schema follows the value. Removed fields leave it, and new or changed fields get an inferred, optional type.
-- A header value that is a `str` is encoded as UTF-8.
-- The function runs in the task's thread, so it must not block for long.
-- If it deletes a field of a log record, copies of the value in other fields are masked, unless you set `copies=keep`.
-
-Implementation:
-The result is checked here, where the error can name the function's mistake.
+The function gets its own copy of the key, value and headers, so it may change them in place. Its result is checked
+here, where the error can name the function's mistake, and the schema is adapted to the new value.
 """
 
 from __future__ import annotations
@@ -35,21 +26,21 @@ _CONTAINERS = frozenset({dict, list})
 
 
 def load_user_object(target: str) -> Any:
-    """The object MODULE:NAME. Raises BadSettings."""
+    """Import the function or class MODULE:NAME. Raise BadSettings if that fails."""
     module, _, name = target.partition(":")
     if not module or not name or module.startswith("."):
         raise _bad(f"python:{target} is not python:MODULE:FUNCTION")
     try:
-        found = getattr(importlib.import_module(module), name, None)
+        function = getattr(importlib.import_module(module), name, None)
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module}.".startswith(f"{error.name}."):
             raise _bad(f"{module} needs {error.name or error}, which is not installed") from None
         raise _bad(f"module {module} was not found in the current directory or among installed packages") from None
     except (Exception, SystemExit) as error:  # noqa: BLE001 - a user's module may raise anything
         raise _bad(f"{module} cannot be imported: {describe_user_error(error)}") from None
-    if not callable(found):
+    if not callable(function):
         raise _bad(f"module {module} has no function {name}")
-    return found
+    return function
 
 
 class FunctionTransform(MasksCopies):
@@ -73,10 +64,11 @@ class FunctionTransform(MasksCopies):
             return None
         if isinstance(result, list | tuple | GeneratorType):
             # Each is copied at once: a generator may change a record and yield it again.
-            return [self._checked(_private(_require_record(each)), record) for each in result]
+            return [self._checked(_private(_require_record(item)), record) for item in result]
         return _require_record(sync_result(result, "the function"))
 
     def _checked(self, record: Record, before: Record) -> Record:
+        """Validate a record that the user's function returned, mask copies of deleted fields, and fit its schemas."""
         if record.topic != self._valid_topic:
             # A sink's "topic" is only a name, such as that of a table.
             is_name = isinstance(record.topic, str) and record.topic
@@ -98,6 +90,7 @@ class FunctionTransform(MasksCopies):
         return record
 
     def _mask_copies(self, record: Record, before: Any) -> None:
+        """Mask the remaining copies of values whose fields the user's function has deleted from a log record."""
         after = record.value
         if type(before) is not dict or type(after) is not dict or before.keys() <= after.keys():
             return
@@ -112,6 +105,7 @@ class FunctionTransform(MasksCopies):
             record.value = self._removal.without_copies(record, before, after, removed)
 
     def _schema(self, schema: object, data: Any, before: Any) -> Schema | None:
+        """Return the schema adapted to the key or value that the user's function returned."""
         if not isinstance(schema, Schema):
             raise TransformFailed(f"a record's schema must be a Schema or None, not a {type(schema).__name__}")
         if data is None:
@@ -132,6 +126,7 @@ class FunctionPredicate(Predicate):
 
 
 def _check(function: Callable[..., Any], settings: Mapping[str, str], base: type) -> None:
+    """Raise BadSettings unless `function` is a synchronous function of one argument and `settings` is empty."""
     if isinstance(function, type):
         raise _bad(f"the class {function.__name__} is not a moldau.connect.transforms.{base.__name__}")
     try:
@@ -161,6 +156,7 @@ def _require_record(result: object) -> Record:
 
 
 def _private(record: Record) -> Record:
+    """Return a copy of the record that a user's function may change in place."""
     headers = record.headers
     return record.replace(
         value=_copied(parsed(record.value)),
@@ -173,11 +169,12 @@ def _copied(value: Any) -> Any:
     if type(value) is dict:
         if _CONTAINERS.isdisjoint(map(type, value.values())):
             return value.copy()
-        return {name: _copied(each) for name, each in value.items()}
+        return {name: _copied(item) for name, item in value.items()}
     return list(map(_copied, value)) if type(value) is list else value
 
 
 def _headers(given: Any) -> list[tuple[str, bytes | None]]:
+    """Convert the headers from a user's function to a list of names and bytes, or raise TransformFailed."""
     headers: list[tuple[str, bytes | None]] = []
     for header in given.items() if isinstance(given, dict) else given:
         match header:

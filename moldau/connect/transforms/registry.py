@@ -1,17 +1,7 @@
-"""A transform's settings take the prefix `transforms.NAME.`, and a predicate's take `predicates.NAME.`.
+"""Resolves `transforms.NAME.type` and `predicates.NAME.type`, and builds the steps of a chain from settings.
 
-An unknown setting is an error, and so is a NAME that `transforms` or `predicates` does not list. A built-in type is its
-Java class name, or the last part of that name. These types must end with `$Key` or `$Value`: `Cast`, `ExtractField`,
-`ExtractTopic`, `Flatten`, `HeaderFrom`, `HoistField`, `InsertField`, `MaskField`, `ReplaceField`, `SetSchemaMetadata`
-and `TimestampConverter`.
-
-Conditions in JSONPath or Groovy are not supported. In place of Confluent's and Debezium's `Filter` and of
-`ContentBasedRouter`, use `Keep`, `Drop` and `Route` or a Python function.
-
-Implementation:
-Resolves `transforms.NAME.type` and `predicates.NAME.type`, and builds the steps of a chain from settings.
-
-Add new built-in transforms to TRANSFORMS. Their modules are imported on first use.
+A built-in type is named by its Java class name, or by the last part of that name. Add new built-in transforms to
+TRANSFORMS. Their modules are imported on first use.
 """
 
 from __future__ import annotations
@@ -35,7 +25,7 @@ PREFIXES = ("transforms.", "predicates.")
 
 
 class TransformPlugin(NamedTuple):
-    """`name` is the full type, and its last part is an alias. `module` has the class that the alias names."""
+    """A built-in transform or predicate. `name` is its full type name, whose last part also works as an alias."""
 
     name: str
     module: str  # in this package
@@ -123,7 +113,7 @@ STEP_SETTINGS: dict[str, Setting[Any]] = {
 
 
 def build_steps(settings: Mapping[str, str]) -> list[Step]:
-    """New instances of a connector's transforms. Raises BadSettings with all problems, under their full names."""
+    """Create a connector's transforms from its settings. Raise BadSettings with all problems."""
     problems: dict[str, str] = {}
     of_predicates = _by_alias("predicates", settings, problems)
     predicates = {name: _built(f"predicates.{name}.", problems, _predicate, own) for name, own in of_predicates.items()}
@@ -163,41 +153,45 @@ def _link(chain: Sequence[Step]) -> None:
 
 
 def chain_settings(settings: Mapping[str, str]) -> dict[str, Setting[Any]]:
-    """The settings that a connector's transforms and predicates have, by full name."""
-    found: dict[str, Setting[Any]] = {}
+    """Return the definitions of all settings of a connector's transforms and predicates, by full name."""
+    definitions: dict[str, Setting[Any]] = {}
     for group, plugins in (("transforms", TRANSFORMS), ("predicates", PREDICATES)):
         for name, own in _by_alias(group, settings, {}).items():
             known: list[Setting[Any]] = list(STEP_SETTINGS.values()) if group == "transforms" else [_TYPE]
             with suppress(BadSettings):
                 if isinstance(kind := _find(own, plugins), type):
                     known += declared(kind).values()
-            found |= {f"{group}.{name}.{each.name}": each for each in known}
-    return found
+            definitions |= {f"{group}.{name}.{setting.name}": setting for setting in known}
+    return definitions
 
 
 def chain_passwords(settings: Mapping[str, str]) -> list[str]:
-    """The given settings that a transform or predicate declares as secret."""
-    return [name for name, each in chain_settings(settings).items() if each.type is Secret and name in settings]
+    """Return the names of the given settings that a transform or predicate declares as secret."""
+    return [name for name, setting in chain_settings(settings).items() if setting.type is Secret and name in settings]
 
 
 def _by_alias(group: str, settings: Mapping[str, str], problems: dict[str, str]) -> dict[str, dict[str, str]]:
-    """The settings of each alias that `group` lists, in its order."""
+    """Split the settings by the aliases that the setting `group` lists, such as `transforms`, in that order.
+
+    Duplicate and unlisted aliases are added to `problems`.
+    """
     aliases = [name.strip() for name in settings.get(group, "").split(",") if name.strip()]
-    found: dict[str, dict[str, str]] = {alias: {} for alias in aliases}
-    if len(found) < len(aliases):
+    by_alias: dict[str, dict[str, str]] = {alias: {} for alias in aliases}
+    if len(by_alias) < len(aliases):
         problems[group] = f"{max(aliases, key=aliases.count)} is listed more than once"
     for name, text in settings.items():
         if name.startswith(f"{group}."):
             rest = name.removeprefix(f"{group}.")
-            alias = max((each for each in aliases if rest.startswith(f"{each}.")), key=len, default=None)
+            alias = max((listed for listed in aliases if rest.startswith(f"{listed}.")), key=len, default=None)
             if alias is None:
                 problems[name] = f"{rest.partition('.')[0]} is not listed in `{group}`; add it, or remove this setting"
             else:
-                found[alias][rest.removeprefix(f"{alias}.")] = text
-    return found
+                by_alias[alias][rest.removeprefix(f"{alias}.")] = text
+    return by_alias
 
 
 def _built(prefix: str, problems: dict[str, str], build: Callable[..., T], *arguments: object) -> T | None:
+    """Return `build(*arguments)`. If it fails, add its errors to `problems` under `prefix` and return None."""
     try:
         return build(*arguments)
     except BadSettings as bad:
@@ -208,6 +202,7 @@ def _built(prefix: str, problems: dict[str, str], build: Callable[..., T], *argu
 
 
 def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate | None]) -> Step:
+    """Create one step of a chain, with its transform and predicate, from the step's own settings."""
     predicate = own.get("predicate", "").strip()
     if predicate and predicate not in predicates:
         raise BadSettings({"predicate": f"{predicate} is not listed in `predicates`"})
@@ -239,7 +234,7 @@ def _predicate(own: Mapping[str, str]) -> Predicate:
 
 
 def _find(own: Mapping[str, str], plugins: Sequence[TransformPlugin]) -> Any:
-    """The class or function that `type` means. Raises BadSettings."""
+    """Return the class or function that the setting `type` names. Raise BadSettings if it is unknown."""
     name = own.get("type", "").strip()
     if not name:
         raise BadSettings({"type": f"missing required setting. {_TYPE.doc}"})
@@ -252,8 +247,8 @@ def _find(own: Mapping[str, str], plugins: Sequence[TransformPlugin]) -> Any:
         raise BadSettings({"type": f"{name} is not supported; use {instead}, or python:MODULE:FUNCTION"})
     aliases = [plugin.alias for plugin in plugins]
     last = name.rpartition(".")[2]
-    close = [each for each in aliases if each.startswith(f"{last}$")] or difflib.get_close_matches(
+    close = [alias for alias in aliases if alias.startswith(f"{last}$")] or difflib.get_close_matches(
         last, aliases, 2, 0.7
     )
     hint = f"did you mean {' or '.join(close)}?" if close else f"available: {', '.join(aliases)}."
-    raise BadSettings({"type": f"unknown type {name}; {hint} Your own is python:MODULE:FUNCTION"})
+    raise BadSettings({"type": f"unknown type {name}; {hint} For your own code, use python:MODULE:FUNCTION"})

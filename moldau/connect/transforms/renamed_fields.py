@@ -19,7 +19,10 @@ _CACHED_HEADERS = 1000
 
 
 class RenamedFields:
-    """A step that masks or removes fields rejects such a record, because a leak cannot be undone. Others warn."""
+    """Detects that a column which a step names has been renamed in the source table.
+
+    A step that masks or removes fields then rejects the record, because a leak cannot be undone. Other steps warn.
+    """
 
     def __init__(self, step: Step) -> None:
         self._step = step
@@ -27,7 +30,10 @@ class RenamedFields:
         self._warnings = LogLimiter(logger)
 
     def check(self, record: Record) -> None:
-        """Call it before the step gets a record. Raises TransformFailed."""
+        """Check a record, before the step gets it, for a renamed column that the step knows only by its old name.
+
+        Raise TransformFailed if the step removes data, and otherwise log a warning.
+        """
         step = self._step
         if not self._names or (header := dict(record.headers).get(RENAMES_HEADER)) is None:
             return
@@ -52,7 +58,7 @@ class RenamedFields:
 
 @lru_cache(_CACHED_HEADERS)
 def _escaped(header: bytes, names: frozenset[str]) -> list[tuple[str, str]]:
-    """Those of `names` whose present name is not among them, each with that name."""
+    """Return (old, new) for each of `names` that the header renames to a name which is not in `names`."""
     present: dict[str, str] = {name: name for name in sorted(names)}
     with suppress(msgspec.DecodeError, TypeError, ValueError):  # a SQL sink reports an invalid header
         for old, new, *_ in msgspec.json.decode(header):

@@ -41,7 +41,7 @@ class SchemaCache(Generic[T]):
 
 
 class SchemaFitter:
-    """Adapts schemas to values that a user's function changed. A stale one would lose the fields that it lacks."""
+    """Adapts schemas to values that a transform has changed, so that converters do not lose new fields."""
 
     def __init__(self) -> None:
         self._known: dict[str, Schema] = {}
@@ -51,32 +51,33 @@ class SchemaFitter:
         return schema if fitted is schema else self.shared(fitted)
 
     def shared(self, schema: Schema) -> Schema:
-        """The same object for equal schemas."""
+        """Return one shared object for all equal schemas, because converters and sinks cache by identity."""
         if len(self._known) >= _CACHE_SIZE:
             self._known.clear()
         return self._known.setdefault(repr(schema), schema)
 
 
 def _fitted(schema: Schema, value: Any) -> Schema:
-    """`schema` itself if it describes the value."""
+    """Return the schema adapted to the value, or the same object if it already describes the value."""
     if value is None:
         return schema if schema.optional else structs.replace(schema, optional=True, default=None)
     if schema.type == "struct" and isinstance(value, dict):
         known = schema.fields
         fields = {name: _fitted(known[name], value[name]) for name in known if name in value}
-        if len(fields) == len(known) == len(value) and all(each is known[name] for name, each in fields.items()):
+        if len(fields) == len(known) == len(value) and all(field is known[name] for name, field in fields.items()):
             return schema
-        fields |= {name: infer_schema(each) for name, each in value.items() if name not in known}
+        fields |= {name: infer_schema(content) for name, content in value.items() if name not in known}
         return structs.replace(schema, fields=fields, default=None)
     if schema.items is not None and isinstance(value, dict if schema.type == "map" else list | tuple):
         items = schema.items
-        for each in value.values() if isinstance(value, dict) else value:
-            items = _fitted(items, each)
+        for item in value.values() if isinstance(value, dict) else value:
+            items = _fitted(items, item)
         return schema if items is schema.items else structs.replace(schema, items=items)
     return schema if _holds(schema, value) else infer_schema(value)
 
 
 def _holds(schema: Schema, value: Any) -> bool:
+    """Return whether a scalar value fits the schema's type and range."""
     if bits := INTEGER_BITS.get(schema.type):
         return type(value) is int and -(1 << bits - 1) <= value < 1 << bits - 1
     if type(value) is Decimal and schema.type == "decimal":

@@ -19,7 +19,7 @@ class Step(NamedTuple):
     predicate: Predicate | None = None
     negate: bool = False
     missing_fields: MissingFields | None = None
-    passes_deletes: bool = False  # the user says so
+    passes_deletes: bool = False  # set by `passes.deletes`
 
     @property
     def is_user_code(self) -> bool:

@@ -210,7 +210,7 @@ def _implied_types(content: dict[str, Any]) -> list[str]:
         return ["object"]
     values = content.get("enum", [content["const"]] if "const" in content else [])
     names = {type(None): "null", str: "string", bool: "boolean", int: "integer"}
-    return sorted({names[type(value)] for value in values}) if all(type(each) in names for each in values) else []
+    return sorted({names[type(value)] for value in values}) if all(type(value) in names for value in values) else []
 
 
 def _union(branches: list[Schema | None], optional: bool) -> Schema | None:

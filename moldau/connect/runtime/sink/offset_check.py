@@ -34,7 +34,7 @@ from moldau.worker.failures import reported_error
 
 logger = logging.getLogger("moldau.connect")
 
-_NEW_TARGET = "its target has no offsets; if that is new, it lacks all earlier records: see `moldau connector offsets`"
+_NEW_TARGET = "its target has no offsets; a new target lacks all earlier records: see `moldau connector offsets`"
 
 _LISTED_MAX = 5
 

@@ -37,7 +37,7 @@ _NOT_SPLIT = (
 _SPLIT_RESULT = (
     "A value that a Python transform has produced exceeds record.max.bytes, and is split as text. If it is serialized, "
     "such as JSON, its pieces cannot be decoded separately: raise record.max.bytes and the topic's max.message.bytes. "
-    "The counter split_transform_results has further ones."
+    "The counter split_transform_results counts further cases."
 )
 
 _json = msgspec.json.encode

@@ -217,7 +217,7 @@ class EventRouter(Transform):
     def _note(self, counter: str, level: int, what: str) -> None:
         self.counts[counter] += 1
         if counter not in self._warnings.logged:
-            self._warnings.warn("%s; the counter %s shows further ones", what, counter, level=level, key=counter)
+            self._warnings.warn("%s; the counter %s counts further cases", what, counter, level=level, key=counter)
 
 
 def _placement(entry: str) -> _Placement:

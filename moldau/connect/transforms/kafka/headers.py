@@ -52,7 +52,7 @@ class DropHeaders(Transform):
 
     def apply(self, record: Record) -> Record:
         if record.headers:
-            record.headers = [each for each in record.headers if each[0] not in self._names]
+            record.headers = [header for header in record.headers if header[0] not in self._names]
         return record
 
 
@@ -101,7 +101,7 @@ class HeaderFrom(ReadsStructs):
 
 
 def _literal(text: str) -> Any:
-    """Kafka Connect reads a literal as a time or a number if it begins like one, and then writes that."""
+    """Parse a header literal as Kafka Connect does: text that begins like a time or a number becomes one."""
     if text == "null":
         return None
     first = _DELIMITER.split(text, 1)[0].strip()

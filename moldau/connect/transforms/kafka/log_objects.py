@@ -1,4 +1,4 @@
-"""Lets Kafka's transforms find an object that a parser has flattened. Other records get Java's result."""
+"""Lets Kafka's transforms treat the flattened fields of a log record, such as `user.id`, as one object."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class LogObjects:
         self._schemas = SchemaCache(self._derive)
 
     def added_to(self, fields: dict[str, Any], schema: Schema | None) -> tuple[dict[str, Any], Schema | None]:
-        """Return the fields and their schema, with a struct for each of these objects."""
+        """Return the fields and their schema, with a struct added for each named object that a parser flattened."""
         if fields.keys() >= self._names or not is_log_value(self._transform, fields):
             return fields, schema
         return fields | self._objects(fields), schema and self._schemas.get(schema)

@@ -31,13 +31,13 @@ _STEP = re.compile(r"(?:`(?P<quoted>.*?)(?<!\\)`|(?!`)(?P<plain>[^.]*))(?P<dot>\
 
 
 def field_path(text: str) -> list[str]:
-    """The names in a path of field.syntax.version=V2. Raises ValueError."""
+    """Split a field path in Kafka's V2 syntax into names. Raise ValueError if a backtick is not closed."""
     steps, at = [], 0
-    while found := _STEP.match(text, at):
-        steps.append(found["plain"] if found["quoted"] is None else found["quoted"].replace("\\`.", "`."))
-        if not found["dot"]:
+    while match := _STEP.match(text, at):
+        steps.append(match["plain"] if match["quoted"] is None else match["quoted"].replace("\\`.", "`."))
+        if not match["dot"]:
             return steps
-        at = found.end()
+        at = match.end()
     raise ValueError(f"the backtick at position {at} is not closed")
 
 
@@ -161,11 +161,15 @@ class Flatten(DataTransform):
         return struct_like(schema, self._leaves(schema, ""))
 
     def _leaves(self, struct: Schema, parent: str) -> Iterator[tuple[str, Schema]]:
-        """A field is optional if any struct around it is, and inherits its default from the nearest that has one."""
+        """Yield the flattened name and the schema of each field that is not itself a struct.
+
+        A field is optional if any enclosing struct is optional. It inherits its default from the nearest struct that
+        has one.
+        """
         prefix = parent and parent + self._delimiter
-        for name, own in struct.fields.items():
-            default = own.default if own.default is not None else (struct.default or {}).get(name)
-            schema = structs.replace(own, optional=own.optional or struct.optional, default=default)
+        for name, field in struct.fields.items():
+            default = field.default if field.default is not None else (struct.default or {}).get(name)
+            schema = structs.replace(field, optional=field.optional or struct.optional, default=default)
             if schema.type == "map":
                 raise TransformFailed(f"{prefix}{name} is a map, which cannot be flattened")
             yield from self._leaves(schema, prefix + name) if schema.type == "struct" else [(prefix + name, schema)]

@@ -1,4 +1,4 @@
-"""TimestampConverter. Like Java's, it works in milliseconds and drops what is finer."""
+"""Implements TimestampConverter. As in Java, it works in milliseconds and drops finer digits."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
             return self._converted(parsed(data))
         fields = fields_of(data).copy()
         for name in fields_named(self, fields, self._name):
-            with nullcontext() if name == self._name else suppress(TransformFailed):  # not each part is a time
+            with nullcontext() if name == self._name else suppress(TransformFailed):  # a subfield need not be a time
                 fields[name] = self._converted(fields.get(name))
         return fields
 
@@ -82,7 +82,10 @@ class TimestampConverter(ReadsStructs, DataTransform):
             raise TransformFailed(f"{self._name or 'it'} is of type {schema.type}, not a time, a string or an int64")
 
     def _in_own_unit(self, value: Any, schema: Schema) -> Any:
-        """A captured column gets another unit when its precision is altered, so its schema decides."""
+        """Convert a captured numeric timestamp to a datetime if its schema has another unit than the setting.
+
+        The schema takes precedence, because a column's unit changes when its precision is altered.
+        """
         per_second = UNITS_PER_SECOND.get(schema.name, self._per_second)
         if per_second == self._per_second or self.target == "unix" or type(value) is not int:
             return value
@@ -91,6 +94,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
         return datetime_of(truncated_division(value * 1000, per_second))
 
     def _converted(self, value: Any) -> Any:
+        """Convert a time to the configured target type, and report if digits below a millisecond are lost."""
         if value is None:
             return None
         millis = self._millis(value)
@@ -110,6 +114,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
                 return datetime_of(millis)
 
     def _millis(self, value: Any) -> int:
+        """Return a number, time or formatted text as milliseconds since 1970, or raise TransformFailed."""
         if type(value) is int:
             return clamped(truncated_division(value * 1000, self._per_second), 64)
         if isinstance(value, date | time):

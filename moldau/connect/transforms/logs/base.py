@@ -1,6 +1,6 @@
-"""All transforms for logs update a record's schema together with its value.
+"""Holds the base class of the log transforms that use expressions or patterns.
 
-Each counts the records that it drops in `transforms.NAME.dropped`. Its other counters have the same prefix.
+A log transform must update a record's schema together with its value, and count dropped records as `dropped`.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ class LogTransform(Transform):
         super().__init__({name: text for name, text in settings.items() if name not in self.named}, on_key=on_key)
 
     def expression(self, setting: str, default: object = None, *, is_test: bool = False) -> Expression:
-        """The compiled setting, which gives `default` if it is not set. Raises BadSettings."""
+        """Compile the expression in a setting, or raise BadSettings. If it is not set, it evaluates to `default`."""
         source = self.named[setting] if setting in self.named else self.settings[setting]
         if source is None:
             return lambda _value, _record: default
         return compile_expression(setting, source, self.timeout_ms, self.named_fields, is_test=is_test)
 
     def kept(self, records: SameKeyRecords, keeps: Sequence[Any]) -> SameKeyRecords:
-        """The records for which `keeps` is true. It counts the others."""
+        """Return the records whose entry in `keeps` is true, and count the others as dropped."""
         given = records.values
         values = Texts(list(compress(given.utf8, keeps))) if isinstance(given, Texts) else list(compress(given, keeps))
         self.counts["dropped"] += len(given) - len(values)

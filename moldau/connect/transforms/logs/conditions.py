@@ -1,7 +1,4 @@
-"""`Keep`, `Drop` and `Route` select records by an expression. `Keep` and `Drop` test tombstones too.
-
-`Condition` is a predicate with the same setting. Use it to apply any transform only to some records.
-"""
+"""Implements `Keep`, `Drop`, `Route` and the predicate `Condition`, which select records by an expression."""
 
 from __future__ import annotations
 
@@ -52,7 +49,7 @@ class Keep(LogTransform):
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
         test, shared, drops_when = self._test, Record(records.topic, None, records.key), self.drops_when
-        return self.kept(records, [bool(test(readable(each), shared)) is not drops_when for each in records.values])
+        return self.kept(records, [bool(test(readable(value), shared)) is not drops_when for value in records.values])
 
 
 class Drop(Keep):
@@ -82,7 +79,9 @@ class Route(LogTransform):
         self._texts = parts[::2]
         if not TOPIC_NAME.fullmatch("x".join(self._texts)):
             raise BadSettings({"topic": "use letters, digits, '.', '_', '-', and expressions in braces"})
-        self._parts = [compile_expression("topic", each, self.timeout_ms, self.named_fields) for each in parts[1::2]]
+        self._parts = [
+            compile_expression("topic", source, self.timeout_ms, self.named_fields) for source in parts[1::2]
+        ]
         self._test = self.expression("condition", True, is_test=True)
         self._topics: set[str] = set()
 
@@ -100,6 +99,7 @@ class Route(LogTransform):
         return record
 
     def _topic_of(self, value: Any, record: Record) -> str | None:
+        """Fill in the topic template for a record. Return None if the name is incomplete, invalid or not allowed."""
         topic = self._texts[0]
         for part, text in zip(self._parts, self._texts[1:], strict=True):
             if not (result := as_text(part(value, record))):

@@ -1,18 +1,8 @@
-"""The built-in patterns find personal data in a text, in linear time.
+"""Finds personal data in text, in linear time: email addresses, card numbers, IP addresses, IBANs and phones.
 
-- `email` finds addresses, including international ones and those with `@` escaped as in URLs or HTML. It does not match
-  `root@host` or `getty@tty1.service`.
-- `card` finds 13 to 19 digits that have an issuer's prefix and pass the Luhn check. They may be a number, or groups
-  with spaces, dashes, dots or underscores. It does not match directly after another digit, or in a fraction. One in ten
-  ids with such a prefix and length matches too, so list those fields in `except`.
-- `ipv4` and `ipv6` find addresses, also before a port as in `10.0.0.1.5432`. The version `120.0.0.0` matches too.
-- `iban` finds IBANs in capitals with a valid checksum.
-- `phone` finds `+420 601 123 456`, `(415) 555-2671` and `415-555-2671`, but no other national formats.
-
-Implementation:
-A detector also has `hints`, which searches many values at once, as UTF-8 or as MessagePack. It gives a position in
-each value in which `find` may find something, so only those need a closer look. A plus may stand for a
-space there.
+Besides `find`, a detector has `hints`, a fast search over many values at once, encoded as UTF-8 or MessagePack. It must
+yield a position in every value in which `find` may match, so that all other values can be skipped. In its input, a plus
+may stand for a space.
 """
 
 from __future__ import annotations
@@ -30,7 +20,10 @@ Hints = Callable[[bytes], Iterator[int]]
 
 
 class Detector(NamedTuple):
-    """`find` gives the start and end of each match. Without `hints`, every value needs a look."""
+    """Finds one kind of sensitive data.
+
+    `find` yields the start and end of each match. `hints` is a fast prefilter; without it, every value is searched.
+    """
 
     name: str
     find: Callable[[str], Spans]
@@ -41,6 +34,7 @@ class Detector(NamedTuple):
 
 
 def positions(content: bytes, part: bytes) -> Iterator[int]:
+    """Yield each position of `part` in `content`, without overlaps."""
     at = content.find(part[:1])  # a search for one byte is many times faster
     while at >= 0 and (at := content.find(part, at)) >= 0:
         yield at
@@ -49,18 +43,22 @@ def positions(content: bytes, part: bytes) -> Iterator[int]:
 
 def _hints_by(pattern: bytes) -> Hints:
     finditer = re.compile(pattern).finditer
-    return lambda content: (each.start() for each in finditer(content))
+    return lambda content: (match.start() for match in finditer(content))
 
 
 def _checked(pattern: str, length_of: Callable[[re.Match[str]], int]) -> Callable[[str], Spans]:
-    """Finds candidates of bounded length, of which `length_of` accepts a beginning, or nothing with 0."""
+    """Return a search function that finds candidates with `pattern` and validates them with `length_of`.
+
+    `length_of` returns the length of a candidate's valid beginning, or 0 to reject it. The pattern must match only text
+    of bounded length.
+    """
     search = re.compile(pattern).search
 
     def find(text: str) -> Spans:
         at = 0
-        while found := search(text, at):
-            at = found.start()
-            if length := length_of(found):
+        while match := search(text, at):
+            at = match.start()
+            if length := length_of(match):
                 yield at, at + length
             at += 1  # another may begin inside it
 
@@ -86,6 +84,7 @@ _NO_DOMAINS = {"service", "socket", "slice", "scope", "timer", "mount", "png", "
 
 
 def _emails(text: str) -> Spans:
+    """Yield the start and end of each email address, including addresses with an escaped @."""
     if "@" not in text and "40" not in text and "64;" not in text:
         return
     for sign in AT_SIGN.finditer(text):
@@ -103,7 +102,7 @@ def _email_hints(content: bytes) -> Iterator[int]:
     return chain.from_iterable(positions(content, part) for part in (b"@", b"%40", b"%2540", b"&#"))
 
 
-# By the issuers' prefixes and lengths, so that timestamps and most ids are no candidates.
+# Card issuers' prefixes and lengths. They rule out timestamps and most ids.
 _ISSUED = re.compile(
     r"4(?:\d{12}|\d{15}|\d{18})|(?:5\d|2[2-7])\d{14}|3[47]\d{13}|3[0689](?:\d{12}|\d{14})|(?:35|6\d)\d{14,17}"
 )
@@ -124,22 +123,23 @@ _LARGE_FLOAT = _hints_by(rb"\xcb[\x42\x43]")
 
 
 def is_card(digits: str) -> bool:
-    """Whether the digits have an issuer's prefix and length, and pass the Luhn check."""
+    """Return whether the digits have a card issuer's prefix and length, and pass the Luhn check."""
     if not _ISSUED.fullmatch(digits):
         return False
     codes = digits.encode()
     return (sum(codes[-1::-2]) + sum(codes[-2::-2].translate(_DOUBLED)) - ord("0") * len(codes)) % 10 == 0
 
 
-def _card_length(found: re.Match[str]) -> int:
-    if found[0].isdigit():
-        if not is_card(found[0]):
+def _card_length(match: re.Match[str]) -> int:
+    """Return the length of the valid card number at the start of a candidate, or 0 if there is none."""
+    if match[0].isdigit():
+        if not is_card(match[0]):
             return 0
-        text, (start, end) = found.string, found.span()
-        around = (_HEXADECIMAL.match(each) for each in (text[max(0, start - 32) : start][::-1], text[end : end + 32]))
-        return 0 if end - start + sum(each.end() for each in around if each) >= 32 else end - start  # a hash or an id
+        text, (start, end) = match.string, match.span()
+        around = (_HEXADECIMAL.match(side) for side in (text[max(0, start - 32) : start][::-1], text[end : end + 32]))
+        return 0 if end - start + sum(run.end() for run in around if run) >= 32 else end - start  # a hash or an id
     digits, length = "", 0
-    for group in _GROUP.finditer(found[0]):  # an expiry date or a security code may follow
+    for group in _GROUP.finditer(match[0]):  # an expiry date or a security code may follow
         digits += group[1] or ""
         if group[1] and len(digits) >= 13 and is_card(digits):
             length = group.end()
@@ -147,16 +147,17 @@ def _card_length(found: re.Match[str]) -> int:
 
 
 def _card_hints(content: bytes) -> Iterator[int]:
+    """Yield positions in UTF-8 or MessagePack data where a card number may be."""
     # No card begins with 1, but the timestamp in each value of JSON does.
     outline = content.replace(b'":1', b'":x').translate(_OUTLINE)
     yield from positions(outline, b"0" * 13)
-    # Without a third group, it is rather a version or a fraction.
+    # Without a third group, the digits are more likely a version or a fraction.
     yield from (at for at in positions(outline, b"0000 0000") if outline.startswith((b"0", b" 0"), at + 9))
     yield from positions(outline, b"0000  ")  # a separator of several bytes
     if b"\xcf" in content:
-        for found in _LARGE_INTEGER.finditer(content):
-            if is_card(str(int.from_bytes(content[found.end() : found.end() + 8]))):
-                yield found.start()
+        for match in _LARGE_INTEGER.finditer(content):
+            if is_card(str(int.from_bytes(content[match.end() : match.end() + 8]))):
+                yield match.start()
     if b"\xcb" in content:
         yield from _LARGE_FLOAT(content)
 
@@ -167,8 +168,9 @@ _IPV4 = rf"(?<![0-9])(?<![0-9]\.)(?:{_OCTET}\.){{3}}{_OCTET}(?:(?!\.?[0-9])|(?={
 _IPV6 = r"(?<![0-9A-Za-z])(?:[0-9A-Fa-f]{0,4}:){2,8}(?:(?:[0-9]{1,3}\.){3}[0-9]{1,3}|[0-9A-Fa-f]{0,4})(?![0-9A-Za-z])"
 
 
-def _ipv6_length(found: re.Match[str]) -> int:
-    for text in (found[0], found[0].rpartition(":")[0]):  # a port or a colon may follow
+def _ipv6_length(match: re.Match[str]) -> int:
+    """Return the length of the valid IPv6 address at the start of a candidate, or 0 if there is none."""
+    for text in (match[0], match[0].rpartition(":")[0]):  # a port or a colon may follow
         # Neither a name such as Face::add, nor a fingerprint.
         if any(map(str.isdigit, text)) and ("::" in text or set(map(len, text.split(":"))) != {2}):
             try:
@@ -183,8 +185,9 @@ _IBAN = r"(?<![0-9A-Za-z])[A-Z]{2}[0-9]{2}(?: ?[0-9A-Z]){11,30}(?![0-9A-Za-z])"
 _LETTERS_AS_NUMBERS = {ord(" "): "", **{ord("A") + index: str(10 + index) for index in range(26)}}
 
 
-def _iban_length(found: re.Match[str]) -> int:
-    text = found[0]
+def _iban_length(match: re.Match[str]) -> int:
+    """Return the length of the valid IBAN at the start of a candidate, or 0 if there is none."""
+    text = match[0]
     while len(text) - text.count(" ") >= 15:  # a word in capitals may follow
         if int((text[4:] + text[:4]).translate(_LETTERS_AS_NUMBERS)) % 97 == 1:
             return len(text)
@@ -203,13 +206,13 @@ def _secret_hints(content: bytes) -> Iterator[int]:
     return chain.from_iterable(positions(lower, sign) for sign in SIGNS)
 
 
-def _whole(found: re.Match[str]) -> int:
-    return len(found[0])
+def _whole(match: re.Match[str]) -> int:
+    return len(match[0])
 
 
 BUILT_IN = {
-    each.name: each
-    for each in (
+    detector.name: detector
+    for detector in (
         Detector("email", _emails, _email_hints, 6),
         Detector("card", _checked(_CARD, _card_length), _card_hints, 13),
         Detector("ipv4", _checked(_IPV4, _whole), _hints_by(rb"\.(?=[0-9]{1,3}\.[0-9]{1,3}\.[0-9])"), 7),

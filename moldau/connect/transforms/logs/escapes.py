@@ -1,7 +1,7 @@
-r"""Built-in patterns read through up to three levels of escapes.
+r"""Lets the built-in redaction patterns match through up to three levels of escapes.
 
-These are `%2B` and `+` in URLs, nginx's `\x22`, rsyslog's `#012`, `\n`, `\u0040` and colour codes. The text around a
-match keeps its escapes. A `regex.NAME` sees the text as it is written.
+It decodes the escapes of URLs, JSON, nginx and rsyslog, and skips colour codes. Matches are mapped back to the original
+text, so the text around a match keeps its escapes.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _PACKED_LENGTH = re.compile(rb"%(?:(?<=[\xc4\xd9]%)|(?<=[\xc5\xda][\x00-\x7f]%))
 
 
 def decoded_forms(text: str) -> Sequence[TextForm]:
-    """Return the text with one level of escapes after another decoded; none for a plain text."""
+    """Return the forms of a text after decoding each level of escapes, or () if it has no escapes."""
     if _QUERY_ESCAPE.search(text) is None:
         return ()
     forms, form = [], TextForm(text)
@@ -59,7 +59,7 @@ def matches_in(detector: Detector, text: str, forms: Sequence[TextForm]) -> dict
 
 
 def percent_decoded(content: bytes) -> bytes | None:
-    """Return UTF-8 or MessagePack without the escapes of URLs, for hints. None if it has none."""
+    """Decode the URL escapes in UTF-8 or MessagePack data. Return None if it has none."""
     if _PERCENT_ESCAPE.search(content) is None:
         return None
     content = _PACKED_LENGTH.sub(b" ", content)
@@ -72,5 +72,6 @@ def percent_decoded(content: bytes) -> bytes | None:
 
 
 def _is_in_escape_before(text: str, position: int, end: int) -> bool:
+    """Return whether `position` lies inside an escape sequence that ends at `end`."""
     starts = range(max(0, end - _LONGEST_ESCAPE), position + 1)
     return position < end and any(_ESCAPE.fullmatch(text, start, end) for start in starts)

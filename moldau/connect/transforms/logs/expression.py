@@ -1,24 +1,12 @@
-"""An expression has Python's syntax, but can only read the record. Validation reports a mistake with its column.
+"""Compiles the expressions of log transforms, which have Python's syntax but can only read the record.
 
-- `status`, `http.method` and `tags[0]` are fields. A dotted name finds a field with dots in its name, or else a nested
-  field. `user` also finds an object that was flattened to `user.email`.
-- `value['user-agent']` and `value.key` are fields with an unusual or reserved name.
-- `topic`, `key`, `key.id`, `value` and `headers['id']` are parts of the record. Bytes are read as UTF-8. A value that
-  is only text has the fields `message` and `severity`.
-- The comparisons are `==`, `!=`, `<`, `<=`, `>`, `>=` and `is None`. They may be chained. `true`, `false` and `null`
-  work like `True`, `False` and `None`.
-- `in` and `not in` test for an item of a list, a part of a text, or a field of a struct.
-- `and`, `or`, `not` and `a if test else b` work as in Python, so `app or 'unknown'` gives a default.
-- The arithmetic operators are `+`, `-`, `*`, `/`, `//` and `%`. `+` also joins two texts.
-- `matches(message, r'time(d )?out')` tests whether a regular expression matches anywhere.
-- The other functions are `exists`, `len`, `lower`, `upper`, `strip`, `startswith`, `endswith`, `str`, `int` and
-  `float`. `path.lower()` means `lower(path)`.
+`topic`, `key`, `value` and `headers` are parts of the record, and other names are fields of the value. A dotted name
+finds a field with dots in its name, or else a nested field. `user` also finds an object that was flattened to
+`user.email`.
 
-With the field `severity` or a level's name, `<` and `>` use the order debug, info, warning, error, critical. Spellings
-such as `WARN` and `fatal` are understood, and `plain` ranks as info.
-
-`level` also finds fields such as `lvl` and `log.level`, or else the `severity`. With `level`, `==` ignores case and
-understands numbers and abbreviations. A finer level, such as `trace` or `notice`, needs a field with that word.
+With the field `severity` or a level's name, `<` and `>` use the order debug, info, warning, error, critical. `level`
+also finds fields such as `lvl` and `log.level`, or else the severity. Comparisons with `level` ignore case, and
+understand numbers and abbreviations.
 """
 
 from __future__ import annotations
@@ -58,10 +46,11 @@ _ORDERS: dict[type, Binary] = {ast.Lt: operator.lt, ast.LtE: operator.le, ast.Gt
 def compile_expression(
     setting: str, source: str, timeout_ms: int, named_fields: list[NamedField] | None = None, *, is_test: bool = False
 ) -> Expression:
-    """Return a function of a record's readable value and the record. It raises only PatternTimeout.
+    """Compile an expression into a function that takes a record's decoded value and the record.
 
-    The fields of the value that the expression reads are appended to `named_fields`. `is_test`: only the result's
-    truth is needed. Raises BadSettings with the position of the mistake.
+    The fields that the expression reads are appended to `named_fields`. `is_test` means that only the truth of the
+    result is needed. Raise BadSettings with the position of any mistake. The returned function raises only
+    PatternTimeout.
     """
     compiler = _LogCompiler(setting, source, timeout_ms, [] if named_fields is None else named_fields)
     return compiler.compile(compiler.parse(), is_test=is_test)
@@ -80,6 +69,7 @@ class _LogCompiler(ExpressionCompiler):
         self._timeout_ms = timeout_ms
 
     def _value(self, node: ast.expr) -> Expression:
+        """Compile one syntax node, with the rules of log expressions for fields, indexes, `and` and `or`."""
         match node:
             case ast.Name(id=name) if name in CONSTANTS or name in _ROOTS:
                 return _ROOTS.get(name) or super()._value(node)
@@ -87,7 +77,7 @@ class _LogCompiler(ExpressionCompiler):
                 return applied(operations.item_of, self.compile(node.value), self.compile(node.slice))
             case ast.Name() | ast.Attribute() | ast.Subscript():
                 return self._field(node)
-            case ast.BoolOp(op=ast.Or()):  # it gives a default, which must not replace the text "false"
+            case ast.BoolOp(op=ast.Or()):  # `or` supplies a default, which must not replace the text "false"
                 return first_with_truth(list(map(self.compile, node.values)), True)
             case ast.BoolOp():
                 return first_with_truth(list(map(self.compile, node.values)), False, operations.is_true)
@@ -99,7 +89,10 @@ class _LogCompiler(ExpressionCompiler):
         return super()._value(node)
 
     def _reference(self, node: ast.expr) -> tuple[Expression | None, str, str]:
-        """What has the field, which is None for the record's value, and its dotted name: as written, and normalized."""
+        """Split a field reference into its owner, its dotted name as written, and its Unicode-normalized name.
+
+        The owner is the expression that contains the field, or None for the record's value.
+        """
         names: list[tuple[str, str]] = []
         owner = None
         while True:
@@ -123,6 +116,7 @@ class _LogCompiler(ExpressionCompiler):
             return owner, written, normalized
 
     def _field(self, node: ast.expr) -> Expression:
+        """Compile a field reference into a function that reads the field."""
         owner, name, normalized = self._reference(node)
         if owner is None and normalized == "level":
             return lambda value, _: _level_of(value)
@@ -137,6 +131,7 @@ class _LogCompiler(ExpressionCompiler):
         return lambda value, _: field_or_parts(value, _name_in(value, name, normalized))
 
     def _comparison(self, left: ast.expr, sign: ast.cmpop, right: ast.expr) -> Binary:
+        """Return the function for a comparison operator, with special rules for severities and log levels."""
         names = [side.id if isinstance(side, ast.Name) else "" for side in (left, right)]
         if type(sign) in _ORDERS:
             order = operations.comparison(_ORDERS[type(sign)])
@@ -162,6 +157,7 @@ class _LogCompiler(ExpressionCompiler):
         return (lambda one, other: not holds(one, other)) if is_negated else holds
 
     def _arguments(self, function: str, arguments: list[ast.expr]) -> list[Expression]:
+        """Compile a call's arguments. `exists` gets a field's owner and name, and `matches` a compiled pattern."""
         if function == "exists":
             owner, name, normalized = self._reference(arguments[0])
             owner = owner or _ROOTS["value"]
@@ -185,13 +181,13 @@ class _LogCompiler(ExpressionCompiler):
 
 
 def _name_in(data: Any, written: str, normalized: str) -> str:
-    """The name as it is written if the data has that field, or else the normalized one, which looks the same."""
+    """Return the field name as written if the data has that field, and otherwise its Unicode-normalized form."""
     is_written = written == normalized or path_of(data, written) or field_or_parts(data, written) is not None
     return written if is_written else normalized
 
 
 def _level_of(value: Any) -> Any:
-    """Without the field `level`: the one that the severity was read from, or else the severity."""
+    """Return a record's log level: `level`, or else the field that its severity came from, or else the severity."""
     level = field_of(value, "level")
     if level is not None or (severity := field_of(value, "severity")) == PLAIN or severity_rank(severity) is None:
         return level
@@ -202,7 +198,7 @@ def _level_of(value: Any) -> Any:
 
 
 def _spelled_like(level: Any, wanted: Any) -> Any:
-    """What `level` is compared with. Each name in it that means the level becomes equal to it."""
+    """Return `wanted`, a name or list of names, with each other spelling of `level` replaced by `level`."""
     return [as_level(name, level) for name in wanted] if type(wanted) is list else as_level(wanted, level)
 
 

@@ -38,11 +38,14 @@ _CACHED_NAMES_LENGTH = 8192
 
 
 def complete_fields(data: Any, schema: Schema | None) -> dict[str, Any]:
-    """The fields of a value, with those that only its schema has. Do not change the result. Raises TransformFailed."""
+    """Return a value's fields, adding defaults for fields that only its schema has.
+
+    The caller must not change the result. Raise TransformFailed if the value is not a struct.
+    """
     fields = fields_of(data)
     if schema is None or schema.fields.keys() <= fields.keys():
         return fields
-    return {name: each.default for name, each in schema.fields.items()} | fields
+    return {name: field.default for name, field in schema.fields.items()} | fields
 
 
 class AddFields(LogTransform):
@@ -87,10 +90,11 @@ class AddFields(LogTransform):
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
         shared = Record(records.topic, None, records.key)
-        values = [None if each is None else self._added(each, shared) for each in records.values]
+        values = [None if value is None else self._added(value, shared) for value in records.values]
         return SameKeyRecords(records.topic, records.key, values)
 
     def _added(self, data: Any, record: Record) -> dict[str, Any]:
+        """Return a copy of the value with the configured constant and computed fields added."""
         data = parsed(data)
         fields = {"message": data} if type(data) is str else complete_fields(data, record.value_schema)
         added: dict[str, Any] = self._texts.copy()
@@ -136,6 +140,7 @@ class DropFields(MasksCopies):
         return bool(self._has_exceptions and self._stays(name)) or super().keeps(name)
 
     def apply(self, record: Record) -> Record:
+        """Drop the matching fields, mask their copies if this is a log record, and update the schema."""
         schema, fields = record.value_schema, parsed(record.value)
         is_log = type(fields) is dict and self._removal.applies_to(fields)
         removed: list[tuple[str, Any]] = []
@@ -153,6 +158,7 @@ class DropFields(MasksCopies):
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
+        """Drop fields from a whole batch, with a fast path for flat dicts."""
         values = records.values
         if set(map(type, values)) != {dict} or not _NESTING.isdisjoint(map(type, chain(*map(dict.values, values)))):
             return self._removal.apply_to_each(records)
@@ -166,14 +172,14 @@ class DropFields(MasksCopies):
         return self._removal.apply_to_suspects(records, results, dropped)
 
     def _parts_of(self, names: tuple[str, ...], prefix: str, is_log: bool) -> Collection[str]:
-        """The dotted names that go because a parser made them from a field that is dropped."""
+        """Return the dotted names that must also be dropped, because a parser derived them from a dropped field."""
         parts = self._removal.parts_of({prefix + name: None for name in names}, self._drops, is_log=is_log)
         return {name for name in parts if not any(map(self._stays, owners(name, is_log=False)))}
 
     def _without(
         self, data: Any, removed: list[tuple[str, Any]], is_log: bool, prefix: str = "", inside_dropped: bool = False
     ) -> Any:
-        """Appends the dotted names and the values that it drops to `removed`."""
+        """Return `data` without the dropped fields, at any depth. Append their dotted names and values to `removed`."""
         if isinstance(data, list | tuple):
             return [self._without(item, removed, is_log, prefix) for item in data]
         if type(data) is msgspec.Raw:
@@ -200,6 +206,7 @@ class DropFields(MasksCopies):
         return kept
 
     def _derive(self, schema: Schema, is_log: bool, prefix: str = "", inside_dropped: bool = False) -> Schema:
+        """Return the schema without the dropped fields, at any depth."""
         if schema.type == "array" and schema.items is not None:
             return structs.replace(schema, items=self._derive(schema.items, is_log, prefix))
         kept, parts = {}, self._parts_of(tuple(schema.fields), prefix, is_log)
@@ -248,9 +255,10 @@ class RenameFields(Transform):
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
-        return SameKeyRecords(records.topic, records.key, [self._renamed(each, None)[0] for each in records.values])
+        return SameKeyRecords(records.topic, records.key, [self._renamed(value, None)[0] for value in records.values])
 
     def _renamed(self, data: Any, schema: Schema | None) -> tuple[Any, Schema | None]:
+        """Apply the renames in order, and return the new value and schema."""
         if not isinstance(fields := parsed(data), dict):
             return data, schema
         fields = complete_fields(fields, schema)
@@ -275,7 +283,7 @@ class RenameFields(Transform):
 
 
 def _moved(schema: Schema, source: Path, target: Path) -> Schema:
-    """The field keeps its type. One from a map is left to be inferred."""
+    """Return the schema with a field moved from `source` to `target`. A map entry's type is inferred later."""
     field: Schema | None = schema
     for name in source:
         field = None if field is None else field.fields.get(name)
@@ -283,8 +291,9 @@ def _moved(schema: Schema, source: Path, target: Path) -> Schema:
 
 
 def _with_schema(schema: Schema, path: Path, field: Schema | None) -> Schema:
+    """Return the schema with the field at `path` set to `field`, or removed if `field` is None."""
     if schema.type != "struct" or (path[1:] and path[0] not in schema.fields):
         return schema
-    own = _with_schema(schema.fields[path[0]], path[1:], field) if path[1:] else field
-    fields = {name: each for name, each in {**schema.fields, path[0]: own}.items() if each is not None}
+    changed = _with_schema(schema.fields[path[0]], path[1:], field) if path[1:] else field
+    fields = {name: inner for name, inner in {**schema.fields, path[0]: changed}.items() if inner is not None}
     return structs.replace(schema, fields=fields, default=None)

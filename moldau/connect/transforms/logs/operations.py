@@ -1,9 +1,7 @@
-"""The operators and functions of expressions never raise an error, whatever the types are.
+"""Implements the operators and functions of log expressions, which accept values of any type without raising.
 
-- A missing field is `None`, so `status != 200` is true for it. `exists(status)` is also true for a null field.
-- As a condition, these are false: null, `false`, the number 0, an empty text or list, and the text `false` in any case.
-  Any other text is true, so write `ok == 1` to test logfmt's `ok=0`.
-- Text that is compared with a number, a boolean or a time is read as one. Two texts are compared as texts.
+- A missing field is `None`, so `status != 200` is true for it.
+- Text that is compared with a number, a boolean or a time is converted to that type.
 - An integer that is compared with a time in ISO 8601 counts as milliseconds. The default zone is UTC.
 - Other mixed types are unequal and unordered. An operation that does not apply to its operands gives `None`.
 """
@@ -57,18 +55,18 @@ _FINER_GRADES = {
 
 
 def as_number(value: Any) -> Any:
-    """A number, the number that a text spells, or a timestamp's milliseconds. None for anything else."""
+    """Convert a number, numeric text or timestamp (in milliseconds) to a number. Return None for anything else."""
     if is_number(value):
         return value
-    if type(value) is str and (found := _NUMBER.fullmatch(value)):
-        return int(value) if found[1] else float(value)
+    if type(value) is str and (match := _NUMBER.fullmatch(value)):
+        return int(value) if match[1] else float(value)
     if isinstance(value, datetime):
         return (value.replace(tzinfo=value.tzinfo or UTC) - _EPOCH) // timedelta(milliseconds=1)
     return None
 
 
 def as_text(value: Any) -> str | None:
-    """A text as it is, a time in ISO 8601, and anything else as JSON."""
+    """Convert a value to text: a time to ISO 8601, and other types to JSON. Return None for null or on failure."""
     if value is None or type(value) is str:
         return value
     if isinstance(value, date | time):
@@ -80,17 +78,17 @@ def as_text(value: Any) -> str | None:
 
 
 def is_true(value: Any) -> bool:
-    """Python's truth, except for the text "false": logfmt, CSV and headers have no other way to write it."""
+    """Return a value's truth as in Python, except that the text "false" is false, as in logfmt and CSV."""
     return bool(value) and not (type(value) is str and len(value) == 5 and value.lower() == "false")
 
 
 def as_severity(value: Any) -> Any:
-    """The severity that a level such as "WARN" means. Anything else is unchanged."""
+    """Return the severity that a level such as "WARN" means. Anything else is returned unchanged."""
     return (type(value) in (str, int) and severity.severity_of_level(value)) or value
 
 
 def as_level(name: Any, level: Any) -> Any:
-    """`level` if `name` is another spelling of it, or else `name`."""
+    """Return `level` if `name` is another spelling of that log level, and otherwise `name`."""
     if type(name) is not str or not name.isalpha() or severity_rank(name) is None or type(level) not in (str, int):
         return name
     is_same_grade = _FINER_GRADES.get(name.lower()) == _FINER_GRADES.get(str(level).lower())
@@ -102,7 +100,7 @@ def severity_rank(value: Any) -> int | None:
 
 
 def _alike(left: Any, right: Any) -> tuple[Any, Any]:
-    """Values of different types as one type. One is None if there is none."""
+    """Convert two values of different types to a common type. A value that cannot be converted becomes None."""
     if type(left) is str:
         return _alike(right, left)[::-1]
     if type(left) is bool:
@@ -124,7 +122,7 @@ def _alike(left: Any, right: Any) -> tuple[Any, Any]:
 
 
 def comparison(compare: Binary) -> Binary:
-    """`compare` for values of any types."""
+    """Wrap `compare` so that it accepts values of any types, and gives False if they cannot be compared."""
 
     def compared(left: Any, right: Any) -> bool:
         try:
@@ -143,16 +141,16 @@ equal = comparison(operator.eq)
 
 
 def is_in(item: Any, whole: Any) -> bool:
-    """Whether it is an item of a list, a part of a text, or the name of a field."""
+    """Return whether `item` is an element of a list, a part of a text, or the name of a struct's field."""
     if isinstance(whole, list | tuple):
-        return any(equal(item, readable(each)) for each in whole)
+        return any(equal(item, readable(element)) for element in whole)
     if type(item) is not str or not isinstance(whole, str | dict):
         return False
     return item in whole or (isinstance(whole, dict) and bool(part_names(whole, item)))
 
 
 def _arithmetic(compute: Binary) -> Binary:
-    """`compute` for numbers, and for texts that spell them."""
+    """Wrap an arithmetic operator so that it accepts numeric text, and gives None instead of raising."""
 
     def computed(left: Any, right: Any) -> Any:
         left, right = as_number(left), as_number(right)
@@ -183,6 +181,8 @@ def item_of(whole: Any, index: int) -> Any:
 
 
 def _converter(kind: type) -> Callable[[Any], Any]:
+    """Return a function that converts a value to the number type `kind`, and gives None if it cannot."""
+
     def converted(value: Any) -> Any:
         number = as_number(value)
         try:
@@ -200,8 +200,8 @@ def _of_text(method: Callable[[str], str]) -> Callable[[Any], str | None]:
 def _has_affix(method: Callable[[str, str], bool]) -> Binary:
     def has(value: Any, affixes: Any) -> bool:
         text = as_text(value)
-        several = affixes if isinstance(affixes, list | tuple) else [affixes]
-        return text is not None and any(type(each) is str and method(text, each) for each in several)
+        candidates = affixes if isinstance(affixes, list | tuple) else [affixes]
+        return text is not None and any(type(affix) is str and method(text, affix) for affix in candidates)
 
     return has
 

@@ -1,9 +1,4 @@
-"""`Parse` applies a parser to a record's value, or to one of its fields. It takes the parser settings too.
-
-When the result is merged into the value, a time and a severity in the text replace `timestamp` and `severity`.
-`message` is replaced only if it was the parsed field. Other fields whose name is taken get an underscore. Tombstones
-pass unchanged, and a schema is updated with its value. The counters are `missing_fields` and `unparsed_lines`.
-"""
+"""Implements `Parse`, which applies a log parser to a record's value or to one of its fields."""
 
 from __future__ import annotations
 
@@ -56,10 +51,11 @@ class Parse(ParserSettings, Transform):
 
     @cached_property
     def _parser(self) -> ValueParser:
-        """Created on first use, when `later_removed` is known."""
+        """The parser. It is created on first use, because it needs `later_removed`."""
         return self.value_parser(self.counts)
 
     def apply(self, record: Record) -> Record | None:
+        """Parse the configured field and add the result to the value. `on.failure` decides about other records."""
         if record.value is None:
             return record
         value = parsed(record.value)
@@ -69,40 +65,44 @@ class Parse(ParserSettings, Transform):
         if text is None:
             self.counts["missing_fields"] += 1
         self._parser.repeated_hours.line = {"key": record.key}, record.timestamp or time.time_ns() // 1_000_000, None
-        if text is None or (found := self._parser.parse(text)) is None:
+        if text is None or (line := self._parser.parse(text)) is None:
             why = "is missing, or is not text" if text is None else f"does not have the format of parser={self.parser}"
             if self.on_failure == "reject":
                 raise TransformFailed(f"the field {self._field} {why}; with on.failure=keep such records pass")
             return record if self.on_failure == "keep" else None
         if self._target is None:
-            record.value = _merged(value, found, text, self._field)
+            record.value = _merged(value, line, text, self._field)
         else:
-            record.value = value | {self._target: _merged({"message": text}, found, text, "message")}
+            record.value = value | {self._target: _merged({"message": text}, line, text, "message")}
         if record.value_schema is not None:
             record.value_schema = self._schemas.fit(record.value_schema, record.value)
         return record
 
 
-def _merged(value: dict[str, Any], found: ParsedLine, text: str, field: str) -> dict[str, Any]:
-    """The text's time and severity replace the value's, and its message the one that was parsed. Nothing else does."""
-    merged, fields = dict(value), found.fields
-    if found.timestamp is not None:
-        merged["timestamp"] = found.timestamp
+def _merged(value: dict[str, Any], line: ParsedLine, text: str, field: str) -> dict[str, Any]:
+    """Merge the result of parsing `text` into a copy of `value`.
+
+    The parsed time and severity replace the existing ones. `message` is replaced only if it is the field that was
+    parsed. Other parsed fields get an underscore if their name is taken.
+    """
+    merged, fields = dict(value), line.fields
+    if line.timestamp is not None:
+        merged["timestamp"] = line.timestamp
         merged.pop("timestamp_missing", None)
-    severity = found.severity or stated_severity(found.message.encode(errors="replace"))
+    severity = line.severity or stated_severity(line.message.encode(errors="replace"))
     if severity != PLAIN or "severity" not in merged:
         merged["severity"] = severity
-    if not found.is_severity_final and merged["severity"] in SEVERITIES:
-        merged["severity"] = raised_by_failure(merged["severity"], found.message, value | fields)
+    if not line.is_severity_final and merged["severity"] in SEVERITIES:
+        merged["severity"] = raised_by_failure(merged["severity"], line.message, value | fields)
     if field == "message":
-        merged["message"] = text if LAST_MARK in value else found.message
-    elif found.message != text:
-        fields = renamed(fields, ("message",)) | {"message": found.message}
+        merged["message"] = text if LAST_MARK in value else line.message
+    elif line.message != text:
+        fields = renamed(fields, ("message",)) | {"message": line.message}
     return merged | renamed(fields, {"timestamp", *merged})
 
 
 def _at(value: Any, path: str) -> Any:
-    """A field with this whole name comes before a nested one, because parsers write names with dots."""
+    """Return the field at a dotted path, or None. A name that contains the dots wins over a nested field."""
     while isinstance(value, dict):
         if path in value:
             return value[path]

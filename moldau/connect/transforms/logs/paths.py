@@ -1,7 +1,7 @@
 """Finds and changes fields by dotted names.
 
-Parsers flatten {"http": {"status": 200}} to {"http.status": 200}, and converters do not. So `http.status` means either,
-and a name that exists with its dots comes first.
+Parsers flatten {"http": {"status": 200}} to {"http.status": 200}, but converters do not. The name `http.status` finds
+both forms, and the flattened form takes precedence.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _ENCODED = (msgspec.Raw, bytes)
 
 
 def readable(data: Any) -> Any:
-    """JSON that a source passed as it is, decoded; bytes as text; anything else unchanged."""
+    """Decode raw JSON to a value and bytes to text. Return anything else unchanged."""
     if type(data) not in _ENCODED:
         return data
     return data.decode(errors="replace") if type(data) is bytes else _DECODER.decode(data)
@@ -36,7 +36,7 @@ def is_number(value: Any) -> bool:
 
 
 def path_of(data: Any, name: str) -> Path | None:
-    """The keys that lead to a field, or None if there is no such field."""
+    """Return the keys that lead to the field with a dotted name, or None if there is no such field."""
     if type(data) is msgspec.Raw:
         data = readable(data)
     if not isinstance(data, dict):
@@ -52,7 +52,7 @@ def path_of(data: Any, name: str) -> Path | None:
 
 
 def field_of(data: Any, name: str) -> Any:
-    """A field of a readable value, or None. A text has the fields `message` and `severity`."""
+    """Return the field with a dotted name, or None. Plain text has the fields `message` and `severity`."""
     if type(data) is dict and name in data:
         return readable(data[name])
     if type(data) is str:
@@ -67,7 +67,7 @@ def field_of(data: Any, name: str) -> Any:
 
 
 def field_or_parts(data: Any, name: str) -> Any:
-    """The same, but an object that a parser has flattened is returned as a struct of its parts."""
+    """Return the field with a dotted name, or else a dict of its flattened subfields, or else None."""
     if (field := field_of(data, name)) is not None or type(data) is not dict:
         return field
     return parts_of(data, name) or None
@@ -80,19 +80,22 @@ def part_names(fields: Iterable[Any], name: str) -> list[str]:
 
 
 def moves_object(old: str, new: str, later_fields: Collection[str]) -> bool:
-    """Return whether a rename applies to a flattened object. A later step, such as a mask, must still find it."""
+    """Return whether renaming `old` to `new` should also rename the flattened subfields of `old`.
+
+    They are not renamed if `new` lies inside `old`, or if a later step, such as a mask, still uses the old name.
+    """
     return old not in later_fields and not part_names([new, *later_fields], old)
 
 
 def parts_of(fields: dict[str, Any], name: str) -> dict[str, Any]:
-    """Return a flattened object's fields by their names within it. It may be in a struct, such as Parse's target."""
+    """Return the flattened subfields of the object `name`, without that prefix. The object may be nested."""
     first, dot, rest = name.partition(".")
     nested = parts_of(fields[first], rest) if dot and type(fields.get(first)) is dict else None
     return nested or {part[len(name) + 1 :]: fields[part] for part in part_names(fields, name)}
 
 
 def place_for(fields: dict[str, Any], name: str) -> Path:
-    """Where a field is, or else where it belongs: in the structs that its name begins with, as far as they exist."""
+    """Return the path of a field. For a new field, the path descends into existing structs as far as it can."""
     if path := path_of(fields, name):
         return path
     first, dot, rest = name.partition(".")
@@ -100,12 +103,12 @@ def place_for(fields: dict[str, Any], name: str) -> Path:
 
 
 def with_field(fields: dict[str, Any], path: Path, value: Any) -> dict[str, Any]:
-    """A copy in which the field has this value."""
+    """Return a copy of `fields` with `value` at `path`."""
     return {**fields, path[0]: with_field(readable(fields[path[0]]), path[1:], value) if path[1:] else value}
 
 
 def taken(fields: dict[str, Any], path: Path) -> tuple[dict[str, Any], Any]:
-    """A copy without the field, and the field's value."""
+    """Return a copy of `fields` without the field at `path`, and that field's value."""
     rest = fields.copy()
     if not path[1:]:
         return rest, rest.pop(path[0])
@@ -114,12 +117,12 @@ def taken(fields: dict[str, Any], path: Path) -> tuple[dict[str, Any], Any]:
 
 
 def with_parts(exceptions: Sequence[str], is_chosen: Callable[[str], bool]) -> list[str]:
-    """Return the globs, also for the flattened parts of each field that would be chosen without its exception."""
+    """Return the exception globs, plus `GLOB.*` for each that `is_chosen` selects, to cover flattened subfields."""
     return [*exceptions, *(f"{glob}.*" for glob in exceptions if is_chosen(glob))]
 
 
 def glob_matcher(globs: Sequence[str]) -> Callable[[str], bool]:
-    """Whether a dotted name matches one of the globs. `*` also matches dots."""
+    """Return a function that tests whether a dotted name matches any of the globs. `*` also matches dots."""
     match = re.compile("|".join(map(fnmatch.translate, globs)) or "(?!)").match
     cached = lru_cache(maxsize=4096)(lambda name: match(name) is not None)
     return lambda name: cached(name) if len(name) <= 256 else match(name) is not None

@@ -1,18 +1,10 @@
-"""`Redact` removes personal data and secrets from texts, bytes, nested structs, lists and the names of fields.
+"""Implements `Redact`, which masks or hashes personal data and secrets in values, headers and field names.
 
-- `regex.NAME` adds your own pattern for texts. If it has a group `(?<redact>...)`, only that group is replaced.
-- Matches are counted by the pattern's name. A record that cannot be redacted is rejected.
-- JSON inside a text stays valid, and its escapes are decoded. A number stays a number: it becomes 0 with `mask`, and 18
-  digits of the hash with `hash`.
-- A mask would give different entities the same key, and compaction or an upsert would keep only one of them. So by
-  default such a key stays, with a warning and the counter `keys_not_redacted`.
-- Compressed and base64 data is not decoded. That includes OTLP attributes of bytes.
-- A match in a binary format is masked, which can make the value undecodable. The task warns and counts `binary_values`.
-- Part of an address or a number can remain where a syslog message or a journal entry was truncated, or where a
-  container's partial line was sent without its rest.
+Values keep their types, and JSON inside a text stays valid. Compressed and base64 data is not decoded. A record that
+cannot be redacted is rejected.
 
-In the file source and the listeners, built-in patterns first search a whole batch for signs of a match. A `regex.NAME`
-must read every text, so it is slower. A record with a match costs several times as much as a clean one.
+For speed, built-in patterns first search a whole batch for signs of a match, and only the suspect records are examined.
+A user's `regex.NAME` must read every text.
 """
 
 from __future__ import annotations
@@ -56,33 +48,36 @@ _SHORTEST_KNOWN_SECRET = 6
 
 
 class _Mask(NamedTuple):
+    """Replaces each match by a fixed text, or by 0 if it is a number."""
+
     replacement: str
 
-    def text(self, name: str, _found: str, /) -> str:
+    def text(self, name: str, _match: str, /) -> str:
         return self.replacement.replace("{pattern}", name)
 
-    def number(self, _found: str, /) -> int:
+    def number(self, _match: str, /) -> int:
         return 0
 
 
 class _KeyedHash:
-    """Without the key, nobody can try all card numbers or known addresses."""
+    """Replaces each match by its HMAC. The key prevents guessing a value by hashing all candidates."""
 
     def __init__(self, key: str) -> None:
         self._key = key.encode()
 
-    def text(self, name: str, found: str) -> str:
+    def text(self, name: str, match: str) -> str:
+        """Return the hash token for a match, which is normalized first so that different spellings hash alike."""
         if name in ("card", "iban", "phone"):
-            found = _SEPARATORS.sub("", found)
+            match = _SEPARATORS.sub("", match)
         elif name == "email":
-            found = AT_SIGN.sub("@", found.lower())
-        return f"[{name}:{self._digest(found)[:12].hex()}]"
+            match = AT_SIGN.sub("@", match.lower())
+        return f"[{name}:{self._digest(match)[:12].hex()}]"
 
-    def number(self, found: str) -> int:
-        return 10**17 + int.from_bytes(self._digest(found)) % 10**17  # no card begins with 1
+    def number(self, match: str) -> int:
+        return 10**17 + int.from_bytes(self._digest(match)) % 10**17  # no card begins with 1
 
-    def _digest(self, found: str) -> bytes:
-        return hmac.digest(self._key, found.encode(errors="surrogatepass"), "sha256")
+    def _digest(self, match: str) -> bytes:
+        return hmac.digest(self._key, match.encode(errors="surrogatepass"), "sha256")
 
 
 class Redact(MasksCopies, LogTransform):
@@ -177,7 +172,7 @@ class Redact(MasksCopies, LogTransform):
             self.counts.update(counts)
 
     def _values(self, records: SameKeyRecords) -> tuple[Sequence[Any], list[Any]]:
-        """The redacted values, and the key of each record that got another."""
+        """Redact the values of a batch. Return them, and a list with the new key of each record whose key changed."""
         values, record = records.values, Record(records.topic, None, records.key)
         suspects = self._redactor.suspects(values)
         if not suspects and not self._split_lines.endings:
@@ -209,7 +204,7 @@ class Redact(MasksCopies, LogTransform):
         self._redactor.matches.clear()
         self._redactor.secret_fields.clear()
         if record.headers and self.headers:
-            record.headers = [(name, self._redactor.field(name, each)) for name, each in record.headers]
+            record.headers = [(name, self._redactor.field(name, value)) for name, value in record.headers]
         given = record.value
         if (fields := self._log_fields(given)) is None:
             record.value = self._value(self._continued(record, given))
@@ -233,7 +228,7 @@ class Redact(MasksCopies, LogTransform):
         return self._redactor.replacement("cut_word", word)
 
     def _log_fields(self, value: Any) -> dict[str, Any] | None:
-        """The fields of a value in which the copies of matches are masked."""
+        """Return a value's fields if copies of matches must be masked in it, as in a log record. Otherwise None."""
         try:
             fields = None if self._copies == "keep" else parsed(value)
         except (ValueError, RecursionError, msgspec.DecodeError):
@@ -241,6 +236,7 @@ class Redact(MasksCopies, LogTransform):
         return fields if type(fields) is dict and self.searches(fields) else None
 
     def _log_value(self, record: Record, given: dict[str, Any]) -> dict[str, Any]:
+        """Redact a log record's fields, then mask copies of the matches in its other fields and its headers."""
         redactor, fields = self._redactor, given
         name = self.line_field(fields)
         line = fields.get(name)
@@ -248,7 +244,8 @@ class Redact(MasksCopies, LogTransform):
             fields = fields | {name: rest}
         counts = dict(redactor.found)
         clean: dict[str, Any] = self._value(fields)
-        # A pattern may have masked a part of such a secret in the line, after which the rest would not be recognized.
+        # Redact again with the secrets that field names revealed. The first pass may have masked only a part of such a
+        # secret in the line, and the rest would then not be recognized.
         known = [text for text in dict.fromkeys(redactor.secret_fields) if len(text) >= _SHORTEST_KNOWN_SECRET]
         if known:
             redactor.found.clear()
@@ -270,17 +267,18 @@ class Redact(MasksCopies, LogTransform):
         return clean
 
     def _matches(self) -> dict[str, tuple[str, bool]]:
-        """The record's matches, each with its replacement and whether it is a number."""
+        """Map each text that matched in the current record to its replacement and to whether it is a number."""
         matches = {text: (mask, is_number) for _, text, mask, is_number in self._redactor.matches if text not in mask}
         return {text: matches[text] for text in self.searched(matches) if scalar_text(text)}
 
     def _copies_in(self, fields: dict[str, Any], matches: dict[str, tuple[str, bool]]) -> Copies:
+        """Return the object that masks copies of these matches in a record with these fields."""
         neighbours = {scalar_text(fields[name]): texts for name, texts in neighbours_of(fields).items()}
         values = [RemovedValue(text, *match, neighbours.get(text, ())) for text, match in matches.items()]
         return Copies(values, masks_equal=True, line_field=self.line_field(fields))
 
     def _continued(self, record: Record, value: Any) -> Any:
-        """A text without the rest of a match that began in the previous piece of its line."""
+        """Mask the rest of any match that began in the previous piece of a split line."""
         if not self._reads_across or type(value) not in (str, bytes):
             return value
         text = value if type(value) is str else value.decode(errors="surrogateescape")
@@ -294,12 +292,18 @@ class Redact(MasksCopies, LogTransform):
         return text if type(value) is str else text.encode(errors="surrogateescape")
 
     def _value(self, value: Any) -> Any:
+        """Redact a value, honouring the settings `fields` and `except`."""
         if self._takes_all or not isinstance(fields := parsed(value), dict):
             return self._redactor.value(value)
         clean = self._chosen(fields, "", not self.fields)
         return value if clean is fields else clean
 
     def _chosen(self, fields: dict[str, Any], prefix: str, inside_chosen: bool) -> Any:
+        """Redact the fields that `fields` and `except` select, at any depth.
+
+        `inside_chosen` means a parent is selected.
+        """
+
         def redact(name: str, value: Any) -> Any:
             dotted = f"{prefix}{name}"
             if self._is_exempt(dotted):
@@ -308,7 +312,7 @@ class Redact(MasksCopies, LogTransform):
             if isinstance(value, dict):
                 return self._chosen(value, f"{dotted}.", is_chosen)
             if isinstance(value, list | tuple):
-                items = [redact(name, each) for each in value]
+                items = [redact(name, item) for item in value]
                 return value if all(new is old for new, old in zip(items, value, strict=True)) else items
             # JSON that a source passed as it is may have a chosen field, so all of it is redacted.
             has_fields = not is_chosen and isinstance(parsed(value), dict | list)
@@ -317,6 +321,7 @@ class Redact(MasksCopies, LogTransform):
         return self._redactor.fields(fields, redact, names=inside_chosen)
 
     def _key(self, key: Any, counts: Counter[str], records: int) -> Any:
+        """Return the key, redacted if that is enabled. Otherwise count and warn about any match in it."""
         if key is None or not (self._redacts_keys or self._checks_keys):
             return key
         before = counts.copy()
@@ -335,23 +340,26 @@ class Redact(MasksCopies, LogTransform):
         return clean if self._redacts_keys else key
 
     def _schema(self, schema: Schema | None, data: Any, before: Any) -> Schema | None:
-        """Values keep their types, but a field's name may have changed."""
+        """Return the schema, updated if redaction has changed the name of a field."""
         if schema is None or data is before or not _has_other_names(data, before):
             return schema
         return self._fitter.fit(schema, data)
 
     def _detectors(self) -> list[Detector]:
-        own = {name.removeprefix("regex."): text for name, text in self.named.items()}
-        listed = self.patterns if self.patterns is not None else [] if own else ["email", "card"]
-        if unknown := [name for name in listed if name not in BUILT_IN and name not in own]:
+        """Return the configured built-in and custom detectors. Raise BadSettings if the selection is invalid."""
+        custom = {name.removeprefix("regex."): text for name, text in self.named.items()}
+        listed = self.patterns if self.patterns is not None else [] if custom else ["email", "card"]
+        if unknown := [name for name in listed if name not in BUILT_IN and name not in custom]:
             why = f"unknown pattern {unknown[0]}; available: {', '.join(BUILT_IN)}; or set regex.{unknown[0]}"
             raise BadSettings({"patterns": why})
-        if taken := [name for name in own if name in BUILT_IN]:
+        if taken := [name for name in custom if name in BUILT_IN]:
             raise BadSettings({f"regex.{taken[0]}": "a built-in pattern has this name; choose another"})
-        if not listed and not own:
+        if not listed and not custom:
             raise BadSettings({"patterns": "must not be empty"})
-        built_in = [each for name, each in BUILT_IN.items() if name in listed]
-        return built_in + [_custom(name, Pattern(f"regex.{name}", text, self.timeout_ms)) for name, text in own.items()]
+        built_in = [detector for name, detector in BUILT_IN.items() if name in listed]
+        return built_in + [
+            _custom(name, Pattern(f"regex.{name}", text, self.timeout_ms)) for name, text in custom.items()
+        ]
 
     def _replacer(self) -> Replacer:
         if self.mode == "mask":
@@ -372,13 +380,14 @@ def _as_json(value: Any) -> msgspec.Raw | None:
 
 
 def _custom(name: str, pattern: Pattern) -> Detector:
+    """Return a detector for a user's pattern. If it has a group named `redact`, only that group is replaced."""
     group = pattern.groupindex.get("redact", 0)
 
     def find(text: str) -> Spans:
         spans = set()
 
-        def note(found: Match) -> str:
-            spans.add(found.span(group))
+        def note(match: Match) -> str:
+            spans.add(match.span(group))
             return ""
 
         pattern.sub(note, text)  # unlike a loop of searches, this has one time limit for the whole text
@@ -388,6 +397,7 @@ def _custom(name: str, pattern: Pattern) -> Detector:
 
 
 def _has_other_names(data: Any, before: Any) -> bool:
+    """Return whether any field name differs between two versions of a value."""
     if data is before:
         return False
     if isinstance(data, dict) and isinstance(before, dict):

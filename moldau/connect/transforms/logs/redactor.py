@@ -1,4 +1,7 @@
-"""Replaces what detectors find, in values of any type. A value keeps its type; a clean one is the same object."""
+"""Replaces what detectors find, in values of any type.
+
+A value keeps its type. A value without a match is returned as the same object, and callers rely on that.
+"""
 
 from __future__ import annotations
 
@@ -35,38 +38,41 @@ _MOST_HINTS = 32  # each costs a pass over its value
 
 
 class Replacer(Protocol):
-    """What takes the place of a match of the detector `name`."""
+    """Provides the replacement for a match of the detector `name`."""
 
-    def text(self, name: str, found: str, /) -> str: ...
+    def text(self, name: str, match: str, /) -> str: ...
 
-    def number(self, found: str, /) -> int: ...
+    def number(self, match: str, /) -> int: ...
 
 
 class Redactor:
-    """`found` counts the matches by detector, and `matches` lists them. The caller clears both."""
+    """Replaces sensitive data in values.
+
+    `found` counts the matches by detector, and `matches` lists them. The caller clears both.
+    """
 
     def __init__(self, detectors: Sequence[Detector], replacer: Replacer) -> None:
         self.found: Counter[str] = Counter()
         self.matches: list[tuple[str, str, str, bool]] = []  # detector, text, replacement, whether it is a number
         self.secret_fields: list[str] = []  # the matches that only the name of their field revealed
-        self.known_secrets: Sequence[str] = ()  # it finds these in any text
+        self.known_secrets: Sequence[str] = ()  # extra secrets to search for in every text
         self._detectors = detectors
         self._replacer = replacer
-        self._shortest = min(each.shortest for each in detectors)
-        self._cards = any(each.name == "card" for each in detectors)
-        self._secrets = any(each.name == "secret" for each in detectors)
+        self._shortest = min(detector.shortest for detector in detectors)
+        self._cards = any(detector.name == "card" for detector in detectors)
+        self._secrets = any(detector.name == "secret" for detector in detectors)
         self._clean_names: set[str] = set()
 
     def suspects(self, values: Sequence[Any]) -> Mapping[int, Sequence[int]]:
-        """The indexes of the values that may have a match, with the positions of the hints if they are known."""
-        searches = [each.hints for each in self._detectors if each.hints is not None]
+        """Quickly find the values that may have a match. Return the suspect positions, if known, by value index."""
+        searches = [detector.hints for detector in self._detectors if detector.hints is not None]
         if len(searches) < len(self._detectors):
             return dict.fromkeys(range(len(values)), ())
         try:
             parts = values.utf8 if isinstance(values, Texts | JsonValues) else list(map(_PACK, values))
         except (TypeError, ValueError, OverflowError, RecursionError):
             return dict.fromkeys(range(len(values)), ())
-        found: dict[int, list[int]] = {}
+        suspects: dict[int, list[int]] = {}
         for first in range(0, len(parts), _CHUNK):
             chunk = parts[first : first + _CHUNK]
             content = b"\n".join(chunk)
@@ -77,14 +83,17 @@ class Redactor:
             starts = list(accumulate(map((1).__add__, map(len, chunk)), initial=0)) if hints else []
             for at in hints:
                 index = bisect_right(starts, at) - 1
-                found.setdefault(first + index, []).append(at - starts[index])
+                suspects.setdefault(first + index, []).append(at - starts[index])
             if b"%" in content:
                 for index in _hinted_when_decoded(chunk, searches):
-                    found.setdefault(first + index, []).append(chunk[index].index(b"%"))
-        return found
+                    suspects.setdefault(first + index, []).append(chunk[index].index(b"%"))
+        return suspects
 
     def hinted_json(self, content: bytes, hints: Sequence[int]) -> bytes | None:
-        """`value` for JSON that reads only the strings with a hint. None if there may be more to do, such as a copy."""
+        """Redact JSON by examining only the strings at the positions in `hints`.
+
+        Return None if this shortcut may miss something, such as a copy of a match.
+        """
         strings = None if self._secrets or b"\\" in content or b"%" in content else _strings_at(content, hints)
         if not strings:
             return None
@@ -100,7 +109,7 @@ class Redactor:
         return content
 
     def value(self, value: Any, is_secret: bool = False) -> Any:
-        """`is_secret`: the name of its field says so."""
+        """Return a value of any type with its matches replaced. With `is_secret`, all of its content is replaced."""
         if isinstance(value, str):
             return self._secret(value) if is_secret else self.text(value)
         if isinstance(value, dict):
@@ -120,10 +129,14 @@ class Redactor:
         return self._number(value, is_secret) if type(value) in (int, float, Decimal) else value
 
     def field(self, name: Any, value: Any) -> Any:
+        """Redact the value of a field. If the field's name marks it as a secret, all of the value is replaced."""
         return self.value(value, self._secrets and self._is_secret_name(name))
 
     def fields(self, fields: dict[Any, Any], redact: Callable[[Any, Any], Any], *, names: bool = True) -> Any:
-        """Apply `redact` to each name and value. Names can be data too: logfmt takes any word for one."""
+        """Replace each value by `redact(name, value)`.
+
+        With `names`, also redact the field names. They can hold data, because logfmt takes any word as a name.
+        """
         result = fields
         for name, value in fields.items():
             if (clean := redact(name, value)) is not value:
@@ -136,9 +149,10 @@ class Redactor:
         if not renamed:
             return result
         used: Counter[Any] = Counter(name for name in fields if name not in renamed)
-        return {unused_name(renamed[name], used) if name in renamed else name: each for name, each in result.items()}
+        return {unused_name(renamed[name], used) if name in renamed else name: value for name, value in result.items()}
 
     def text(self, text: str) -> str:
+        """Return the text with all matches replaced, or the same object if it has none."""
         if len(text) < self._shortest:
             return text
         if text[0] in '{["' and is_json(text):
@@ -168,11 +182,11 @@ class Redactor:
         return replacement
 
     def spans(self, text: str) -> dict[tuple[int, int], str]:
-        """The matches in a plain text, with the names of their detectors."""
+        """Return the span of each match in a text, with the name of its detector."""
         return {(start, -negated_end): name for start, negated_end, name, _ in self._find(text)}
 
     def _find(self, text: str) -> list[tuple[int, int, str, str]]:
-        """Each match's start, negated end, detector and decoded text: sorted, the longest at a start comes first."""
+        """Return (start, -end, detector name, decoded text) for each match. Sorting puts longer matches first."""
         forms = decoded_forms(text)
         detectors = [detector for detector in self._detectors if len(text) >= detector.shortest]
         if not forms:  # the same, but faster
@@ -188,6 +202,7 @@ class Redactor:
         ]
 
     def _items(self, items: Sequence[Any], is_secret: bool, *, is_nested: bool) -> Any:
+        """Redact the items of a list, including secrets that the previous item names, such as `--password`."""
         is_pair = is_nested and len(items) == 2
         clean = [
             self._items(item, is_secret or self._names_next(before, item, is_pair), is_nested=True)
@@ -198,9 +213,11 @@ class Redactor:
         return items if all(new is old for new, old in zip(clean, items, strict=True)) else clean
 
     def _names_next(self, before: Any, item: Any, is_pair: bool) -> bool:
+        """Return whether the previous list item, `before`, marks `item` as a secret."""
         return self._secrets and (is_secret_option(before) or is_paired_secret(before, item, is_in_pair=is_pair))
 
     def _name(self, name: Any) -> Any:
+        """Redact a field's name, and remember names that have no match."""
         clean = self.value(name)
         if clean is name and type(name) is str and len(name) <= 256:
             if len(self._clean_names) >= _MOST_NAMES:
@@ -218,6 +235,7 @@ class Redactor:
         return self.replacement("secret", text)
 
     def _number(self, number: Any, is_secret: bool) -> Any:
+        """Replace a number if it is a secret or a card number, keeping its type."""
         if not is_secret:
             is_finite = number.is_finite() if type(number) is Decimal else type(number) is int or math.isfinite(number)
             if not (self._cards and is_finite and _LEAST_CARD <= number < _MOST_CARD and number == int(number)):
@@ -230,7 +248,7 @@ class Redactor:
         return type(number)(self._replacer.number(digits))
 
     def _json(self, text: str, is_secret: bool) -> str:
-        """It changes only the tokens that have a match, so the rest keeps its layout and its digits."""
+        """Redact JSON text. Only tokens with a match change, so the rest keeps its layout and its digits."""
         used: Counter[Any] = Counter()
         in_secret = [is_secret]  # for each open object and array
         previous: str | None = None  # the string before this one in its array
@@ -238,6 +256,7 @@ class Redactor:
         recent = deque(("", ""), maxlen=3)  # the last strings, for "name": "DB_PASSWORD", "value":
 
         def redact(token: re.Match[str]) -> str:
+            """Return one JSON token redacted, tracking whether the enclosing names mark it as a secret."""
             nonlocal is_secret, previous
             literal, colon, digits = token.groups()
             before_item, previous = previous, None
@@ -277,7 +296,7 @@ class Redactor:
 
 
 def _hinted_when_decoded(values: Sequence[bytes], searches: Sequence[Hints]) -> set[int]:
-    """The indexes of the values with a hint after the escapes of URLs are decoded. Many clean lines have those."""
+    """Return the indexes of the values that may have a match once their URL escapes are decoded."""
     decoded = {index: plain for index, value in enumerate(values) if (plain := percent_decoded(value)) is not None}
     indexes, content = list(decoded), b"\n".join(decoded.values())
     starts = list(accumulate((len(plain) + 1 for plain in decoded.values()), initial=0))
@@ -286,7 +305,10 @@ def _hinted_when_decoded(values: Sequence[bytes], searches: Sequence[Hints]) -> 
 
 
 def _strings_at(content: bytes, hints: Sequence[int]) -> list[tuple[int, int]] | None:
-    """The string values at these positions of JSON without escapes, from the last. None if one is somewhere else."""
+    """Return the spans of the JSON string values that contain the positions in `hints`, last span first.
+
+    The JSON must have no escapes. Return None if there are too many positions, or if one is outside a string value.
+    """
     if len(hints) > _MOST_HINTS:
         return None
     strings: list[tuple[int, int]] = []

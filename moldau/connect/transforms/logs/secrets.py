@@ -1,25 +1,16 @@
-r"""The pattern `secret` finds whole secrets in linear time, by their own form or by the name before them.
+r"""Finds secrets in text, in linear time, by their own form or by the name before them.
 
-By their form, it finds bearer tokens, JWTs, PEM private keys, Azure's `AccountKey`, and keys of AWS, GitHub, GitLab,
-Slack and Stripe. It also finds passwords in URLs, after `curl -u` and before `@tcp(`.
-
-A name counts if it ends with password, passwd, passphrase, pwd, pass, secret, token, authorization or cookie, or with
-API, access, secret or private key. So do `password2`, `password_confirmation` and
-`{"name": "DB_PASSWORD", "value": ...}`. `bypass`, `PWD=/root`, `PASS: TestCart` and random text without a name do not
-match.
-
-If a field or header has such a name, all that is nested in it is redacted. In a text, the secret ends as follows:
+Bearer tokens, JWTs, private keys, vendors' API keys and passwords in URLs are recognized by their form. Other secrets
+follow a name that ends with a word such as password, secret or token. They end as follows:
 
 | Examples | The secret ends |
 |---|---|
-| `"password"=>"a b"`, `\x22token\x22:\x22a\x22`, `PASSWORD 'a'`, `IDENTIFIED BY 'a'` | At the closing quote |
+| `"password"=>"a b"`, `PASSWORD 'a'`, `IDENTIFIED BY 'a'` | At the closing quote |
 | `Authorization:[Basic a]`, `<password>a b</password>` | At the closing bracket or tag |
 | `["authorization", "Basic x"]` | With the next item |
 | `Authorization: ApiKey a`, `Cookie: a=1; b=2` | After the credentials, or the last cookie |
 | `Server=db;Pwd=a b;`, or `password: a b` as a whole line | At the semicolon, or the end of the line |
 | `DB_PASS=a`, `password => a`, `--password a` | At a space, or a URL's next parameter |
-
-A list item of letters only may be another name, so it counts as a secret only in a list of pairs.
 """
 
 from __future__ import annotations
@@ -102,14 +93,15 @@ def is_secret_name(name: str) -> bool:
 
 
 def is_secret_option(argument: object) -> bool:
-    """Return whether the next argument of a command line is a secret."""
+    """Return whether `argument` is a command-line option, such as `--password`, that is followed by a secret."""
     return type(argument) is str and argument.startswith("-") and _OPTION.fullmatch(argument) is not None
 
 
 def is_paired_secret(name: object, value: object, *, is_in_pair: bool) -> bool:
-    """Return whether an item of a list is the secret that the item before it names.
+    """Return whether the list item `value` is a secret, judging by the item `name` before it.
 
-    A list may also have only names, as `["token", "id"]`. So a word counts only `is_in_pair`: in one of a list's pairs.
+    A list may hold only names, such as `["token", "id"]`. A value that looks like a name therefore counts only with
+    `is_in_pair`, which means that the two items form one pair in a list of pairs.
     """
     if type(name) is not str or type(value) is not str or not (_ITEM_NAME.fullmatch(name) and is_secret_name(name)):
         return False
@@ -141,6 +133,7 @@ def _is_secret_name(name: str) -> bool:
 
 
 def _value_after(word: re.Match[str], text: str) -> Span | None:
+    """Return the span of the secret that follows a word such as "password", or None if no value follows."""
     name, end = (word["word"] or "password").lower(), word.end()
     before = text[max(0, word.start() - _LONGEST_NAME) : word.start()]
     if word["word"] and (sign := _SIGN.match(text, end)):
@@ -155,13 +148,14 @@ def _value_after(word: re.Match[str], text: str) -> Span | None:
         return value_span(text, gap.end(), in_json=True)
     if _BEFORE_ELEMENT.search(before) and (element := _ELEMENT.match(text, end)):
         return element.span(element.lastindex or 0)
-    # SQL. Not for the others, because of messages such as: unexpected token '<'
+    # SQL literals. Other words are excluded, because of messages such as: unexpected token '<'
     if (name == "secret" or name.startswith(_PASSWORDS)) and (gap := _BEFORE_LITERAL.match(text, end)):
         return value_span(text, gap.end())
     return None
 
 
 def _assigned(word: str, before: str, sign: re.Match[str], text: str) -> Span | None:
+    """Return the span of the secret in an assignment such as `password=...`, or None if it is a false alarm."""
     name, start = word.lower(), sign.end()
     is_whole_word = not (sign["quote"] or before[-1:].isalnum() or before.endswith(("_", "-", ".")))
     # The working directory in the log of sudo, and the results of tests.

@@ -1,13 +1,10 @@
-"""`Sample`, `Deduplicate` and `Throttle` reduce the volume of logs. They never drop a tombstone.
+"""Implements `Sample`, `Deduplicate` and `Throttle`, which reduce the volume of logs but never drop tombstones.
 
-`by` is an expression, or several with commas. `Sample` chooses by a hash, so each run and each worker keeps the same
-records of the same input.
+`Sample` chooses by a hash, so each run and each worker keeps the same records of the same input. The other two use the
+records' own times by default, so a backlog that is read at full speed is treated as if it arrived live.
 
-With `clock=record`, a backlog that is read at full speed is treated as if it arrived live. A record without its own
-time passes `Throttle`, with a warning and the counter `without_time`. `Deduplicate` uses the current time for it.
-
-The state is in one task's memory and is empty after a restart. So records that are read again after a failure are not
-mistaken for duplicates.
+The state is in one task's memory and is empty after a restart. Records that are read again after a failure are
+therefore not mistaken for duplicates.
 """
 
 from __future__ import annotations
@@ -45,7 +42,7 @@ _LEAST_MS, _MOST_MS = 10**11, 10**14  # 1973 to 5138; a number outside is in ano
 
 
 def _digest(value: Any) -> bytes:
-    """The same for equal values, in every process, and of bounded size."""
+    """Return a 16-byte hash of a value, which is the same in every process."""
     try:
         content = _ENCODE(value)
     except (TypeError, ValueError):  # such as half of a surrogate pair
@@ -58,7 +55,7 @@ def _is_rate(value: Any) -> TypeGuard[int]:
 
 
 def _is_missing(identity: Any) -> bool:
-    return identity is None or (type(identity) is list and all(each is None for each in identity))
+    return identity is None or (type(identity) is list and all(part is None for part in identity))
 
 
 class Sample(LogTransform):
@@ -113,12 +110,16 @@ class Sample(LogTransform):
         shared = Record(records.topic, None, records.key)
         facts = [self._facts(value, shared) for value in records.values]  # this may raise, so it changes no state
         rates = zip(records.values, starmap(self._rate_of, facts), strict=True)
-        values = [self._noted(each, rate, shared) for each, rate in rates if rate is not None]
+        values = [self._noted(value, rate, shared) for value, rate in rates if rate is not None]
         self.counts["dropped"] += len(records) - len(values)
         return SameKeyRecords(records.topic, records.key, values)
 
     def _facts(self, data: Any, record: Record) -> tuple[int, bytes | None, bool]:
-        """The earlier rate, the hash (None if the record passes), and whether equal hashes are unrelated records."""
+        """Return the inputs of the sampling decision for a record, without changing any state.
+
+        They are the record's earlier sample rate, its hash (None if it always passes), and whether unrelated records
+        may have the same hash.
+        """
         value = readable(data)
         before = value.get(self._field) if type(value) is dict else None
         before = before if _is_rate(before) else 1
@@ -130,7 +131,7 @@ class Sample(LogTransform):
         return before, digest, is_alone and record.offset is None
 
     def _rate_of(self, before: int, digest: bytes | None, may_repeat: bool) -> int | None:
-        """How many records this one stands for, or None to drop it."""
+        """Return how many records a sampled record stands for, or None if it is to be dropped."""
         if digest is None:
             return before
         if may_repeat:  # a source has no offset that tells identical lines apart
@@ -144,6 +145,7 @@ class Sample(LogTransform):
         return before * self._rate if int.from_bytes(digest) % self._rate == 0 else None
 
     def _noted(self, data: Any, rate: int, record: Record) -> Any:
+        """Return the value with the sample rate stored in the configured field, if the value is a struct."""
         if not self._field or not isinstance(fields := parsed(data), dict):
             return data
         schema = record.value_schema
@@ -162,7 +164,10 @@ class Sample(LogTransform):
 
 
 class _Windowed(LogTransform):
-    """Decides in two steps, so that a batch changes no state until all its expressions are evaluated."""
+    """The base of transforms that drop records depending on earlier records in a time window.
+
+    It decides in two steps, so that a batch changes no state until all its expressions are evaluated.
+    """
 
     exceptions = Setting("except", str, None, doc=_EXCEPT)
     clock = Setting(
@@ -192,7 +197,7 @@ class _Windowed(LogTransform):
 
     @abstractmethod
     def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
-        """None if the record passes in any case."""
+        """Return the hash by which records are grouped, or None if the record always passes."""
 
     @abstractmethod
     def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool: ...
@@ -203,8 +208,8 @@ class _Windowed(LogTransform):
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
         shared = Record(records.topic, None, records.key)
-        facts = [self._facts(each, shared) for each in records.values]
-        return self.kept(records, [each is None or self._admits(*each, shared) for each in facts])
+        facts = [self._facts(value, shared) for value in records.values]
+        return self.kept(records, [fact is None or self._admits(*fact, shared) for fact in facts])
 
     def _rejected(self, record: Record) -> Record | None:
         del record
@@ -212,6 +217,7 @@ class _Windowed(LogTransform):
         return None
 
     def _facts(self, data: Any, record: Record) -> tuple[bytes, float | None] | None:
+        """Return a record's identity hash and its time in milliseconds, or None if the record always passes."""
         value = readable(data)
         if value is None or self._is_exempt(value, record) or (identity := self._identity(data, value, record)) is None:
             return None
@@ -254,6 +260,7 @@ class Deduplicate(_Windowed):
         return None if _is_missing(identity) else _digest(identity)
 
     def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool:
+        """Return whether to keep a record, which is the case if no equal record was kept within the window."""
         time_ms = self.now_s() * 1000 if time_ms is None else time_ms
         place = None if record.offset is None else (record.topic, record.partition, record.offset)
         kept_ms, kept_place = self._known.get(identity, (math.inf, None))
@@ -295,7 +302,8 @@ class Throttle(_Windowed):
         return b"" if key is None else _digest(key)
 
     def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool:
-        if time_ms is None:  # by the present time, a backlog would look like a flood
+        """Count the record in its key's time window, and return whether it is within the limit."""
+        if time_ms is None:  # judged by the current time, a backlog would look like a flood
             self.counts["without_time"] += 1
             if not self._warnings.logged:
                 self._warnings.warn("Throttle passes records that have no time; set a parser, or clock=worker")

@@ -1,4 +1,4 @@
-"""Finds where a value ends that follows its name in a text: in quotes, in brackets, or bare.
+"""Finds the end of the value in text such as `name=value`, whether the value is quoted, bracketed or bare.
 
 The text may be a piece of a line, so a quote or bracket that is never closed extends to the end. Searches are linear.
 """
@@ -9,7 +9,7 @@ import re
 
 Span = tuple[int, int]
 
-# As it is, in JSON within JSON, and as nginx, .NET, URLs and HTML escape it.
+# A quote character: plain, escaped for nested JSON, or escaped as by nginx, .NET, URLs and HTML.
 QUOTE = r"""(?:\\{0,15}+["'`]|\\{1,8}+(?:x2[27]|u002[27])|%2[27]|&quot;)"""
 _OPENING_QUOTE = re.compile(rf"[bruEN]?({QUOTE})")  # with a prefix of Python or SQL
 _IN_BRACKETS = re.compile(r'\\.|"(?:[^"\\]++|\\.)*("?)|[\[\]{}()]', re.DOTALL)
@@ -38,7 +38,7 @@ def is_bare(text: str, start: int) -> bool:
 
 
 def abridged(value: str) -> str:
-    """Return a short text after which the rest of an unfinished value ends at the same place as after `value`."""
+    """Shorten an unfinished value, keeping its open quotes and brackets so that its end can still be found."""
     if len(value) <= _LONGEST_KEPT:
         return value
     if value[0] in "[{(":
@@ -47,6 +47,7 @@ def abridged(value: str) -> str:
 
 
 def _closing_quote(text: str, start: int, quote: str) -> int:
+    """Return the position of the quote that closes a value, skipping escaped quotes, or else the text's length."""
     mark = quote.lstrip("\\")
     own_escapes = len(quote) - len(mark)
     position = start
@@ -65,7 +66,7 @@ def _closing_quote(text: str, start: int, quote: str) -> int:
 
 
 def _after_brackets(text: str, start: int) -> tuple[int, str]:
-    """The end of the brackets at `start`, and the brackets and the quote that are still open there."""
+    """Return the position after the bracketed value at `start`, and any brackets and quote left open there."""
     depth = 0
     for token in _IN_BRACKETS.finditer(text, start):
         if token[1] == "":

@@ -1,4 +1,4 @@
-"""The copies of a removed value are masked, even if they are escaped as in JSON, CSV, nginx or a URL.
+"""Masks the copies of a removed value, even if they are escaped as in JSON, CSV, nginx or a URL.
 
 A parser leaves copies, because `message` is often the whole line. But other data can be equal by chance, so a short
 value is masked in fewer places:
@@ -9,9 +9,6 @@ value is masked in fewer places:
 | At least 12 characters, or 6 that are not all letters | Any text or header, and names such as `roles.u-55501` |
 | A whole word of at least 3 characters | `message` |
 | Anything shorter | A text that also has the field before or after it, such as a CSV row |
-
-The counter is `copies_masked`. `timestamp`, `severity` and a log level are never searched for. With `copies=auto`, a
-transform warns once about each other field that it changes. A drop also warns about `message`.
 """
 
 from __future__ import annotations
@@ -36,7 +33,7 @@ from moldau.connect.transforms.removal.occurrences import Mask, SearchedText, re
 MASK = "[REDACTED]"
 COMPUTED = COMMON - {"message"}  # parsers compute these, so they neither have nor are copies
 
-_MESSAGES = ("message", "rest")  # the second has the parts of a line that a parser has no field for
+_MESSAGES = ("message", "rest")  # `rest` has the parts of a line that a parser has no field for
 _NO_VALUES = frozenset(("", "-", "null"))
 _SHORTEST_WORD, _SHORTEST_CODE, _SHORTEST_DISTINCTIVE = 3, 6, 12
 _FIELD_NAME = re.compile(r"[A-Za-z_][A-Za-z_.-]*+[0-9]{0,2}")
@@ -45,7 +42,7 @@ _NOTHING_NAMED = NamedValues(())
 
 
 class RemovedValue(NamedTuple):
-    """`neighbours` are the texts of the fields before and after it."""
+    """A removed value and its mask. `neighbours` are the texts of the fields before and after it."""
 
     text: str
     replacement: str
@@ -54,12 +51,12 @@ class RemovedValue(NamedTuple):
 
     @property
     def is_distinctive(self) -> bool:
-        """Whether other data is unlikely to contain it by chance."""
+        """Whether the value is long enough that other data is unlikely to contain it by chance."""
         return len(self.text) >= (_SHORTEST_DISTINCTIVE if self.text.isalpha() else _SHORTEST_CODE)
 
 
 def scalar_text(value: Any) -> str | None:
-    """Return a text, number or boolean as a line would have it. None for anything else, and for an empty value."""
+    """Return a text, number or boolean as it appears in a log line. Return None for empty or other values."""
     if type(value) is str:
         return None if value in _NO_VALUES or value.isspace() else value
     if type(value) in (int, Decimal):
@@ -70,7 +67,7 @@ def scalar_text(value: Any) -> str | None:
 
 
 def scalars(value: Any) -> Iterator[Any]:
-    """Yield all that is nested in a value."""
+    """Yield every scalar in a value, at any depth."""
     if isinstance(value, dict | list | tuple):
         for item in value.values() if isinstance(value, dict) else value:
             yield from scalars(item)
@@ -79,7 +76,7 @@ def scalars(value: Any) -> Iterator[Any]:
 
 
 def neighbours_of(fields: Mapping[Any, Any]) -> dict[Any, list[str]]:
-    """Return for each field the texts of the nearest fields with a value."""
+    """Map each field to the texts of the nearest non-empty fields before and after it."""
     texts = [(name, text) for name, value in fields.items() if name not in COMMON and (text := scalar_text(value))]
     return {
         name: [text for _, text in (*texts[max(0, index - 1) : index], *texts[index + 1 : index + 2])]
@@ -88,7 +85,7 @@ def neighbours_of(fields: Mapping[Any, Any]) -> dict[Any, list[str]]:
 
 
 def unused_name(name: Any, used: Counter[Any]) -> Any:
-    """Number the names that became the same, so that no value is lost."""
+    """Return `name`, with a number appended if it is already in `used`, and mark the result as used."""
     unique = name
     while used[unique]:
         used[name] += 1
@@ -99,11 +96,14 @@ def unused_name(name: Any, used: Counter[Any]) -> Any:
 
 @dataclass
 class Copies:
-    """The copies of the values that one step removed from one record. What has none is returned as the same object.
+    """Masks the copies of the values that one step removed from one record.
 
-    `names` are the removed fields, and `kept` the record's others. With `masks_equal`, a field that only has the same
-    value is masked too. Otherwise it is listed in `equal_fields`: it is a duplicate or a copy that the user wants.
-    So is an equal number that is shorter than `shortest_number`. `parsed_fields` are searched as the message is.
+    Data without a copy is returned as the same object. `names` are the removed fields, and `kept` are the remaining
+    fields. `parsed_fields` are searched in the same way as the message.
+
+    A field that exactly equals a removed value is masked only with `masks_equal`. Otherwise it is listed in
+    `equal_fields`, because the user may want to keep it. An equal number that is shorter than `shortest_number` is
+    always listed instead of masked.
     """
 
     values: Sequence[RemovedValue]
@@ -128,7 +128,7 @@ class Copies:
     def in_fields(
         self, fields: dict[Any, Any], is_exempt: Callable[[str], bool] | None = None, prefix: str = ""
     ) -> Any:
-        """Return the fields without copies, in their values and names."""
+        """Return the fields with copies of the removed values masked, both in values and in names."""
         result, renamed = fields, {}
         for name, value in fields.items():
             dotted = f"{prefix}{name}"
@@ -145,7 +145,7 @@ class Copies:
         return {unused_name(renamed[name], used) if name in renamed else name: value for name, value in result.items()}
 
     def in_value(self, name: str, value: Any, is_exempt: Callable[[str], bool] | None = None) -> Any:
-        """Return the value of the field `name` without copies. It keeps its type."""
+        """Return the value of the field `name` with copies of the removed values masked, keeping its type."""
         if type(value) is str:
             return self._in_text(name, value) if any(map(value.__contains__, self._signs)) else value
         if isinstance(value, dict):
@@ -163,6 +163,7 @@ class Copies:
         return value
 
     def _is_equal_masked(self, name: str, *, may_be_chance: bool = False) -> bool:
+        """Return whether to mask a field that equals a removed value, and record that decision."""
         if may_be_chance or not self.masks_equal:
             self.equal_fields.append(name)
             return False
@@ -170,6 +171,7 @@ class Copies:
         return True
 
     def _in_text(self, name: str, text: str) -> str:
+        """Mask copies of the removed values in the text of the field `name`."""
         is_message = name == self.line_field or name.rpartition(".")[2] in _MESSAGES
         if not is_message and text in self._distinctive:
             return self._distinctive[text].replacement if self._is_equal_masked(name) else text
@@ -189,6 +191,7 @@ class Copies:
         return self._replaced(text, masks)
 
     def _in_name(self, name: str) -> str:
+        """Mask copies of the removed values in a field's name."""
         if not (values := [value for value in self._in_names if value.text in name]):
             return name
         searched = SearchedText(name)
@@ -197,7 +200,7 @@ class Copies:
         )
 
     def _in_json(self, text: str) -> str:
-        """The JSON stays valid, and keeps its layout."""
+        """Mask removed fields and copies of their values in JSON text, which stays valid and keeps its layout."""
         masks: list[Mask] = []
         done = 0
         for name, token, (start, end), is_name in json_tokens(text):
@@ -214,7 +217,7 @@ class Copies:
                 clean = self.replacement
             elif is_name:
                 clean = self._in_name(value)
-            elif value in self._distinctive and name not in self.kept:  # no duplicate that stays, but a former name
+            elif value in self._distinctive and name not in self.kept:  # probably the removed field's former name
                 clean = self._distinctive[value].replacement
                 self.masked += 1
             else:  # the names of a message's own fields vary, such as msg and text
@@ -230,7 +233,7 @@ class Copies:
 
     @cached_property
     def _emptied(self) -> set[str]:
-        """The JSON objects of which all flattened fields are gone. Their names may be data too."""
+        """The JSON objects whose flattened fields were all removed. They are masked whole, as keys may be data too."""
         parents = {parent for name in self.names for parent in owners(name, is_log=False)}
         parents -= {parent for name in self.kept for parent in owners(str(name), is_log=False)}
         return {name for name in parents if not any(map(self.kept.__contains__, (name, *owners(name, is_log=False))))}
@@ -242,4 +245,5 @@ class Copies:
 
 
 def _is_in_parsed_line(value: RemovedValue, text: str, searched: SearchedText) -> bool:
+    """Return whether the text also contains a neighbouring field's value, which suggests the original line."""
     return any(other not in (text, value.text) and other in searched for other in value.neighbours)

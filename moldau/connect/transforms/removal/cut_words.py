@@ -1,8 +1,8 @@
-"""If Docker has split a line and its pieces could not be joined, the words at each cut are masked.
+"""Masks the words at each cut of a line that Docker has split and whose pieces could not be joined.
 
-Docker cuts anywhere, and a part may have to be stored before the next is sent. Half of an address matches no pattern.
-So in a record with the field `partial_last`, the word and the groups of digits at each cut are always masked, as is
-whatever was parsed from them. The counter is `cut_word`.
+Docker cuts anywhere, and a piece may have to be stored before the next is sent. Half of an address matches no pattern.
+In a record with the field `partial_last`, the word and the groups of digits at each cut are therefore always masked,
+together with whatever was parsed from them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _EDGE = re.compile(r"[\w.%+@:'\\()-]{0,320}+(?: (?=\S{0,3}[0-9])[0-9A-Z()+-]{1,1
 
 
 def without_cut_words(fields: dict[str, Any], line_field: str, mask: Callable[[str], str]) -> dict[str, Any]:
-    """Return the fields of a part with a mask at each cut: in its line, and in what was parsed from those words."""
+    """Mask the words at the cut ends of a partial line, both in the line and in the fields parsed from it."""
     line = fields.get(line_field)
     if type(line) is not str:
         return fields
@@ -62,12 +62,15 @@ def without_cut_words(fields: dict[str, Any], line_field: str, mask: Callable[[s
 
 
 def _has_token(word: str, text: str) -> bool:
+    """Return whether `text` occurs in `word` with no letter or digit directly before or after it."""
     return re.search(rf"(?<![^\W_]){re.escape(text)}(?![^\W_])", word) is not None
 
 
 def _head(text: str) -> str:
+    """Return the first word of a text, with any groups of digits that follow it."""
     return edge[0] if (edge := _EDGE.match(text)) else ""
 
 
 def _tail(text: str) -> str:
+    """Return the last word of a text, with any groups of digits that precede it."""
     return _head(text[:-512:-1])[::-1]

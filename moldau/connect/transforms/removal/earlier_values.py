@@ -1,7 +1,6 @@
-"""The value that a field had before `Cast`, `TimestampConverter` or `AddFields` changed it is masked too.
+"""Remembers the values that fields had before a transform changed them, so that a later removal masks them too.
 
-The original line still has that value. The field that `Parse` has read counts as a message. A field that `AddFields`
-computed from dropped fields keeps their values, and a dropped `message` is not masked in other fields.
+`Cast`, `TimestampConverter` and `AddFields` change a field, but the original log line still contains its old value.
 """
 
 from __future__ import annotations
@@ -17,13 +16,13 @@ from moldau.connect.transforms.logs.paths import field_or_parts, readable
 
 
 class EarlierValues:
-    """For one run of a chain over a batch."""
+    """Collects the old values of fields that one step changes and a later step removes, for one batch."""
 
     def __init__(self) -> None:
         self._by_origin: defaultdict[int, list[tuple[str, Any]]] = defaultdict(list)
 
     def before_step(self, transform: Transform, records: Sequence[Record], origins: Sequence[int]) -> None:
-        """Hand the transform the values that are known, and note those that it may change."""
+        """Give the transform the old values collected so far, and save the values that it may change."""
         if transform.masks_copies and self._by_origin:
             pairs = zip(records, origins, strict=True)
             transform.earlier_values = {id(record): self._by_origin.get(origin, ()) for record, origin in pairs}

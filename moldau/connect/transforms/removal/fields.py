@@ -1,14 +1,14 @@
-"""When a transform drops or masks a field by name, its value can remain in some places.
+"""Masks the copies of a log record's field when a transform drops or masks that field by name.
 
-- A mask also covers a field or header with the same value. After a drop, such a field stays, with a warning, because it
-  is usually the copy that you want to keep. An equal number of fewer than nine characters also stays after `MaskField`.
+Some copies stay on purpose:
+
+- After a drop, another field with the same value stays, with a warning, because the user usually wants to keep it.
+  After a mask, such a field is masked too, except for a short number.
 - A dropped Kubernetes label is masked only under its own name, because the names of pods, images and files contain its
-  value. Use `MaskField` or `Redact` for a label that is a secret.
-- A parser moves `msg`, `event` or `text` into `message`. If the same connector removes that name, the whole message is
-  masked. In a later connector, remove `message` instead. After a drop, the message stays if it is in `include` or
-  `except`, or if an earlier `AddFields` has set it.
-- An unparsed CSV row, or a line that its pattern does not match, has no names. The field cannot be found there, and the
-  task warns once. A list of the fields to keep (`include`, or `fields=*`) does not apply to unparsed text either.
+  value.
+- After a drop, a message that equals the dropped value stays if the user has listed or set that field.
+
+An unparsed line without field names, such as a CSV row, cannot be searched for the field.
 """
 
 from __future__ import annotations
@@ -56,14 +56,13 @@ _MOST_COLUMNS = 64  # with more, a search of each record alone is faster
 _LEVEL_FIELD = re.compile("level|lvl|severity|priority", re.IGNORECASE)
 # Their values name the workload, so the names of its pods, images and files contain them by design.
 _KUBERNETES_LABEL = re.compile(r"(?:kubernetes|k8s)\.(?:\w+\.)?\w*labels(?:\.|$)")
-_SOURCE_FIELDS = COMMON.union(
-    ORIGIN_FIELDS
-)  # with an underscore, such a name is the line's own field, not a repetition
+# With an underscore appended, each of these names is the line's own field, not a repetition.
+_SOURCE_FIELDS = COMMON.union(ORIGIN_FIELDS)
 _SHORTEST_NUMBER = 9  # shorter numbers are too often equal by chance, and their mask 0 would pass for data
 
 
 class MasksCopies(Transform):
-    """The settings of each transform that removes data."""
+    """The base of transforms that remove data, with the settings that control the masking of copies."""
 
     copies = Setting(
         "copies",
@@ -88,7 +87,7 @@ class MasksCopies(Transform):
         return self.gets_log_records or may_hold_line(fields) if self.copies == "auto" else self.copies == "mask"
 
     def keeps(self, name: str) -> bool:
-        """Return whether the user has asked for this field, by naming it as one that stays or by adding it."""
+        """Return whether the user explicitly wants this field, having added it or listed it as a field to keep."""
         return name in self.earlier_added
 
     def line_field(self, fields: Collection[Any]) -> str:
@@ -99,7 +98,7 @@ class MasksCopies(Transform):
         return UNPARSED if UNPARSED in fields else "message"
 
     def searched(self, texts: Collection[str]) -> Collection[str]:
-        """Return the texts whose copies are searched. Each costs a pass over the record, so their number is bounded."""
+        """Return the texts to search for, limited to the longest ones because each costs a pass over the record."""
         if len(texts) <= self.most_values:
             return texts
         self.counts["values_not_searched"] += len(texts) - self.most_values
@@ -107,7 +106,10 @@ class MasksCopies(Transform):
 
 
 class FieldRemoval:
-    """One step's state. `mask` is None if the step drops its fields, and otherwise the text for their copies."""
+    """Masks the copies of the fields that one step drops or masks.
+
+    `mask` is the replacement text of a step that masks its fields, and None for a step that drops them.
+    """
 
     def __init__(self, transform: MasksCopies, copies: str, named: NamedValues, mask: str | None = None) -> None:
         self._named = named
@@ -123,13 +125,13 @@ class FieldRemoval:
 
     @cached_property
     def named(self) -> NamedValues:
-        """The step's fields, also by their names in the line, which are known only after `prepare`."""
+        """The matcher for the step's fields, including the names that they had before earlier steps renamed them."""
         former_names = self._transform.former_names
         return self._named.including(former for name, former in former_names.items() if self._named.selects(name))
 
     @cached_property
     def _built_fields(self) -> set[str]:
-        """The fields that the user has computed from dropped ones, to keep their data. A copy of the line is none."""
+        """The fields that the user computed from dropped fields to keep their data, excluding copies of the line."""
         return {
             name
             for name, inputs in self._transform.earlier_inputs.items()
@@ -143,7 +145,10 @@ class FieldRemoval:
     def parts_of(
         self, names: Collection[Any], is_named: Callable[[str], bool], *, is_log: bool = True
     ) -> Iterator[str]:
-        """Yield the names that a parser made from a named field. One that a later step uses is no repetition."""
+        """Yield the names that a parser derived from a removed field, such as `user.email` or `user_` for `user`.
+
+        A name like `user_` is not yielded if a later step uses it. Doubtful cases only cause a warning.
+        """
         for name in names:
             if type(name) is not str or not ("." in name or "_" in name):
                 continue
@@ -168,9 +173,10 @@ class FieldRemoval:
     def without_copies(
         self, record: Record, before: dict[str, Any], after: dict[str, Any], removed: Sequence[tuple[str, Any]]
     ) -> dict[str, Any]:
-        """Return `after` without copies of `removed`, which are dotted names and values.
+        """Return the fields `after` with all copies of the removed values masked.
 
-        It also changes the record's headers and, for a mask, the key.
+        `before` holds the fields before the removal, and `removed` the dotted names and values that were removed. The
+        record's headers are masked too. If the step masks instead of dropping, the key may also be masked.
         """
         after = self._without_continuation(record, after)
         former = self._transform.former_names
@@ -230,7 +236,7 @@ class FieldRemoval:
         return after
 
     def apply_to_each(self, records: SameKeyRecords) -> SameKeyRecords:
-        """Implement `apply_same_key` by the step's `apply`. Raises ValueError if the keys diverge."""
+        """Transform a batch with one key record by record. Raise ValueError if the resulting keys differ."""
         results = [Record(records.topic, value, records.key) for value in records.values]
         with undone_on_error(self._transform, self.split_lines):
             for record in results:
@@ -241,7 +247,10 @@ class FieldRemoval:
         return SameKeyRecords(records.topic, key, [record.value for record in results])
 
     def apply_to_suspects(self, records: SameKeyRecords, results: list[Any], names: Collection[str]) -> SameKeyRecords:
-        """The same for dicts, given `results` in which only the fields `names` are removed. It takes them over."""
+        """Finish a batch by fully transforming only the records that may hold a copy of a removed value.
+
+        `results` holds the values with just the fields `names` removed. The list is changed in place.
+        """
         values = records.values
         if len(names) > min(_MOST_COLUMNS, self._transform.most_values):
             return self.apply_to_each(records)
@@ -255,13 +264,14 @@ class FieldRemoval:
         return SameKeyRecords(records.topic, records.key, results)
 
     def pair_names(self, removed: Iterable[str]) -> set[str]:
-        """Return texts of which each pair that must be masked has one in its name."""
+        """Return substrings for a quick search: every `name=value` pair that must be masked has one in its name."""
         return {*self.named.literals, *(name.rstrip("_").rpartition(".")[2] for name in self._with_former(removed))}
 
     def _searched_after_drop(self, removed: Sequence[tuple[str, Any]], after: dict[str, Any]) -> list[tuple[str, Any]]:
-        """A message that the user asked for stays if it is all of a dropped field, as any other duplicate does.
+        """Return the dropped fields whose values must be searched for in the rest of the record.
 
-        A dropped message is not searched for: the fields that repeat it are what the user keeps instead.
+        A dropped message is left out, because the user keeps the fields that repeat it. Kubernetes labels are left out
+        too, and so is a value that equals a message which the user wants to keep.
         """
         former = self._transform.former_names
         removed = [(name, value) for name, value in removed if former.get(name, name) != "message"]
@@ -270,6 +280,7 @@ class FieldRemoval:
         return [(name, value) for name, value in removed if value != message and not _KUBERNETES_LABEL.match(str(name))]
 
     def _with_former(self, names: Iterable[str]) -> Iterator[str]:
+        """Yield each name, followed by the name that the field had before an earlier step renamed it."""
         former_names = self._transform.former_names
         for name in names:
             yield name
@@ -278,6 +289,7 @@ class FieldRemoval:
                     yield former_names[renamed] + name[len(renamed) :]
 
     def _without_continuation(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
+        """Mask the rest of a removed value that began in the previous piece of a split line."""
         message = fields.get(name := self._transform.line_field(fields))
         if type(message) is not str or (len(message) < SHORTEST_PIECE and not self.split_lines.endings):
             return fields
@@ -289,7 +301,10 @@ class FieldRemoval:
         return fields | {name: message}
 
     def _warn_of_changed_fields(self, before: dict[str, Any], after: dict[str, Any]) -> None:
-        """Some drop a field only because another repeats it, and would then have it nowhere."""
+        """Warn once about each other field in which a copy was masked.
+
+        A user may drop a field only because another field repeats it, and would then lose the value completely.
+        """
         expected = self._transform.line_field(before) if self._is_masking else None
         for name, value in before.items():
             if after.get(name) is value or name == expected or name in self._field_warnings.logged:
@@ -310,7 +325,10 @@ class FieldRemoval:
 
 
 def may_contain(fields: dict[str, Any], texts: Iterable[str], names: Collection[str] = ()) -> bool:
-    """Return False if the fields have none of the texts, and no pair with one of the names. Most records have none."""
+    """Return whether the fields may contain any of the texts, or a `name=value` pair with any of the names.
+
+    This is a fast check that rules out most records. It can give false positives.
+    """
     try:
         content = _encode(fields).decode()
     except (TypeError, ValueError):
@@ -335,12 +353,18 @@ def undone_on_error(transform: Transform, split_lines: SplitLines) -> Iterator[N
 
 
 def _is_computed(name: str, value: Any) -> bool:
-    """A level stays as the severity in any case, and its word is common in messages."""
+    """Return whether a field is a log level or is computed by parsers, so that its copies need no masking.
+
+    A level remains visible as the severity anyway, and its word is common in messages.
+    """
     return name in COMPUTED or (_LEVEL_FIELD.search(str(name)) is not None and severity_of_level(value) is not None)
 
 
 def _names_in_line(removed: Iterable[str], kept: Collection[str]) -> set[str]:
-    """The line has `host_` as `host`, and a field of Parse's `target.field` without that prefix."""
+    """Return the names under which the removed fields may appear in the original line.
+
+    For example, `host_` appears as `host`, and a field under Parse's `target.field` appears without that prefix.
+    """
     names = set()
     for name in removed:
         names |= {name, name.rstrip("_")}

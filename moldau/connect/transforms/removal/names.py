@@ -1,10 +1,7 @@
-"""A field is removed with its parts, such as `user.email`, and its repetitions, such as `user_` and `NAME_all`.
+"""Matches the names of removed fields, both in parsed records and in unparsed text.
 
-- A repeated field stays if a later transform names it.
-- `except=order` also covers the flattened `order.id`, unless `fields` selects only such a part.
-- If a line has its own `file`, `host`, `sender` or common field, the parser names it `file_` and so on. That field
-  stays when `file` is removed, with a warning. So does `ssn_3`, a second CSV column named `ssn`. Name both to remove
-  both.
+A field is removed together with its flattened parts, such as `user.email`, and with the repetitions that a parser has
+renamed, such as `user_` and `NAME_all`.
 """
 
 from __future__ import annotations
@@ -25,10 +22,10 @@ _WILDCARD = re.compile(r"[*?]|\[[^\]]*\]")
 
 
 def owners(name: str, *, is_log: bool = True) -> Iterator[str]:
-    """Yield the names of the fields that a parser may have made this one from.
+    """Yield the names of the fields from which a parser may have derived the field `name`.
 
-    `user.email` is a part of `user`. In a log record, `host_` was `host` in the line, and `a.id_all` has each
-    `a.id`.
+    `user.email` is a part of `user`. In a log record, `host_` was `host` in the line, and `a.id_all` collects all
+    values of `a.id`.
     """
     name = name[:_LONGEST_NAME]
     while True:
@@ -58,7 +55,7 @@ class NamedValues:
         self.has_exceptions = is_exception is not None
 
     def including(self, names: Iterable[str]) -> NamedValues:
-        """Return one that also finds these fields."""
+        """Return a new matcher that also finds these fields."""
         return NamedValues([*self._globs, *map(escape, names)], self._is_exception)
 
     def selects(self, name: str) -> bool:
@@ -67,7 +64,7 @@ class NamedValues:
         return any(map(self._matches, names)) and not (self._is_exception and any(map(self._is_exception, names)))
 
     def spans(self, text: str, also: Collection[str] = ()) -> Iterator[Span]:
-        """Yield the values in `name=value` and `"name": value`, also for the names in `also`."""
+        """Yield the spans of the values in `name=value` and `"name": value`, for the selected names and for `also`."""
         if not also and not any(literal in text for literal in self.literals):
             return
         position = 0
@@ -83,14 +80,14 @@ class NamedValues:
 def json_tokens(text: str) -> Iterator[tuple[str, str, Span, bool]]:
     """Yield the names and values of valid JSON: the dotted name, the token, its span, and whether it is a name.
 
-    An object or array is its opening bracket.
+    An object or array is represented by its opening bracket.
     """
     parents: list[str] = []
     name = ""
     for token in _JSON_TOKEN.finditer(text):
         if token[2]:
-            own = json_text(token[1])
-            name = (f"{parents[-1]}.{own}" if parents[-1] else own)[:_LONGEST_NAME]
+            key = json_text(token[1])
+            name = (f"{parents[-1]}.{key}" if parents[-1] else key)[:_LONGEST_NAME]
             yield name, token[1], token.span(1), True
         elif token[0] in ("}", "]"):
             name = parents.pop()

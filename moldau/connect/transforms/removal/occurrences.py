@@ -55,6 +55,7 @@ class SearchedText:
         return self._url.decoded(_FORM_ENCODED)
 
     def _decode(self, escapes: re.Pattern[str]) -> bool:
+        """Add a form with one more level of `escapes` decoded, and return whether there were any to decode."""
         encoded = self._forms[-1]
         if escapes.search(encoded.text) is None:
             return False
@@ -72,6 +73,7 @@ class TextForm:
         self._starts = [start for (start, _), _ in changes]
 
     def decoded(self, escapes: re.Pattern[str]) -> TextForm:
+        """Return a new form with `escapes` decoded, which can map its positions back to this form."""
         changes: list[tuple[Span, Span]] = []
         shift = 0
 
@@ -85,7 +87,7 @@ class TextForm:
         return TextForm(escapes.sub(decode, self.text), self, changes)
 
     def original(self, position: int, *, is_end: bool) -> int:
-        """A position within a run of escapes moves outwards."""
+        """Map a position to the original text. Inside an escape, `is_end` chooses its end instead of its start."""
         if self._encoded is None:
             return position
         if index := bisect_right(self._starts, position - is_end):
@@ -95,7 +97,7 @@ class TextForm:
 
 
 def with_query_forms(texts: Iterable[str]) -> Iterator[str]:
-    """Yield the texts, and each also as a URL's query has it if it needs no other escape than that of a space."""
+    """Yield each text, followed by its URL query form with `+` for spaces if it has any."""
     for text in texts:
         yield text
         if " " in text:

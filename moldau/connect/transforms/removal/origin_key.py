@@ -1,7 +1,6 @@
-"""The key of a log record repeats its field `file`, `sender` or `host`.
+"""Masks a log record's key when the field that it repeats (`file`, `sender` or `host`) is masked.
 
-Masking that field masks the key, so those records then share one partition. After a drop, the key stays, with a
-warning. To remove both, mask the field before you drop it.
+The records with a masked key then share one partition.
 """
 
 from __future__ import annotations
@@ -13,9 +12,9 @@ from moldau.connect.transforms.base import Record, Transform
 
 
 def mask_origin_key(transform: Transform, record: Record, before: dict[str, Any], after: dict[str, Any]) -> None:
-    """Give the key the mask of the field that it repeats.
+    """Mask a log record's key if it repeats an origin field, such as `host`, that was just masked.
 
-    Such a key is no id, so records are not lost if it becomes the same for all of them.
+    Such a key is not a record id, so no record is lost if all keys become the same.
     """
     key = record.key
     for name in ORIGIN_FIELDS if type(key) is str else ():

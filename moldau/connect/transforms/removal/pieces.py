@@ -1,11 +1,8 @@
-"""If a line is already split into pieces, a named value or a secret is masked across them until it ends.
+"""Follows a named value or a secret across the pieces of a split line, so that all of it is masked.
 
-That applies to pieces in a topic, and to a line above `line.max.bytes`. A task that starts in the middle of such a line
-does not know its beginning. In a sink, transforms that drop or route records decide for each piece separately.
-
-Implementation:
-Pieces have no mark, and a sink's transforms see them too. They are consecutive records with the same key, of which all
-but the last are long. So the end of each long text is remembered, and searched again together with the next text.
+Pieces are not marked, and a sink's transforms see them too. They are consecutive records with the same key, and all but
+the last are long. The end of each long text is therefore remembered, and searched again together with the next text. A
+task that starts in the middle of such a line does not know its beginning.
 """
 
 from __future__ import annotations
@@ -26,10 +23,10 @@ _KEY_CONTINUES = re.compile(r"\s*+(?:[A-Za-z0-9+/=]*+\s*+\Z|-----END |Proc-Type:
 
 
 class SplitLines:
-    """The ends of the texts that the next record of the same file or sender may continue."""
+    """Remembers how each long text ended, because the next record of the same file or sender may continue it."""
 
     def __init__(self, *, follows_keys: bool = False) -> None:
-        """`follows_keys`: whether a private key that is logged line by line continues in short records too."""
+        """Start empty. With `follows_keys`, a private key that is logged line by line is followed across records."""
         self.endings: dict[Hashable, str] = {}
         self._follows_keys = follows_keys
 
@@ -38,7 +35,10 @@ class SplitLines:
         return bool(self.endings) and _stream(record) in self.endings
 
     def continued(self, record: Record, text: str, find: Callable[[str], Iterable[Span]]) -> list[Span]:
-        """Return the spans of `text` that `find` needs the previous piece for, and remember how `text` ends."""
+        """Return the spans of `text` that `find` matches only when the previous piece of the line is put before it.
+
+        Also remember how `text` ends, for the next piece.
+        """
         before = self.endings.pop(_stream(record), "") if self.endings else ""
         if len(text) < SHORTEST_PIECE and self._is_in_key(before) and not _KEY_CONTINUES.match(text):
             before = ""
@@ -54,10 +54,13 @@ class SplitLines:
                 del self.endings[next(iter(self.endings))]
             self.endings[_stream(record)] = whole[max(0, start - _CONTEXT) : start] + abridged(whole[start:])
         cut = len(before)
-        own = {(start + cut, end + cut) for start, end in find(text)} if cut else set(spans)
-        return [(max(0, start - cut), end - cut) for start, end in spans if cut < end and (start, end) not in own]
+        standalone = {(start + cut, end + cut) for start, end in find(text)} if cut else set(spans)
+        return [
+            (max(0, start - cut), end - cut) for start, end in spans if cut < end and (start, end) not in standalone
+        ]
 
     def _is_in_key(self, text: str) -> bool:
+        """Return whether the text ends inside a PEM private key, if such keys are followed."""
         start = text.rfind("-----BEGIN ") if self._follows_keys else -1
         return start >= 0 and _KEY_BEGINS.match(text, start) is not None and text.find("-----END ", start) < 0
 

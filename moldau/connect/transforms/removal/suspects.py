@@ -1,6 +1,7 @@
 """Finds the few log records of a batch that may have a copy of a removed value, by searching their JSON.
 
-The others need only lose the fields, which is many times faster. It must miss nothing that `Copies` would mask.
+The other records only need their fields removed, which is many times faster. The search must miss nothing that `Copies`
+would mask.
 """
 
 from __future__ import annotations
@@ -17,8 +18,12 @@ _ABSENT = b"\xff"  # no JSON has it
 
 
 def suspect_rows(contents: Sequence[bytes], columns: Iterable[Sequence[bytes]], names: Collection[str]) -> set[int]:
-    """Return their indexes. `columns` have what a copy of each row's value contains, and `names` are those of pairs."""
-    suspects = {0}  # it may continue the last batch, and it shows what the step should warn of
+    """Return the indexes of the JSON rows that may contain a copy of a removed value.
+
+    `columns` holds, for each removed field, the bytes to search for in each row. `names` are the field names to look
+    for in `name=value` pairs.
+    """
+    suspects = {0}  # the first row may continue the last batch, and it triggers the step's warnings
     batch = b"".join(contents)
     for sign in _SIGNS:
         if sign[0] in batch:
@@ -39,7 +44,7 @@ def suspect_rows(contents: Sequence[bytes], columns: Iterable[Sequence[bytes]], 
 
 
 def searched_texts(values: Sequence[bytes]) -> list[bytes]:
-    """Return what a copy of each JSON value contains. Empty if all are null."""
+    """Return the bytes that any copy of each JSON value would contain, or an empty list if all values are null."""
     return [] if values.count(b"null") == len(values) else list(map(_searched_text, values))
 
 
@@ -48,12 +53,13 @@ def indexes(flags: Iterable[object]) -> Iterable[int]:
 
 
 def _names_pair(content: bytes, names: Sequence[bytes]) -> bool:
-    """Whether one of the names occurs in a string before an equals sign."""
+    """Return whether any of the names occurs before an equals sign in a JSON string."""
     texts = b" ".join(before.rpartition(b'"')[2] for before in content.split(b"=")[:-1])
     return any(map(texts.__contains__, names))
 
 
 def _searched_text(value: bytes) -> bytes:
+    """Return the bytes that any copy of a JSON value would contain."""
     if value.startswith(b'"'):
         return value[1:-1]
     if value.startswith((b"[", b"{")):
