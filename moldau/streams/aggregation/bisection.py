@@ -1,4 +1,4 @@
-"""Computes with many records at once, so that one that raises fails alone."""
+"""Finds the records that make a batch computation fail, so that the other records can still be processed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ R = TypeVar("R")
 
 
 def bisected(items: T, compute: Callable[[T], R], failed: Callable[[T, Exception], None]) -> Iterator[tuple[T, R]]:
-    """Yield slices of `items` with their results, in order. `failed` gets each slice of one item that raises."""
+    """Apply `compute` to `items`, and retry each half separately if it raises.
+
+    Yield the successful slices with their results, in order. Call `failed` for each single item that still raises.
+    """
     try:
         result = compute(items)
     except (SpillCorrupt, SpillFailed):

@@ -1,4 +1,4 @@
-"""Where the columns of an aggregation are in its stored rows, after any number of edits. Does not import polars.
+"""Tracks the positions of an aggregation's columns in its stored rows when columns are added or removed.
 
 A stored row has one or more cells for each column, which are identified by their positions:
 
@@ -6,9 +6,11 @@ A stored row has one or more cells for each column, which are identified by thei
     `total` is removed              [n, null]
     `total` is added again          [n, null, total]
 
-A cell never moves, and a position is never used again. So every earlier row stays valid, in changelogs and repartition
-topics alike: it only lacks the last cells, which count as empty. No row is converted, so a crash cannot interrupt a
-conversion. The manifest stores the layout before any task uses it. A rebuild starts with a new one.
+A cell never moves, and a position is never reused. Older rows in changelogs and repartition topics therefore stay
+valid: they only lack the last cells, which count as empty. No row is converted, so a crash cannot interrupt a
+conversion. The manifest stores the layout before any task uses it. A rebuild starts with a new layout.
+
+This module does not import polars.
 """
 
 from __future__ import annotations
@@ -22,10 +24,10 @@ _decode_cells = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
 class ColumnLayout(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The cells of an aggregation's rows. Until the first edit, they are in the program's order.
+    """The order of the cells in an aggregation's stored rows. It is the program's order until a column is edited.
 
     Attributes:
-        cells: The name of the cell at each position, or None for that of a removed column.
+        cells: The name of the cell at each position, or None if its column was removed.
         first_cells: `cells` before the first edit.
         earlier_shapes: The `stored_shape` before each edit.
     """
@@ -39,7 +41,10 @@ class ColumnLayout(msgspec.Struct, frozen=True, omit_defaults=True):
         return bool(self.earlier_shapes)
 
     def stored_shape(self, shape: str) -> str:
-        """Return the shape for changelogs and snapshots. A program that lacks this layout rejects it."""
+        """Return the schema text to store in changelogs and snapshots.
+
+        The text includes the number of column edits, so that a program without this layout rejects the state.
+        """
         return f"{shape} after column edit {len(self.earlier_shapes)}" if self.is_edited else shape
 
 
@@ -49,7 +54,8 @@ UNEDITED = ColumnLayout()
 class CellOrder:
     """Moves the cells of a row between the program's order, `names`, and their stored positions.
 
-    `before` and `after` count the row's other values, such as its group. `empty` has the cells of no records.
+    `before` and `after` are the numbers of other values, such as the group, that precede and follow the cells. `empty`
+    holds the value of each cell for a group without records.
     """
 
     def __init__(
@@ -69,12 +75,12 @@ class CellOrder:
         return [*row[: self._before], *cells, *row[len(row) - self._after :]]
 
     def from_stored(self, row: Sequence[Any]) -> list[Any]:
-        """Return a stored row of any age in the program's order."""
+        """Return a stored row in the program's order. Cells that an older row lacks get their empty values."""
         end = len(row) - self._after
         stored = row[self._before : end]
         cells = [stored[at] if at < len(stored) else self.empty[index] for index, at in enumerate(self.positions)]
         return [*row[: self._before], *cells, *row[end:]]
 
     def reordered(self, data: bytes) -> bytes:
-        """Apply `from_stored` to a msgpack array."""
+        """Rearrange a msgpack-encoded row from the stored order into the program's order."""
         return msgspec.msgpack.encode(self.from_stored(_decode_cells(data)))

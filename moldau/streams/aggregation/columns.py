@@ -1,4 +1,4 @@
-"""The partial aggregates that polars computes and merges by itself: count, sum, min, max and mean."""
+"""Builds the polars expressions that compute, merge and finish count, sum, min, max and mean."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ COUNT = "\0count"
 
 
 class PartialColumn(NamedTuple):
-    """A column of partial aggregates: how it is computed from rows, and how two are merged."""
+    """Describes how one column of partial aggregates is computed from records and merged."""
 
     name: str
     kind: FieldType
     compute: pl.Expr
     merge: str  # sum, min, max, nan_max, reduce, summary or remainder
-    field: str | None = None  # if it merges the values of a field as they are; COUNT if it counts all records
-    terms: pl.Expr | None = None  # of a sum that is stored as a float
+    field: str | None = None  # the field that is aggregated unchanged, if any; COUNT for a count of records
+    terms: pl.Expr | None = None  # the values to add, if the column is a float sum
     counted: str | None = None  # with COUNT: only the records in which this field is not null
 
 
 def argument(aggregate: Aggregate, schema: FieldTypes) -> pl.Expr:
-    """The value of each record, null where the filter rejects it."""
+    """Return an expression for an aggregate's input value, which is null where its filter rejects a record."""
     of = pl.lit(1) if aggregate.of is None else to_polars(aggregate.of, schema)
     if not any(name for expr in (aggregate.of, aggregate.where) if expr is not None for name in fields_of(expr)):
         of = pl.when(pl.int_range(pl.len()) >= 0).then(of)  # polars would count a constant once for each group
@@ -40,19 +40,23 @@ def argument(aggregate: Aggregate, schema: FieldTypes) -> pl.Expr:
 
 
 def sole_field(aggregate: Aggregate) -> str | None:
-    """Return the field of an aggregate that reads nothing else. It ignores the records in which that field is null."""
+    """Return the field's name if the aggregate reads just one plain field, and otherwise None.
+
+    Such an aggregate ignores the records in which the field is null.
+    """
     return (
         aggregate.of.name if type(aggregate.of) is FieldExpr and aggregate.where is None and not aggregate.by else None
     )
 
 
 def with_added_fields(frame: pl.DataFrame, what: AggregationNode) -> pl.DataFrame:
-    """Add the fields that only added columns read to the records of an earlier version, as nulls."""
+    """Add null columns for the fields that newly added aggregates read and older records lack."""
     missing = set(what.fields or ()).intersection(map(sole_field, what.aggregates.values())).difference(frame.columns)
     return frame.hstack([constant_column(name, None, DTYPES[what.of.schema[name]], frame.height) for name in missing])
 
 
 def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list[PartialColumn]:
+    """Return the columns that hold the state of an aggregate. A mean, for example, needs a sum and a count."""
     if aggregate.kind == "reduce":
         return [PartialColumn(name, FieldType.BYTES, pl.col(ROW), "reduce")]
     if aggregate.kind not in COLUMNAR_KINDS:
@@ -78,7 +82,10 @@ def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list
 
 
 def merged_column(part: PartialColumn) -> pl.Expr:
-    """The states of a reduce or a summary are only collected."""
+    """Return the expression that merges a column of partial aggregates within each group.
+
+    The states of a reduce or a summary are only collected into a list, which the caller must merge.
+    """
     column = pl.col(part.name)
     if part.merge in ("reduce", "summary"):
         return column
@@ -92,7 +99,11 @@ def merged_column(part: PartialColumn) -> pl.Expr:
 
 
 def finished_column(name: str, aggregate: Aggregate, dtype: pl.DataType | None) -> pl.Expr:
-    """`dtype`: that of the part `name`. Whether polars gives 0.0 or -0.0 depends on the order of the records."""
+    """Return the expression that computes an aggregate's result from its state columns.
+
+    `dtype` is the type of the state column `name`. Floats are normalized, because polars returns 0.0 or -0.0 depending
+    on the order of the records.
+    """
     if aggregate.null_if_empty:
         return pl.when(pl.col(f"{name}\0count") > 0).then(canonical(pl.col(name), dtype)).alias(name)
     if aggregate.kind != "mean":

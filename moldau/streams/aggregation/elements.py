@@ -1,11 +1,11 @@
-"""The values that an aggregate keeps, as "elements": bytes that sort with the best one first.
+"""Encodes the values that aggregates such as `top` keep as "elements": bytes that sort the best value first.
 
     element     rank, tiebreak, payload, the size of the rank (4 bytes)
     rank        the sort keys of `by`; inverted if the highest is the best
-    tiebreak    the sort keys of timestamp, partition and offset, as far as a retraction would repeat them
+    tiebreak    the sort keys of timestamp, partition and offset, if a retraction carries the same values
     payload     the value, as JSON
 
-Polars selects the candidates of a batch, so that only those are encoded.
+Polars first selects the values of a batch that could enter the result, so that fewer values are encoded.
 """
 
 from __future__ import annotations
@@ -50,22 +50,26 @@ Counts = dict[bytes, int]
 
 
 class GroupedRows(NamedTuple):
-    """`frame` has GROUP, SIGN (1, or -1 for a retraction), ARRIVAL, and the aggregates' fields. ROW is of `batch`."""
+    """The records of a batch, numbered by group, as input for aggregate functions.
+
+    `frame` has the columns GROUP, SIGN (1, or -1 for a retraction) and ARRIVAL, and the fields that the aggregates
+    read. Its ROW column holds indexes into `batch`.
+    """
 
     frame: pl.DataFrame
     batch: ColumnBatch
-    groups: Groups | None = None  # of `frame`, if they are known
+    groups: Groups | None = None  # the groups of `frame`, if already computed
 
 
 def sort_keys(column: pl.Series, *, descending: bool = False) -> list[bytes]:
-    """Bytes in the order of the values, of which none is null. No key starts with another one."""
+    """Encode a column without nulls as bytes that sort like its values. No key is a prefix of a different key."""
     if column.dtype in (pl.String, pl.Binary):
         keys = list(map(key_prefix, column.cast(pl.Binary).to_list()))
     elif column.dtype.is_decimal():
-        keys = [(each + (1 << 127)).to_bytes(16) for each in column.to_physical().to_list()]
+        keys = [(unscaled + (1 << 127)).to_bytes(16) for unscaled in column.to_physical().to_list()]
     else:
         if column.dtype.is_float():
-            numbers = column.to_numpy() + 0.0  # without -0.0, and with one NaN
+            numbers = column.to_numpy() + 0.0  # turns -0.0 into 0.0
             bits = np.where(np.isnan(numbers), np.nan, numbers).view(np.uint64)
             bits = np.where(bits & _TOP_BIT, ~bits, bits | _TOP_BIT)
         else:
@@ -76,23 +80,23 @@ def sort_keys(column: pl.Series, *, descending: bool = False) -> list[bytes]:
 
 
 def with_nans_last(keys: list[bytes], floats: pl.Series) -> list[bytes]:
-    """Replace the sort key of each NaN by the highest one."""
+    """Return the sort keys with the key of each NaN replaced by the highest possible key."""
     return [_WORST_FLOAT if is_nan else key for key, is_nan in zip(keys, floats.is_nan().to_list(), strict=True)]
 
 
 def key_float(key: bytes) -> float:
-    """The float that has this sort key."""
+    """Decode a float from its sort key."""
     bits = np.uint64(int.from_bytes(key[:8]))
     return float((bits ^ _TOP_BIT if bits & _TOP_BIT else ~bits).view(np.float64))
 
 
 def counts_by_group(groups: Iterable[int], elements: Iterable[Any], signs: Iterable[int]) -> dict[int, dict[Any, int]]:
-    """A count may be 0."""
-    found: dict[int, dict[Any, int]] = defaultdict(dict)
+    """Return the sum of the signs (1 or -1) of each element, by group. A sum may be 0."""
+    by_group: dict[int, dict[Any, int]] = defaultdict(dict)
     for group, element, sign in zip(groups, elements, signs, strict=True):
-        counts = found[group]
+        counts = by_group[group]
         counts[element] = counts.get(element, 0) + sign
-    return found
+    return by_group
 
 
 class Arguments:
@@ -111,10 +115,11 @@ class Arguments:
         self._takes_nan |= aggregate.nan_is_largest
 
     def selected(self, rows: GroupedRows) -> pl.DataFrame:
+        """Return the rows that pass the aggregate's filter and have a value that it can use."""
         frame = rows.frame if self._where is None else rows.frame.filter(self._where)
         if self._field is not None:
             return frame.filter(
-                pl.Series([each is not None for each in self.values(frame, rows.batch)], dtype=pl.Boolean)
+                pl.Series([value is not None for value in self.values(frame, rows.batch)], dtype=pl.Boolean)
             )
         if self._of is None:
             return frame
@@ -126,13 +131,15 @@ class Arguments:
 
     @staticmethod
     def column(selected: pl.DataFrame) -> pl.Series:
+        """Return the aggregate's input values from a frame that `selected` returned."""
         return selected[_ARGUMENT]
 
     def netted(self, rows: GroupedRows, *by: str) -> pl.DataFrame:
-        """One row for each value of a group, with the sum of its signs."""
+        """Return one row per group and value with the sum of its signs. Omit values whose signs cancel out."""
         return self.selected(rows).group_by(GROUP, _ARGUMENT, *by).agg(pl.sum(SIGN)).filter(pl.col(SIGN) != 0)
 
     def values(self, selected: pl.DataFrame, batch: ColumnBatch) -> list[Any]:
+        """Return the aggregate's input value for each selected row, as a Python object."""
         if self._of is not None:
             return self._kind.from_cells(selected[_ARGUMENT].to_list())
         if self._from_columns:
@@ -143,7 +150,7 @@ class Arguments:
         return list(self._value.field_values(self._field, records))
 
     def codec(self) -> tuple[Callable[[Any], bytes], Callable[[list[bytes]], list[Any]]]:
-        """Functions that encode one value, and that decode several."""
+        """Return a function that encodes one value and a function that decodes a list of values."""
         if self._is_whole:
             serde = ValueSerde(self._value)
             return serde.encode, serde.decode
@@ -152,17 +159,21 @@ class Arguments:
 
 
 def canonical_json(value: Any) -> bytes:
-    """Encode a value as JSON that identifies it. Sets are sorted, because their order differs between processes."""
+    """Encode a value as deterministic JSON. Sets are sorted, because their order differs between processes."""
     return to_json(msgspec.to_builtins(value, order="deterministic", enc_hook=write_internal))
 
 
 def json_decoder(annotation: Any) -> Callable[[bytes], Any]:
-    """The inverse of `to_json`, which writes NaN and the infinities as strings."""
+    """Return a decoder for the output of `to_json`, which writes NaN and the infinities as strings."""
     return msgspec.json.Decoder(described(annotation), strict=False, dec_hook=read_internal).decode
 
 
 class Elements:
-    """For first, last, top, bottom, collect, min and max. `tiebreak`: those of ARRIVAL that a retraction repeats."""
+    """Encodes, ranks and decodes the values of first, last, top, bottom, collect, min and max.
+
+    `tiebreak` names the ARRIVAL columns that order values of equal rank. A retraction must have the same values in
+    these columns as the record that it retracts.
+    """
 
     def __init__(self, aggregate: Aggregate, value: ValueType, tiebreak: Sequence[str] = ARRIVAL) -> None:
         kind = aggregate.kind
@@ -174,7 +185,7 @@ class Elements:
         by = aggregate.by or ([aggregate.of] if kind in ("min", "max") and aggregate.of is not None else [])
         self._by = {f"\0rank{at}": expr for at, expr in enumerate(by)}
         self._ranks = ColumnReader(self._by, value.schema)
-        # If only the value itself ranks it, equal values cannot be told apart, and are merely counted.
+        # If values are ranked only by themselves, equal values need no tiebreak and are just counted.
         self._is_own_rank = bool(by) and list(map(repr, by)) == [repr(aggregate.of)]
         self._is_own_rank &= not aggregate.needs_rows(value)
         if aggregate.needs_rows(value) and (aggregate.distinct or tiebreak != ARRIVAL):
@@ -182,7 +193,10 @@ class Elements:
         self._tiebreak = [] if self._is_own_rank or aggregate.distinct else list(tiebreak)
 
     def counts(self, rows: GroupedRows, *, best_only: bool) -> dict[int, Counts]:
-        """The elements of each group. `best_only` may leave out those that `best` would."""
+        """Encode the rows as elements, and return the count of each element by group.
+
+        With `best_only`, elements that rank too low to enter the result may be omitted.
+        """
         frame = self._arguments.selected(rows)
         if self._by:
             frame = frame.hstack(self._ranks(frame))
@@ -200,6 +214,7 @@ class Elements:
         return counts_by_group(frame[GROUP].to_list(), self._elements(frame, rows.batch), frame[SIGN].to_list())
 
     def _candidates(self, frame: pl.DataFrame, size: int, groups: Groups | None) -> pl.DataFrame:
+        """Return the rows that could be among the best `size` of their group, judging by the first sort column."""
         column = frame[next(iter(self._by), TIME)]
         if size == 1 and groups is not None and column.dtype == pl.Int64:
             return take_rows(frame, groups.rows_with_extreme(column.to_numpy(), is_max=self._descending))
@@ -209,6 +224,7 @@ class Elements:
         return frame.filter(lead.rank("min", descending=self._descending).over(GROUP) <= size)
 
     def _elements(self, frame: pl.DataFrame, batch: ColumnBatch) -> list[bytes]:
+        """Encode each row as an element: its rank, tiebreak, value and the length of the rank."""
         keys = [sort_keys(frame[name], descending=self._descending) for name in self._by]
         ranks = list(map(b"".join, zip(*keys, strict=True))) if keys else [b""] * frame.height
         avoids_nan = self._aggregate.kind in _EXTREMES and not self._aggregate.nan_is_largest
@@ -222,22 +238,23 @@ class Elements:
         return list(map(b"".join, zip(ranks, *ties, payloads, sizes, strict=True)))
 
     def best(self, ordered: Iterable[tuple[bytes, int]]) -> Counts:
-        """The elements of the result, from the start of all elements in their order."""
+        """Return the elements that form the result, given all elements and their counts, best first."""
         if self._size is None:
             return dict(ordered)
-        found, left, rank = {}, self._size, b""
+        best, left, rank = {}, self._size, b""
         for element, count in ordered:
             if left <= 0 and not element.startswith(rank):
                 break
-            found[element] = count if self._aggregate.ties else min(count, left)
+            best[element] = count if self._aggregate.ties else min(count, left)
             left -= count
             if left <= 0:
                 if not self._aggregate.ties:
                     break
                 rank = element[: int.from_bytes(element[-4:])]
-        return found
+        return best
 
     def result(self, best: Counts) -> Any:
+        """Decode the best elements into the aggregate's result, which is a single value or a list."""
         start, once = 8 * len(self._tiebreak), self._aggregate.distinct
         payloads = [
             element[int.from_bytes(element[-4:]) + start : -4]
@@ -253,7 +270,10 @@ class Elements:
 
 
 def value_counts(arguments: Arguments, rows: GroupedRows, *, as_floats: bool) -> dict[int, Counts]:
-    """The sort keys of each group's values: the elements of count_distinct, and as floats those of quantile."""
+    """Return the net count of each value, by group and by the value's sort key.
+
+    `count_distinct` uses the values as they are. `quantile` sets `as_floats`.
+    """
     frame = arguments.netted(rows)
     column = arguments.column(frame)
     keys = sort_keys(column.cast(pl.Float64) if as_floats else column)

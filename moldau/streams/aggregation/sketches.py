@@ -1,6 +1,6 @@
-"""Approximate aggregates. Their states are stored, so the hash and the buckets must never change.
+"""Implements approximate aggregates. Their states are stored, so the hash and the buckets must never change.
 
-HyperLogLog     sorted little-endian uint32 `register << 8 | rank`; from 4096 registers on, a byte for every one
+HyperLogLog     sorted little-endian uint32 `register << 8 | rank`; from 4096 registers on, a byte per register
 DDSketch        msgpack {bucket: count}
 """
 
@@ -31,12 +31,13 @@ _decode_buckets = msgspec.msgpack.Decoder(dict[int, int]).decode
 
 
 class HyperLogLog:
-    """With the estimator of Ertl (2017), which needs no bias tables."""
+    """Estimates the number of distinct values. It uses the estimator of Ertl (2017), which needs no bias tables."""
 
     def __init__(self, arguments: Arguments) -> None:
         self._arguments = arguments
 
     def partial(self, rows: GroupedRows) -> dict[int, bytes]:
+        """Return the encoded sketch of each group that has values."""
         frame = self._arguments.netted(rows)
         if not frame.height:
             return {}
@@ -52,6 +53,7 @@ class HyperLogLog:
         return _packed(_highest(np.concatenate(list(map(_entries, states)))))
 
     def result(self, state: bytes | None) -> int:
+        """Return the estimated number of distinct values in a sketch."""
         if not state:
             return 0
         ranks = _entries(state) & 0xFF
@@ -64,7 +66,7 @@ class HyperLogLog:
 
 
 def _hashes(column: pl.Series) -> npt.NDArray[np.uint64]:
-    """Polars' own hashes change between its versions."""
+    """Return a stable 64-bit hash of each value. Polars' own hashes change between its versions."""
     if not column.dtype.is_integer():
         return np.frombuffer(b"".join([blake2b(key, digest_size=8).digest() for key in sort_keys(column)]), "<u8")
     mixed = column.to_numpy().view(np.uint64) + np.uint64(0x9E3779B97F4A7C15)  # SplitMix64
@@ -74,12 +76,13 @@ def _hashes(column: pl.Series) -> npt.NDArray[np.uint64]:
 
 
 def _highest(entries: npt.NDArray[np.int64]) -> npt.NDArray[np.int64]:
-    """The highest entry of each register, in order."""
+    """Return the highest entry of each HyperLogLog register, in order."""
     entries = np.sort(entries)
     return np.compress(np.append(entries[1:] >> 8 != entries[:-1] >> 8, True), entries)
 
 
 def _packed(entries: npt.NDArray[np.int64]) -> bytes:
+    """Encode HyperLogLog entries in the sparse or the dense format, whichever is smaller."""
     if len(entries) * _ENTRY.itemsize < _REGISTERS:
         return entries.astype(_ENTRY).tobytes()
     ranks = np.zeros(_REGISTERS, np.uint8)
@@ -88,6 +91,7 @@ def _packed(entries: npt.NDArray[np.int64]) -> bytes:
 
 
 def _entries(state: bytes) -> npt.NDArray[np.int64]:
+    """Decode a sparse or dense HyperLogLog state into entries of the form `register << 8 | rank`."""
     if len(state) < _REGISTERS:
         return np.frombuffer(state, _ENTRY).astype(np.int64)
     ranks = np.frombuffer(state, np.uint8)
@@ -96,7 +100,7 @@ def _entries(state: bytes) -> npt.NDArray[np.int64]:
 
 
 class DDSketch:
-    """Counts values in buckets whose bounds grow by a constant factor. A count can be taken back."""
+    """Estimates a quantile by counting values in exponentially growing buckets. It supports retractions."""
 
     def __init__(self, aggregate: Aggregate, arguments: Arguments) -> None:
         assert aggregate.q is not None
@@ -107,14 +111,15 @@ class DDSketch:
         self._log_growth = math.log((1 + aggregate.error) / (1 - aggregate.error))
 
     def partial(self, rows: GroupedRows) -> dict[int, bytes]:
+        """Return the encoded bucket counts of each group that has values."""
         frame = self._arguments.selected(rows)
         numbers = self._arguments.column(frame).cast(pl.Float64).to_numpy()
         with np.errstate(divide="ignore"):
             buckets = np.clip(np.ceil(np.log(np.abs(numbers)) / self._log_growth) + _BIAS, 0, _INFINITE)
         frame = frame.select(GROUP, SIGN, bucket=pl.Series((buckets * np.sign(numbers)).astype(np.int64)))
         frame = frame.group_by(GROUP, "bucket").agg(pl.sum(SIGN)).sort("bucket")
-        found = counts_by_group(*(column.to_list() for column in frame))
-        return {group: msgspec.msgpack.encode(counts) for group, counts in found.items()}
+        by_group = counts_by_group(*(column.to_list() for column in frame))
+        return {group: msgspec.msgpack.encode(counts) for group, counts in by_group.items()}
 
     def merge(self, states: Sequence[bytes]) -> bytes:
         total: dict[int, int] = {}
@@ -124,6 +129,7 @@ class DDSketch:
         return msgspec.msgpack.encode({bucket: count for bucket, count in sorted(total.items()) if count})
 
     def result(self, state: bytes | None) -> float | None:
+        """Return the estimated quantile, or None if the sketch is empty."""
         counts = _decode_buckets(state) if state else {}
         place = math.floor(self._q * (sum(counts.values()) - 1))
         for bucket, count in counts.items():
@@ -133,6 +139,7 @@ class DDSketch:
         return None
 
     def _middle(self, bucket: int) -> float:
+        """Return the value that represents a bucket with the smallest relative error."""
         if bucket in (0, _INFINITE):
             return math.inf if bucket else 0.0
         return math.exp((bucket - _BIAS - 1) * self._log_growth) * (1 + self._error)

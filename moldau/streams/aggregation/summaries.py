@@ -1,4 +1,4 @@
-"""Aggregates whose state is one mergeable value per group, stored as bytes.
+"""Implements the aggregates whose state is one mergeable value per group, stored as bytes.
 
 first, last, top, bottom, collect, count_distinct, quantile     msgpack {element: count}, in order
 accumulate                                                      the user's state, as JSON
@@ -45,12 +45,14 @@ decode_counts = msgspec.msgpack.Decoder(Counts).decode
 
 
 class ResultFailed(TaskFailed):
-    """An accumulator has no result for one group. Where failures are tolerated, its column is null."""
+    """An accumulator failed to compute a group's result. If failures are tolerated, the column is null."""
 
 
 class Summary(Protocol):
+    """An aggregate whose state is one mergeable byte string per group."""
+
     def partial(self, rows: GroupedRows) -> dict[int, bytes]:
-        """The state of each group that has values."""
+        """Return the state of each group that has values."""
 
     def merge(self, states: Sequence[bytes]) -> bytes: ...
 
@@ -59,7 +61,7 @@ class Summary(Protocol):
 
 @contextmanager
 def stored_values(table: str) -> Iterator[None]:
-    """Around reading states: raises StateMismatch for a value that the program's type cannot read."""
+    """Turn errors from decoding a table's stored values into StateMismatch."""
     try:
         yield
     except (Broken, msgspec.ValidationError) as error:
@@ -77,7 +79,10 @@ def create_summary(aggregate: Aggregate, value: ValueType) -> Summary:
 
 
 def result_column(name: str, annotation: Any, values: Sequence[Any]) -> pl.Series:
-    """Lists, records and the like stay Python objects; a batch converts them when an expression needs them."""
+    """Build a column of aggregate results with the given type.
+
+    Lists, records and similar values stay Python objects. A batch converts them when an expression needs them.
+    """
     if not is_plain(annotation := without_none(annotation)):
         # Polars would infer another type from the first value.
         return pl.Series(name, np.fromiter([object(), *values], object, len(values) + 1), pl.Object)[1:]
@@ -86,7 +91,10 @@ def result_column(name: str, annotation: Any, values: Sequence[Any]) -> pl.Serie
 
 
 def bounded(state: bytes, aggregate: Aggregate) -> bytes:
-    """The states that grow are those of dynamic windows, whose store takes values of any size."""
+    """Return the state, or raise OverflowError if it is too large for a changelog record.
+
+    Growing aggregates are exempt. They get here only in sessions and sliding windows, whose store has no size limit.
+    """
     if len(state) > STATE_BYTES_MAX and not aggregate.grows:
         hint = "keep fewer or smaller values"
         raise OverflowError(f"the state of {aggregate!r} for one group exceeds {STATE_BYTES_MAX >> 10} KiB: {hint}")
@@ -94,7 +102,7 @@ def bounded(state: bytes, aggregate: Aggregate) -> bytes:
 
 
 def added(all_counts: Sequence[Counts]) -> list[tuple[bytes, int]]:
-    """The sum, in order."""
+    """Add up the counts of each element, and return the totals sorted by element."""
     total = dict(all_counts[0])
     for counts in all_counts[1:]:
         for element, count in counts.items():
@@ -103,6 +111,8 @@ def added(all_counts: Sequence[Counts]) -> list[tuple[bytes, int]]:
 
 
 class BestElements:
+    """The summary for first, last, top, bottom and collect. It keeps the elements that form the result."""
+
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         self._aggregate = aggregate
         self._elements = Elements(aggregate, value)
@@ -121,20 +131,21 @@ class BestElements:
 
 
 class AllValues:
-    """Exact distinct counts and quantiles where a group's state must be one value, as in sessions."""
+    """The summary for exact distinct counts and quantiles. It keeps every value with its count."""
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         self._aggregate = aggregate
         self._arguments = Arguments(aggregate, value)
 
     def partial(self, rows: GroupedRows) -> dict[int, bytes]:
-        found = value_counts(self._arguments, rows, as_floats=self._aggregate.q is not None)
-        return {group: self._state([counts]) for group, counts in found.items()}
+        by_group = value_counts(self._arguments, rows, as_floats=self._aggregate.q is not None)
+        return {group: self._state([counts]) for group, counts in by_group.items()}
 
     def merge(self, states: Sequence[bytes]) -> bytes:
         return self._state(list(map(decode_counts, states)))
 
     def result(self, state: bytes | None) -> Any:
+        """Return the number of distinct values, or the interpolated quantile."""
         counts = decode_counts(state) if state else {}
         if self._aggregate.q is None:
             return len(counts)
@@ -148,6 +159,7 @@ class AllValues:
 
 
 def _at(counts: Counts, place: int) -> float:
+    """Return the value at index `place` of a sorted list that is given as counts by sort key."""
     for key, count in counts.items():
         place -= count
         if place < 0:
@@ -156,6 +168,8 @@ def _at(counts: Counts, place: int) -> float:
 
 
 class Accumulation:
+    """The summary that runs a user's accumulator and stores its state as JSON."""
+
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         assert aggregate.accumulator is not None
         self._aggregate = aggregate
@@ -168,14 +182,15 @@ class Accumulation:
         return {group: self.applied(None, changes) for group, changes in self.changes(rows).items()}
 
     def changes(self, rows: GroupedRows) -> dict[int, list[tuple[Any, int]]]:
-        """The values of each group, with their signs."""
-        frame, found = self._arguments.selected(rows), defaultdict(list)
+        """Return the values of each group, each with 1 for an insert or -1 for a retraction."""
+        frame, by_group = self._arguments.selected(rows), defaultdict(list)
         values = self._arguments.values(frame, rows.batch)
         for group, value, sign in zip(frame[GROUP].to_list(), values, frame[SIGN].to_list(), strict=True):
-            found[group].append((value, sign))
-        return found
+            by_group[group].append((value, sign))
+        return by_group
 
     def applied(self, stored: bytes | None, changes: Sequence[tuple[Any, int]]) -> bytes:
+        """Add and retract values in an encoded accumulator state, and return the new encoded state."""
         accumulator = self._accumulator
         state = accumulator.create() if stored is None else self._decode(stored)
         for value, sign in changes:
@@ -186,6 +201,7 @@ class Accumulation:
         return self._stored(reduce(self._accumulator.merge, map(self._decode, states)))
 
     def result(self, state: bytes | None) -> Any:
+        """Return the accumulator's result for a state. Raise ResultFailed if it raises or has the wrong type."""
         decoded = self._accumulator.create() if state is None else self._decode(state)
         try:
             result = self._accumulator.result(decoded)
@@ -197,6 +213,7 @@ class Accumulation:
             raise ResultFailed(f"the result of {self._aggregate!r} failed: {describe_failure(error)}") from error
 
     def _stored(self, state: Any) -> bytes:
+        """Encode an accumulator state, and check its size and type."""
         stored = bounded(to_json(state), self._aggregate)
         try:
             self._decode(stored)

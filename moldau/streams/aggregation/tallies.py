@@ -1,7 +1,7 @@
-"""Aggregates over an ordered store: they can take retractions, and may keep an entry for each value.
+"""Implements "tallies": aggregates that support retractions and may keep a store entry for each value.
 
-A tally has a small state in its group's row, and a `Multiset`. No update reads more of the multiset than its result
-needs. A retraction of a value that is not there is ignored.
+A tally has a small state in its group's row, and a `Multiset` in the store. An update reads only as much of the
+multiset as the result needs. The retraction of an unknown value is ignored. These are the states:
 
     count                       the count
     sum, mean                   [count, mantissa, exponent, NaNs, infinities, negative ones]: the exact sum
@@ -50,20 +50,20 @@ from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end
 
-FINAL_AT = "\0final_at"  # the watermark after which a row cannot be retracted; null if it cannot now
+FINAL_AT = "\0final_at"  # the watermark after which a row cannot be retracted; null if already final
 NEVER = 1 << 62
 
 _MANTISSA_BITS = 53
 
 
 class Multiset(NamedTuple):
-    """The entries under one prefix: a count for each element."""
+    """A sorted multiset in the store, with one entry under `prefix` for each element and its count."""
 
     store: KeyedStore
     prefix: bytes
 
     def add(self, counts: Mapping[bytes, int]) -> list[tuple[bytes, int, int]]:
-        """Returns each changed element with its old and its new count."""
+        """Add positive or negative counts. Return each changed element with its old and new count."""
         store, prefix, changed = self.store, self.prefix, []
         keys = [prefix + element for element in counts]
         for (element, count), key, stored in zip(counts.items(), keys, store.get_many(keys), strict=True):
@@ -77,7 +77,7 @@ class Multiset(NamedTuple):
         return changed
 
     def add_new(self, elements: Sequence[bytes]) -> int:
-        """Add those that are missing, and return how many were."""
+        """Add the elements that are not in the set yet, and return their number."""
         keys = [self.prefix + element for element in elements]
         new = [key for key, stored in zip(keys, self.store.get_many(keys), strict=True) if stored is None]
         for key in new:
@@ -85,10 +85,11 @@ class Multiset(NamedTuple):
         return len(new)
 
     def since(self, element: bytes = b"") -> Iterator[tuple[bytes, int]]:
+        """Yield the elements from `element` on with their counts, in ascending order."""
         return self._counts(self.store.range(self.prefix + element, prefix_end(self.prefix)))
 
     def before(self, element: bytes) -> Iterator[tuple[bytes, int]]:
-        """In descending order."""
+        """Yield the elements before `element` with their counts, in descending order."""
         return self._counts(self.store.range(self.prefix, self.prefix + element, reverse=True))
 
     def _counts(self, entries: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, int]]:
@@ -97,13 +98,16 @@ class Multiset(NamedTuple):
 
 
 class Tally(ABC):
-    """A state starts as None. `has_entries`: `updated` writes to the multiset, and must not raise."""
+    """An aggregate function over a keyed store. A group's state starts as None.
+
+    If `has_entries` is true, `updated` writes to the multiset and must not raise.
+    """
 
     has_entries = False
 
     @abstractmethod
     def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
-        """What a batch means for each group."""
+        """Summarize a batch as one change per group number, to be passed to `updated`."""
 
     @abstractmethod
     def updated(self, state: Any, change: Any, entries: Multiset, /) -> Any: ...
@@ -112,7 +116,7 @@ class Tally(ABC):
     def result(self, state: Any, entries: Multiset, /) -> Any: ...
 
     def stored_values(self, _change: Any, /) -> Iterable[bytes]:
-        """The values of a change that may be too large for a changelog record."""
+        """Return the values of a change whose size must be checked against the changelog's record limit."""
         return ()
 
 
@@ -152,7 +156,10 @@ class CountTally(Tally):
 
 
 class SumTally(Tally):
-    """Every float is an integer times a power of two, so their sum is exact, and a retraction leaves no rest."""
+    """Computes sums and means exactly, so that a retraction leaves no rounding error.
+
+    The sum is kept as an integer times a power of two, which can represent any sum of floats.
+    """
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         self._of = argument(aggregate, value.schema).alias("value")
@@ -161,7 +168,10 @@ class SumTally(Tally):
         self._kind = Aggregate("sum", aggregate.of).result(value.schema)
 
     def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
-        """Lists of (exponent, mantissa, count). The exponents from NEVER on stand for NaN, inf and -inf."""
+        """Return each group's terms as (exponent, sum of mantissas, count).
+
+        The exponents NEVER, NEVER + 1 and NEVER + 2 stand for NaN, inf and -inf.
+        """
         frame = rows.frame.select(GROUP, SIGN, self._of).drop_nulls("value")
         mantissas, exponents = frame["value"].to_physical(), np.zeros(frame.height, np.int64)
         if mantissas.dtype.is_float():
@@ -171,12 +181,13 @@ class SumTally(Tally):
             special = [np.isnan(numbers), numbers == np.inf, numbers == -np.inf]
             exponents = np.select(special, [NEVER, NEVER + 1, NEVER + 2], powers.astype(np.int64) - _MANTISSA_BITS)
         frame = frame.with_columns(value=mantissas.cast(pl.Int128) * frame[SIGN], exponent=exponents)
-        found = defaultdict(list)
+        terms = defaultdict(list)
         for group, *term in frame.group_by(GROUP, "exponent").agg(pl.sum("value"), pl.sum(SIGN)).iter_rows():
-            found[group].append(term)
-        return found
+            terms[group].append(term)
+        return terms
 
     def updated(self, state: Any, change: Any, _entries: Multiset) -> Any:
+        """Add terms to the exact sum. Return the new state, or None if no values remain."""
         count, digits, least, *special = state or (0, "0", 0, 0, 0, 0)
         total = int(digits, 16)
         for exponent, mantissa, more in change:
@@ -190,6 +201,7 @@ class SumTally(Tally):
         return [count, f"{total:x}", least, *special] if count > 0 else None
 
     def result(self, state: Any, _entries: Multiset) -> Any:
+        """Convert the exact sum into the sum or mean of the result type."""
         if state is None and self._null_if_empty:
             return None
         count, digits, least, nans, infinite, negative = state or (0, "0", 0, 0, 0, 0)
@@ -205,7 +217,7 @@ class SumTally(Tally):
 
 
 class DistinctTally(Tally):
-    """Without retractions, a value that is known already writes nothing."""
+    """Counts distinct values. Occurrences are counted only with `is_counted`, which retractions need."""
 
     has_entries = True
 
@@ -229,7 +241,10 @@ class DistinctTally(Tally):
 
 
 class QuantileTally(Tally):
-    """A cursor stays at the result, so an update moves it by no more entries than it has changed."""
+    """Computes an exact quantile.
+
+    The state has a cursor at the current quantile, so that an update reads only the entries near it.
+    """
 
     has_entries = True
 
@@ -242,6 +257,7 @@ class QuantileTally(Tally):
         return value_counts(self._arguments, rows, as_floats=True)
 
     def updated(self, state: Any, change: Counts, entries: Multiset) -> Any:
+        """Add values to the multiset, move the cursor to the new quantile, and return the new state."""
         total, cursor, before, _ = state or (0, b"", 0, None)
         for element, old, new in entries.add(change):
             total += new - old
@@ -283,7 +299,10 @@ class CollectTally(Tally):
 
 
 class RankingTally(Tally):
-    """Only elements that can still be retracted go into the multiset; of the others, the best are enough."""
+    """Computes min, max, first, last, top and bottom.
+
+    The multiset holds the elements that can still be retracted. Of the final elements, only the best are kept.
+    """
 
     has_entries = True
 
@@ -291,27 +310,31 @@ class RankingTally(Tally):
         self._elements = elements
 
     def changes(self, rows: GroupedRows) -> Mapping[int, dict[int | None, Counts]]:
-        """The counts of each group, by FINAL_AT."""
+        """Return the element counts by group and by FINAL_AT, which is None for rows that are already final."""
         frame = rows.frame
-        found: dict[int, dict[int | None, Counts]] = defaultdict(dict)
+        changes: dict[int, dict[int | None, Counts]] = defaultdict(dict)
         is_final = frame[FINAL_AT].is_null()
         if is_final.any():
             final = rows._replace(frame=frame.filter(is_final))
             for group, counts in self._elements.counts(final, best_only=True).items():
-                found[group][None] = counts
+                changes[group][None] = counts
         if not is_final.all():
             frame = frame.filter(~is_final)
             times, places = np.unique(frame[FINAL_AT].to_numpy(), return_inverse=True)
             numbers = pl.Series(GROUP, frame[GROUP].to_numpy().astype(np.int64) * len(times) + places)
             split = rows._replace(frame=frame.with_columns(numbers))
             for number, counts in self._elements.counts(split, best_only=False).items():
-                found[number // len(times)][int(times[number % len(times)])] = counts
-        return found
+                changes[number // len(times)][int(times[number % len(times)])] = counts
+        return changes
 
     def stored_values(self, change: Mapping[int | None, Counts]) -> Iterable[bytes]:
         return chain.from_iterable(change.values())
 
     def updated(self, state: Any, change: Mapping[int | None, Counts], entries: Multiset) -> Any:
+        """Apply a change, and return the best final elements and the best elements overall.
+
+        The multiset is scanned only if one of the best elements was retracted.
+        """
         final, best = state or ({}, {})
         gained: list[Counts] = [best]
         has_lost = False
@@ -325,10 +348,10 @@ class RankingTally(Tally):
             gained.append({element: new - old for element, old, new in changed})
         if has_lost:
             return [final, self._elements.best(_combined(merge(final.items(), entries.since())))]
-        return [final, self._elements.best(each for each in added(gained) if each[1] > 0)]
+        return [final, self._elements.best(pair for pair in added(gained) if pair[1] > 0)]
 
     def finalized(self, state: Any, taken: Counts, entries: Multiset) -> Any:
-        """Move elements from the multiset to the final ones. `taken` has negative counts."""
+        """Move elements that became final from the multiset into the state. `taken` holds their negated counts."""
         final, best = state or ({}, {})
         moved = {element: old - new for element, old, new in entries.add(taken)}
         return [self._elements.best(added([final, moved])), best]
@@ -338,6 +361,7 @@ class RankingTally(Tally):
 
 
 def _combined(ordered: Iterator[tuple[bytes, int]]) -> Iterator[tuple[bytes, int]]:
+    """Add up the counts of adjacent equal elements."""
     return ((element, sum(count for _, count in same)) for element, same in groupby(ordered, itemgetter(0)))
 
 
@@ -356,7 +380,7 @@ class SketchTally(Tally):
 
 
 class ReduceTally(Tally):
-    """It takes no retractions."""
+    """Applies a user's reduce function. It does not support retractions."""
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         assert aggregate.function is not None
@@ -364,7 +388,7 @@ class ReduceTally(Tally):
         self._serde = ValueSerde(value)
 
     def changes(self, rows: GroupedRows) -> Mapping[int, list[bytes]]:
-        """Encoded, because the function may change a value that other windows need too."""
+        """Return each group's values, encoded so that the function cannot mutate a value that other windows share."""
         values = defaultdict(list)
         for group, row in rows.frame.select(GROUP, ROW).iter_rows():
             values[group].append(self._serde.encode(rows.batch.rows[row]))

@@ -1,28 +1,15 @@
-"""A window that idleness has closed keeps its state until every partition has passed it, so that it can be revised.
-
-The state is kept for at most `revise_for` (24 hours), and up to `revise_bytes` (64 MiB) in each partition. The oldest
-window is evicted first, and later records for it are logged and counted as `expired`. So are records that reach a final
-window because the grace period was increased.
-
-A window counts as 1 KiB plus 24 bytes for each row, whatever its columns. For hopping windows, the 24 bytes are divided
-by the number of overlapping windows. The actual state may be larger, and is subject to the memory budget.
-
-A tumbling, hopping or calendar window with many groups is emitted and deleted over several commits, while its input is
-paused. Consumers may see some of its results before the rest, but later windows in the program wait for all. After a
-crash, the table continues with the next result.
-
-Implementation:
-
-When a fixed window closes, is revised, expires and is deleted. Both aggregation engines follow these rules.
+"""Decides when a fixed window closes, is revised, expires and is deleted, for both aggregation engines.
 
     open ---every partition has passed it-------------------------> final ---`keep`---> retired
     open ---idleness---> revisable ---every partition has passed it---^
                          revisable ---`revise_for` or `revise_bytes`-------------------> retired
 
-No decision here depends on a table's aggregates. An engine only stores groups and computes results: see `WindowStore`.
+When revisable windows exceed a limit, the oldest is retired first. Later records for it are counted as expired. No
+decision depends on a table's aggregates. An engine only stores groups and computes results: see `WindowStore`.
 
-Windows close in the order of their starts, and a large one over several commits. Its `ClosingCursor` is committed with
-its results, so after a crash no result is lost or repeated. Later steps see no time pass until the window is complete.
+Windows close in the order of their starts. A large window closes over several commits, while its input is paused. Its
+`ClosingCursor` is committed with its results, so a crash neither loses nor repeats a result. Time does not advance for
+later steps until the window is complete.
 """
 
 from __future__ import annotations
@@ -42,7 +29,8 @@ from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows, Clo
 
 logger = logging.getLogger("moldau.streams")
 
-# What counts towards `revise_bytes`. With the actual size, one more column would make other records expire.
+# The nominal sizes that count towards `revise_bytes`. With actual sizes, adding a column would change which records
+# expire.
 _WINDOW_BYTES, _ROW_BYTES = 1024, 24
 _WINDOWS_AT_ONCE = 100  # each takes about a millisecond
 _ROWS_AT_ONCE = 1 << 14
@@ -51,7 +39,7 @@ InPieces = Callable[[Callable[[int], int]], bool]  # see `OperatorContext.in_pie
 
 
 class ClosedRows(NamedTuple):
-    """The number of results emitted for a window. `last_group` is None if they were its last ones."""
+    """The number of results emitted for a window, and the group to resume after, or None if it is complete."""
 
     rows: int
     last_group: bytes | None = None
@@ -61,16 +49,17 @@ class WindowStore(Protocol):
     """The groups of one table partition. A window is identified by its start."""
 
     def starts(self, since: int, before: int) -> list[int]:
-        """The windows that have had records and are not retired, in order."""
+        """Return the starts of the windows that have had records and are not retired, in order."""
 
     def emit_closed(self, starts: Sequence[int], after: bytes, most_rows: int) -> list[ClosedRows]:
-        """Emit about `most_rows` results, for one or more of the first windows. Only the last may stay incomplete.
+        """Emit about `most_rows` final results, taking the windows in the order of `starts`.
 
-        `after` is the first window's `last_group`, or empty.
+        Only the last window handled may stay incomplete. `after` is the group after which the first window resumes, or
+        empty to start from its beginning.
         """
 
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:
-        """Emit the groups of these windows that got records since the last call."""
+        """Emit early results for the groups that got records since the last call, or for every group."""
 
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None: ...
 
@@ -81,11 +70,14 @@ class WindowStore(Protocol):
     def has_retired(self) -> bool: ...
 
     def delete_retired(self, most_rows: int) -> int:
-        """Return the number of deleted entries."""
+        """Delete about `most_rows` entries of retired windows, and return the number deleted."""
 
 
 class WindowRules:
-    """A commit calls `admit` before it adds records, and then `advance`. `once`: as of `EngineClock`."""
+    """Closes, revises and retires the fixed windows of one table partition.
+
+    A commit calls `admit` before it adds records, and `advance` afterwards. `once` is the value of `EngineClock.once`.
+    """
 
     def __init__(
         self, what: AggregationNode, closings: ClosedWindows, store: WindowStore, in_pieces: InPieces, *, once: bool
@@ -104,7 +96,10 @@ class WindowRules:
         self.closed_before = max([closings.final_before, *(window + 1 for window in closings.revisable)])
 
     def input_time(self, progress: TimeProgress, now_ms: int, *, has_records: bool) -> TimeProgress:
-        """The time that moves the windows. A clock that was set back, or another host's, reopens none."""
+        """Return the time that closes windows: the input's progress, or the clock for processing-time windows.
+
+        The clock time is raised if necessary, so that a clock that went back cannot reopen a window.
+        """
         if not self._window.by_clock:
             return progress
         if self._once and not has_records:
@@ -118,30 +113,30 @@ class WindowRules:
     # Records.
 
     def accepts(self, window: int) -> bool:
-        """Whether a window can get another result. A record without such a window is dropped as expired."""
+        """Return whether a window still accepts records, because it is neither final nor expired."""
         return window >= self._closings.final_before and self._closings.is_kept(window)
 
     def warn_expired(self, records: int, first_window: int, now_ms: int) -> None:
         self._warnings.warn(
             "table %s: %d records expired: their windows (the first begins at %d) can no longer be corrected. "
-            "window(revise_for=, revise_bytes=) keeps the state of windows that idleness closed for longer",
+            "To keep windows longer after idleness closes them, increase revise_for or revise_bytes in window()",
             *(self._name, records, first_window),
             now_ms=now_ms,
         )
 
     def admit(self, first_window: int, now_ms: int) -> None:
-        """Prepare for records in this window and later ones."""
+        """Prepare for new records in `first_window` and later windows, by completing any half-closed one of them."""
         self._open_since = min(self._open_since, first_window)
         # A window must not change while it closes. The input is paused meanwhile, except directly after a restart.
         while (cursor := self._closings.cursor) is not None and first_window <= cursor.window:
             self._close_some(deque([cursor.window]), self._closings.final_before, now_ms, _ROWS_AT_ONCE)
 
     def emits_changes(self, window: int) -> bool:
-        """Whether a group's new result is emitted at once."""
+        """Return whether changes to a window are emitted at once, as revisions or as early results."""
         return window in self._closings.revisable or (self._group.early_ms == 0 and self.accepts(window))
 
     def changed(self, window: int, added_rows: int) -> bytes | None:
-        """Note that a window `emits_changes` now, and return their headers."""
+        """Return the headers for a window's changed results. For a closed window, also record a new revision."""
         if (closing := self._closings.revisable.get(window)) is None:
             return EARLY
         revision = closing.revision + 1
@@ -151,7 +146,10 @@ class WindowRules:
     # Time.
 
     def advance(self, progress: TimeProgress, now_ms: int) -> TimeProgress:
-        """Return the time of the first window that is not final, and of the first that has no result."""
+        """Close, finalize and retire the windows that are due, and return the time progress of the results.
+
+        `shown` is the time of the first window that is not final. `closing` is the time of the first without a result.
+        """
         closings = self._closings
         final = max(closings.final_before, self._ended_before(progress.shown))
         before = max(final, self._ended_before(progress.closing))
@@ -172,7 +170,7 @@ class WindowRules:
         return progress._replace(shown=self.result_time(final), closing=self.result_time(before))
 
     def _close(self, before: int, final: int, now_ms: int) -> Sequence[int]:
-        """Return the windows that have ended, but that this commit has no time for."""
+        """Close the windows that start before `before`. Return those that the commit had no time for."""
         cursor = self._closings.cursor
         since = max(self._open_since, self._closings.final_before) if cursor is None else cursor.window + 1
         ended = deque(self._open(since, before) if since < before else ())
@@ -183,6 +181,10 @@ class WindowRules:
         return ended
 
     def _close_some(self, ended: deque[int], final: int, now_ms: int, most_rows: int) -> int:
+        """Emit about `most_rows` results, and remove the completed windows from `ended`. Return the rows handled.
+
+        Windows that start at or after `final` stay revisable.
+        """
         closings, starts = self._closings, list(islice(ended, _WINDOWS_AT_ONCE))
         after = b"" if closings.cursor is None else closings.cursor.last_group
         pieces = self._store.emit_closed(starts, after, most_rows)
@@ -194,7 +196,7 @@ class WindowRules:
         return sum(max(piece.rows, 1) for piece in pieces)
 
     def _emit_early(self, before: int, now_ms: int) -> None:
-        """At each multiple of the interval. After a restart, every group counts as changed."""
+        """Emit early results if a new interval has begun. After a restart, every group counts as changed."""
         if not self._group.early_ms:
             return
         last, self._early_tick = self._early_tick, now_ms // self._group.early_ms
@@ -203,6 +205,7 @@ class WindowRules:
             self._has_emitted_early = True
 
     def _open(self, since: int, before: int) -> Iterable[int]:
+        """Yield the starts of the windows in a range that have not been closed by idleness."""
         return (window for window in self._store.starts(since, before) if window not in self._closings.revisable)
 
     def _keep_revisable(self, window: int, closing: ClosedWindow) -> None:
@@ -210,8 +213,9 @@ class WindowRules:
         self._store.save_closing(window, closing)
 
     def _size(self, rows: int) -> int:
-        """Overlapping windows share their records, so each counts only its share."""
+        """Return the bytes that rows count towards `revise_bytes`. Overlapping windows share this cost."""
         return rows * max(1, _ROW_BYTES // (self._window.overlap if isinstance(self._window, Hopping) else 1))
 
     def _ended_before(self, time: int) -> int:
+        """Return the bound below which all window starts are closed at the stream time `time`."""
         return UNKNOWN if time == UNKNOWN else self._group.closed_before(time)

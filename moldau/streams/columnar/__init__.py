@@ -1,1 +1,1 @@
-"""Records as columns: decoding, batches, compiled expressions and numba kernels."""
+"""Processes records as columns: decoding, batches, compiled expressions and Numba kernels."""

@@ -21,7 +21,7 @@ _UUID_LENGTH = 36
 
 @kernel
 def _long(data: Any, at: int, end: int) -> Any:
-    """(value, next position); the position is -1 where the value ends early or has more than 64 bits."""
+    """Read a zigzag varint, and return it with the next position. The position is -1 if the varint is invalid."""
     value, shift = np.uint64(0), np.uint64(0)
     while at < end:
         octet = data[at]
@@ -37,7 +37,7 @@ def _long(data: Any, at: int, end: int) -> Any:
 
 @kernel
 def _is_utf8(data: Any, at: int, end: int) -> bool:
-    """As strict as Python: no overlong form, no surrogate, nothing above U+10FFFF."""
+    """Return whether `data[at:end]` is valid UTF-8. Like Python, reject overlong forms and surrogates."""
     while at < end:
         first = data[at]
         at += 1
@@ -75,13 +75,16 @@ def project(
     data: Any,  # the values, each followed by one byte
     ends: Any,  # 0, then the position after each of these bytes
     ids: Any,  # the schema ids that have instructions
-    entries: Any,  # and their first instructions
+    entries: Any,  # the first instruction for each id
     instructions: Any,
     numbers: Any,  # [column, record]: an integer, the bits of a double, or where a string starts
     lengths: Any,  # of strings
     present: Any,
 ) -> int:
-    """Fill the columns. Returns DONE, FAILED if a value may be invalid, or a schema id that has no instructions."""
+    """Decode Avro values into columns by running the instructions of their schemas.
+
+    Return DONE, FAILED if a value may be invalid, or the id of a schema that has no instructions yet.
+    """
     left = np.zeros(MAX_DEPTH, np.int64)  # items in the current block of each open array or map
     known, entry = -1, 0
     for record in range(len(ends) - 1):
@@ -98,7 +101,7 @@ def project(
             if schema_id != known:
                 return schema_id
         at += _HEADER
-        step, items = entry, end - at  # more items than bytes can only be empty ones
+        step, items = entry, end - at  # bounds the work: allow at most one item per byte
         while True:
             op, column = instructions[step, 0], instructions[step, 1]
             a, b, c = instructions[step, 2], instructions[step, 3], instructions[step, 4]
@@ -176,7 +179,7 @@ def project(
 
 @kernel
 def gather(data: Any, constants: Any, starts: Any, lengths: Any, texts: Any, text_ends: Any) -> None:
-    """Copy the strings of a column into one contiguous buffer. A negative start is one in the constants."""
+    """Copy a column's strings into one contiguous buffer. A negative start points into `constants`."""
     to = 0
     for record in range(len(starts)):
         start = starts[record]

@@ -1,7 +1,7 @@
 """Compiles a writer's Avro schema and a reader's type into the instructions of `avro_kernels`.
 
-The instructions accept a value only if decoding it whole would succeed, and then give the same fields. Whatever needs
-more than they can check becomes GIVE_UP: the caller then decodes whole values.
+The instructions accept a value only if the full decoder would, and they produce the same fields. Anything that they
+cannot check compiles to GIVE_UP, which makes the caller use the full decoder.
 """
 
 from __future__ import annotations
@@ -27,26 +27,27 @@ from moldau.serialization.structs import shapes
 
 
 class AvroOp(IntEnum):
-    """An instruction is (operation, column, a, b, c). Column -1 validates without storing.
+    """The operations of the Avro kernel. An instruction is the tuple (operation, column, a, b, c).
 
-    The cached kernels contain these numbers, and are compiled again only if their own file changes.
+    Column -1 means that the value is validated but not stored. Do not renumber the operations: cached kernels contain
+    these numbers, and are recompiled only when their own file changes.
     """
 
     END = 0
     GIVE_UP = 1
-    JUMP = 2  # to a
-    BRANCH = 3  # read an index below a, and skip as many instructions
-    ITEM = 4  # go on if the array or map at depth a has another item, else jump to b
-    INTEGER = 5  # from a to b; divided by c, or multiplied by -c
-    INTEGER_AS_REAL = 6  # from a to b
-    REAL = 7  # of a bytes
+    JUMP = 2  # to instruction `a`
+    BRANCH = 3  # read an index below `a`, and skip that many instructions
+    ITEM = 4  # continue if the array or map at depth `a` has another item, else jump to `b`
+    INTEGER = 5  # between `a` and `b`; divided by `c`, or multiplied by `-c` if `c` is negative
+    INTEGER_AS_REAL = 6  # between `a` and `b`
+    REAL = 7  # `a` bytes long
     BOOLEAN = 8
     TEXT = 9
     UUID = 10  # a text in the canonical form
-    BYTES = 11  # with a length from a to b
-    FIXED = 12  # of a bytes
+    BYTES = 11  # between `a` and `b` bytes long
+    FIXED = 12  # `a` bytes long
     NULL = 13
-    CONSTANT = 14  # the number a; or for strings, b bytes of the constants from -1 - a on
+    CONSTANT = 14  # the number `a`, or a string of `b` bytes at index `-1 - a` of the constants
 
 
 MAX_DEPTH = 16
@@ -64,7 +65,7 @@ _UNCONSTRAINED = (
 
 
 class AvroPlans:
-    """The instructions for any number of writer schemas. `columns`: the column of each field that is needed."""
+    """Compiles writer schemas into one list of instructions. `columns` maps the needed fields to columns."""
 
     def __init__(self, reader: mi.StructType, columns: Mapping[str, int]) -> None:
         self._reader = reader
@@ -74,7 +75,7 @@ class AvroPlans:
         self._limit = 0
 
     def add(self, writer: AvroType) -> int:
-        """Compile a schema and return its first instruction."""
+        """Compile a schema, and return the index of its first instruction."""
         entry = len(self.instructions)
         self._limit = entry + _MAX_INSTRUCTIONS
         if isinstance(writer, AvroRecord):
@@ -89,13 +90,13 @@ class AvroPlans:
         return self.instructions[-1]
 
     def _value(self, writer: AvroType, reader: mi.Type | None, column: int, depth: int) -> None:
-        """`reader` is None for a value that is skipped."""
+        """Emit the instructions that read a `writer` value as the type `reader`, or skip it if `reader` is None."""
         others, nullable = ([], True) if reader is None else shapes.alternatives(reader)
         wanted = shapes.bare(others[0]) if others else None
         if depth >= MAX_DEPTH or len(self.instructions) > self._limit:
             self._emit(AvroOp.GIVE_UP)
         elif isinstance(writer, AvroUnion):
-            self._branches([partial(self._value, each, reader, column, depth) for each in writer.branches])
+            self._branches([partial(self._value, branch, reader, column, depth) for branch in writer.branches])
         elif writer.kind == "null":
             self._emit(AvroOp.NULL if nullable else AvroOp.GIVE_UP, column)
         elif reader is not None and len(others) != 1:
@@ -103,7 +104,7 @@ class AvroPlans:
         elif isinstance(writer, AvroRecord) and (wanted is None or isinstance(wanted, mi.StructType)):
             self._record(writer, wanted, {}, depth + 1)
         elif isinstance(writer, AvroEnum):
-            self._branches([partial(self._symbol, each, wanted, column) for each in writer.symbols])
+            self._branches([partial(self._symbol, symbol, wanted, column) for symbol in writer.symbols])
         elif isinstance(writer, AvroArray | AvroMap):
             self._items(writer, wanted, depth)
         elif wanted is None or wanted in _UNCONSTRAINED:
@@ -113,6 +114,7 @@ class AvroPlans:
             self._emit(AvroOp.GIVE_UP)
 
     def _record(self, writer: AvroRecord, reader: mi.StructType | None, columns: Mapping[str, int], depth: int) -> None:
+        """Emit the instructions that read a record's fields, and that fill in the fields the writer lacks."""
         if reader is not None and not is_plain(reader):
             self._emit(AvroOp.GIVE_UP)
             return
@@ -127,6 +129,7 @@ class AvroPlans:
             self._default(member, columns.get(member.attribute, _NO_COLUMN))
 
     def _default(self, member: shapes.StructMember, column: int) -> None:
+        """Emit the instruction that supplies the default of a field that the writer's schema lacks."""
         others, nullable = shapes.alternatives(member.type)
         value = (None if nullable else msgspec.NODEFAULT) if member.required else member.default
         kind = (type(value), type(shapes.bare(others[0])) if others else None)
@@ -148,13 +151,14 @@ class AvroPlans:
         self.constants += text
 
     def _symbol(self, symbol: str, wanted: mi.Type | None, column: int) -> None:
+        """Emit the instruction for one enum symbol: store it as a string, or give up if the reader rejects it."""
         if wanted == mi.StrType():
             self._constant(symbol.encode(), column)
         elif wanted is not None and symbol not in shapes.choices(wanted):
             self._emit(AvroOp.GIVE_UP)
 
     def _branches(self, branches: list[Callable[[], None]]) -> None:
-        """`branches`: for each, a function that emits it."""
+        """Emit a jump table for a union or enum. Each function in `branches` emits the code of one branch."""
         self._emit(AvroOp.BRANCH, a=len(branches))
         starts, ends = [self._emit(AvroOp.JUMP) for _ in branches], []
         for start, emit in zip(starts, branches, strict=True):
@@ -165,6 +169,7 @@ class AvroPlans:
             end[2] = len(self.instructions)
 
     def _items(self, writer: AvroArray | AvroMap, wanted: mi.Type | None, depth: int) -> None:
+        """Emit a loop that validates the items of an array or map without storing them."""
         inner: mi.Type | None = None
         if isinstance(writer, AvroArray) and isinstance(wanted, mi.ListType | mi.VarTupleType):
             inner = wanted.item_type
@@ -184,13 +189,13 @@ class AvroPlans:
 
 
 def is_plain(reader: mi.StructType) -> bool:
-    """Whether a struct checks nothing but the types of its fields."""
+    """Return whether decoding a struct validates nothing but the types of its fields."""
     checks = reader.tag_field, reader.array_like, reader.forbid_unknown_fields, hasattr(reader.cls, "__post_init__")
     return not any(checks)
 
 
 def _scalar(writer: AvroType, wanted: type | None) -> tuple[int, ...]:
-    """The operation and its arguments. `wanted`: the class of the reader's type; None if the value is skipped."""
+    """Return the operation and arguments that read a scalar as the type `wanted`, or skip it if that is None."""
     if wanted is None:
         return next(iter(_readings(writer).values()))
     logical = writer.logical
@@ -198,7 +203,7 @@ def _scalar(writer: AvroType, wanted: type | None) -> tuple[int, ...]:
 
 
 def _readings(writer: AvroType) -> dict[type, tuple[int, ...]]:
-    """How a value is read as each type that it fits, apart from its logical type."""
+    """Return the instruction for each reader type that an Avro scalar fits, ignoring its logical type."""
     if isinstance(writer, AvroFixed):
         return {mi.BytesType: (AvroOp.FIXED, writer.size)}
     match writer.kind:
@@ -215,12 +220,13 @@ def _readings(writer: AvroType) -> dict[type, tuple[int, ...]]:
 
 
 def _logical_readings(writer: AvroType, logical: str) -> dict[type, tuple[int, ...]]:
+    """Return the instruction for each reader type that a scalar with this logical type fits."""
     family, _, unit = logical.rpartition("-")
     ticks = _TICKS_PER_MS.get(unit, 1)
     if family == "timestamp":
         least, most = _RANGES["long"]
         bounds = max(_FIRST_DAY * _DAY_MS * ticks, least), min((_LAST_DAY + 1) * _DAY_MS * ticks - 1, most)
-        # The column of a datetime has microseconds, and that of an int milliseconds.
+        # A datetime column holds microseconds. An int column holds milliseconds.
         return {
             mi.IntType: (AvroOp.INTEGER, *bounds, ticks),
             mi.DateTimeType: (AvroOp.INTEGER, *bounds, ticks // 1000 or -1000),

@@ -1,6 +1,7 @@
 """Reads Avro values as columns, without a Python object per record. Needs numba.
 
-The columns equal the fields of whole values. Anything the kernels do not accept is left to the caller.
+The columns hold the same values as a full decode would give. If the kernels reject a batch, the caller decodes it in
+full.
 """
 
 from __future__ import annotations
@@ -19,14 +20,14 @@ from moldau.serialization.structs import shapes
 from moldau.streams.columnar.avro_plan import AvroPlans, is_plain
 from moldau.streams.columnar.records import RecordColumns, arrow_column, load_kernels
 
-WriterTypes = Callable[[int], AvroType | None]  # by schema id; None if it is not that of an Avro schema
+WriterTypes = Callable[[int], AvroType | None]  # looks up a schema id; returns None if the schema is not Avro
 
 _COLUMN_TYPES = (mi.IntType, mi.FloatType, mi.BoolType, mi.StrType, mi.BytesType, mi.DateTimeType)
-_MAX_SCHEMAS = 256  # with instructions; a further one discards them all
+_MAX_SCHEMAS = 256  # compiled schemas; all are discarded when the limit is exceeded
 
 
 class AvroProjection:
-    """Created by `avro_projection`."""
+    """Decodes selected fields of Avro values into columns. Create it with `avro_projection`."""
 
     def __init__(
         self, reader: mi.StructType, kinds: dict[str, type], writers: WriterTypes, kernels: ModuleType
@@ -38,11 +39,11 @@ class AvroProjection:
         self._reset()
 
     def read(self, records: RecordColumns) -> dict[str, pl.Series] | None:
-        """The needed fields. Returns None if a value may be invalid."""
+        """Return the needed fields as columns, or None if the caller has to decode the values in full."""
         data, ends = records.packed()
         shape = (len(self._kinds), len(records))
-        found = np.empty(shape, np.int64), np.empty(shape, np.int64), np.empty(shape, np.bool_)
-        while (result := self._kernels.project(data, ends, *self._arrays, *found)) >= 0:
+        outputs = np.empty(shape, np.int64), np.empty(shape, np.int64), np.empty(shape, np.bool_)
+        while (result := self._kernels.project(data, ends, *self._arrays, *outputs)) >= 0:
             if len(self._entries) == _MAX_SCHEMAS:
                 self._reset()
                 return None
@@ -53,11 +54,11 @@ class AvroProjection:
             self._compile()
         if result == self._kernels.FAILED:
             return None
-        columns = zip(self._kinds.items(), *found, strict=True)
+        columns = zip(self._kinds.items(), *outputs, strict=True)
         return {name: self._column(kind, data, *parts).alias(name) for (name, kind), *parts in columns}
 
     def rows(self, records: RecordColumns) -> list[Any] | None:
-        """Whole values, if all fields are columns."""
+        """Decode records into objects, or return None if the kernels reject them. All fields must be projected."""
         columns = self.read(records)
         return None if columns is None else list(map(self._reader.cls, *map(_values, columns.values())))
 
@@ -67,11 +68,13 @@ class AvroProjection:
         self._compile()
 
     def _compile(self) -> None:
-        ids, entries = (np.asarray(list(each), np.int64) for each in (self._entries, self._entries.values()))
+        """Convert the compiled instructions into the arrays that the kernel takes."""
+        ids, entries = (np.asarray(list(numbers), np.int64) for numbers in (self._entries, self._entries.values()))
         self._arrays = ids, entries, np.asarray(self._plans.instructions, np.int64).reshape(-1, 5)
         self._constants = np.array(self._plans.constants, np.uint8)
 
     def _column(self, kind: type, data: Any, numbers: Any, lengths: Any, present: Any) -> pl.Series:
+        """Build a polars column from the kernel's output arrays for one field."""
         import pyarrow as pa
 
         if kind in (mi.StrType, mi.BytesType):
@@ -87,12 +90,15 @@ class AvroProjection:
 def _values(column: pl.Series) -> list[Any]:
     values = column.to_list()
     if column.dtype == pl.Datetime:
-        return [each and each.replace(tzinfo=UTC) for each in values]
+        return [time and time.replace(tzinfo=UTC) for time in values]
     return values
 
 
 def avro_projection(kind: Any, needed: Iterable[str] | None, writers: WriterTypes) -> AvroProjection | None:
-    """A projection on the `needed` fields, or on all for `rows`. None without numba, or if they cannot be columns."""
+    """Return a decoder for the `needed` fields of a type, or for all fields if `needed` is None.
+
+    Return None if Numba is not installed or the fields cannot be read as columns.
+    """
     reader = mi.type_info(kind)
     if not isinstance(reader, mi.StructType) or not is_plain(reader):
         return None
@@ -100,7 +106,7 @@ def avro_projection(kind: Any, needed: Iterable[str] | None, writers: WriterType
     if needed is None and (not kinds or tuple(kinds) != kind.__match_args__):  # keyword-only fields
         return None
     chosen = {name: kinds[name] for name in (kinds if needed is None else needed)}
-    if not all(each in _COLUMN_TYPES for each in chosen.values()) or (kernels := load_kernels("avro_kernels")) is None:
+    if not all(cls in _COLUMN_TYPES for cls in chosen.values()) or (kernels := load_kernels("avro_kernels")) is None:
         return None
     return AvroProjection(reader, chosen, writers, kernels)
 

@@ -1,8 +1,8 @@
-"""A batch of one partition's records passing through the steps: columns for expressions, rows for functions.
+"""Defines the batch in which records pass through the steps, with columns for expressions and objects for functions.
 
-`frame` has a column for each field that an expression has needed, and five internal ones: key, timestamp, stream time
-on arrival, index in `rows`, and index of the input record it came from (its origin). Steps filter the frame; `rows` is
-only indexed.
+`frame` has a column for each field that an expression has needed. It also has five internal columns: the key, the
+timestamp, the stream time on arrival, the index into `rows`, and the index of the input record (the "origin"). Steps
+filter only the frame, and leave `rows` unchanged.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ STREAM_TIME = "\0stream_time"
 ROW = "\0row"
 ORIGIN = "\0origin"
 HEADERS = "\0headers"  # cells of `pack_headers`; may be absent if no record has headers
-ROW_KEY = "\0row_key"  # of an updated result with a new key: the key that it had, which identifies its row
+ROW_KEY = "\0row_key"  # the original key of a re-keyed result, which identifies its table row
 ROW_TIME, ROW_HEADERS = "\0row_time", "\0row_headers"  # what a table has stored with a row; see `row_metadata`
-SAME_VALUE = "\0same_value"  # true for both records of an update that changes only those
+SAME_VALUE = "\0same_value"  # marks both records of an update that changes only the timestamp or headers
 CHANGE = "\0change"  # a `ChangeKind`; without this column, every record is an INSERT
 
 
 class ChangeKind(IntEnum):
-    """What a record of an updating stream means. The negative ones take back an earlier record with the same value."""
+    """The meaning of a record in a stream of updates. Negative kinds retract an earlier record with that value."""
 
     INSERT = 1  # also the new value of an updated row
-    UPDATE_BEFORE = -1  # an INSERT with the same key follows, so topics do not get this one
+    UPDATE_BEFORE = -1  # not written to topics, because an INSERT with the same key follows
     RETRACT = -2  # written with the header `moldau.retraction`, because its key does not identify it
     DELETE = -3  # written as a tombstone
 
 
 @dataclass(frozen=True, slots=True)
 class LazyValues:
-    """The `rows` of a batch, which `decode` gives for some indexes. After a filter, the others are never decoded.
+    """The values of a batch, decoded on demand, so that filtered-out records are never decoded.
 
-    `json` gives them as they were read, if only that will be needed.
+    `decode` returns the values at the given indexes. `json`, if set, returns their original JSON.
     """
 
     decode: Callable[[Sequence[int]], list[Any]]
@@ -57,7 +57,10 @@ class LazyValues:
 
 
 class ColumnBatch:
-    """`rows` may be a function that builds them lazily, for batches that started as columns."""
+    """A batch of records as a frame of columns, plus their values as Python objects.
+
+    `rows` may be a function, which builds the objects when they are first needed.
+    """
 
     __slots__ = ("_rows", "frame", "value")
 
@@ -73,7 +76,7 @@ class ColumnBatch:
 
     @property
     def rows(self) -> Sequence[Any]:
-        """All rows that `ROW` points to."""
+        """The value objects that the ROW column indexes, including those of filtered-out records."""
         if callable(self._rows):
             self._rows = self._rows()
         return self._rows
@@ -84,14 +87,14 @@ class ColumnBatch:
         return not callable(self._rows)
 
     def selected(self) -> list[Any]:
-        """The value of each record, in order."""
+        """Return the value of each record in the frame, in order."""
         if isinstance(self._rows, LazyValues) and len(self) < self._rows.size:
             return self._rows.decode(self.frame[ROW].to_list())
         rows = self.rows
         return [rows[index] for index in self.frame[ROW].to_list()]
 
     def original_json(self) -> pl.Series | None:
-        """The value of each record as it was read; see `LazyValues`."""
+        """Return the undecoded JSON of each record, or None if it was not kept."""
         if isinstance(self._rows, LazyValues) and self._rows.json is not None:
             return self._rows.json(self.frame[ROW].to_numpy())
         return None
@@ -100,7 +103,10 @@ class ColumnBatch:
         return self.frame[KEY].to_list()
 
     def with_fields(self, names: Iterable[str]) -> pl.DataFrame:
-        """The frame with a column for each of `names`. Raises as `field_column`."""
+        """Add any missing columns for the fields `names` to the frame, and return it.
+
+        A value that does not fit its column raises OverflowError, ValueError or TypeError.
+        """
         missing = [name for name in names if name not in self.frame.columns or self.frame[name].dtype == pl.Object]
         if missing:
             values = [] if all(name.startswith(RECORD_MARK) for name in missing) else self.selected()
@@ -113,15 +119,15 @@ class ColumnBatch:
         return self.frame
 
     def copied(self) -> ColumnBatch:
-        """The same records with values of their own, which a user's function may change."""
+        """Return a batch with copies of the values, which a user's function may modify."""
         return numbered_batch(self.frame, self.value, self.value.copies(self.selected()))
 
     def materialized(self) -> ColumnBatch:
-        """The same records with their values as objects, so that later steps see what a function does to them."""
+        """Return a batch whose values are built as objects, so that later steps see how a function modifies them."""
         return ColumnBatch(self.frame, self.value, self.rows)
 
     def having(self, frame: pl.DataFrame) -> ColumnBatch:
-        """A batch with the same rows and a filtered `frame`."""
+        """Return a batch with the same value objects and another frame."""
         return ColumnBatch(frame, self.value, self._rows)
 
 
@@ -131,12 +137,12 @@ def numbered_batch(frame: pl.DataFrame, value: ValueType, rows: Sequence[Any]) -
 
 
 def internal_columns(frame: pl.DataFrame) -> list[str]:
-    """The columns that describe a record besides its value. They stay when the value is replaced."""
+    """Return the names of the metadata columns, which are kept when a record's value is replaced."""
     return [name for name in frame.columns if name.startswith("\0")]
 
 
 def concat_rows(frames: list[pl.DataFrame]) -> pl.DataFrame:
-    """Frames of records as one. An optional column, such as CHANGE, may be missing in some."""
+    """Concatenate frames of records. Some frames may lack an optional column, such as CHANGE."""
     joined = pl.concat(frames, how="diagonal")
     if CHANGE in joined.columns and joined[CHANGE].null_count():
         return joined.with_columns(pl.col(CHANGE).fill_null(int(ChangeKind.INSERT)))
@@ -144,7 +150,10 @@ def concat_rows(frames: list[pl.DataFrame]) -> pl.DataFrame:
 
 
 def with_keys(frame: pl.DataFrame, keys: pl.Series) -> pl.DataFrame:
-    """Under another key, a tombstone might delete other rows too. It becomes a retraction, which names its row."""
+    """Replace the keys of records.
+
+    A deletion whose key changes becomes a retraction, because a tombstone under the new key could delete other rows.
+    """
     if CHANGE in frame.columns:
         is_moved = (frame[CHANGE] == ChangeKind.DELETE) & frame[KEY].ne_missing(keys)
         frame = frame.with_columns(frame[CHANGE].set(is_moved, int(ChangeKind.RETRACT)))
@@ -156,7 +165,7 @@ def row_numbers(name: str, count: int) -> pl.Series:
 
 
 def row_metadata(frame: pl.DataFrame) -> tuple[pl.Series, pl.Series]:
-    """The timestamps and headers that steps read: those stored with a table's row, or else the record's."""
+    """Return the timestamps and headers of records, preferring those that a table has stored with the row."""
     headers = frame[HEADERS] if HEADERS in frame.columns else pl.Series(dtype=pl.Binary).clear(frame.height)
     if ROW_TIME not in frame.columns:
         return frame[TIME], headers
@@ -165,22 +174,22 @@ def row_metadata(frame: pl.DataFrame) -> tuple[pl.Series, pl.Series]:
 
 
 def _record_column(name: str, frame: pl.DataFrame) -> pl.Series:
-    """The column of a `RecordExpr`."""
+    """Return the column for an expression that reads a record's key, timestamp or headers."""
     part, _, declared = name.removeprefix(RECORD_MARK).rpartition(TYPE_MARK)
     if part == "key":
-        found = frame[KEY]
+        column = frame[KEY]
     elif part == "headers":
-        found = row_metadata(frame)[1]
+        column = row_metadata(frame)[1]
     else:
         times, headers = row_metadata(frame)
-        found = times if part == "timestamp" else last_values(headers, part.removeprefix("header "))
+        column = times if part == "timestamp" else last_values(headers, part.removeprefix("header "))
     try:
-        return (found.cast(pl.String) if declared == "str" else found).alias(name)
+        return (column.cast(pl.String) if declared == "str" else column).alias(name)
     except pl.exceptions.PolarsError:
         raise ValueError(f"the {part} is not UTF-8: read it as bytes") from None
 
 
 def evaluated(frame: pl.DataFrame, columns: Sequence[pl.Expr]) -> pl.DataFrame:
-    """`frame.select`, but with all its rows even if every column is a constant."""
-    found = frame.select(columns)
-    return found if found.height == frame.height else found[[0] * frame.height]
+    """Evaluate expressions like `frame.select`, but keep the frame's height even if all are constants."""
+    result = frame.select(columns)
+    return result if result.height == frame.height else result[[0] * frame.height]

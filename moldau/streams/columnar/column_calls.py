@@ -16,16 +16,20 @@ _IS_NEEDED = "is_needed"
 
 
 class ExpressionError(ValueError):
-    """An expression that can tell its failing rows has failed. This class's name appears in dead letter headers.
+    """The failure of an expression that can identify its failing rows. This name appears in dead letter headers.
 
-    Polars keeps only the class and the text of an exception, so each expression has a subclass with its `reasons`.
+    Polars keeps only the class and the text of an exception. Each expression therefore gets its own subclass, whose
+    `reasons` computes why each row fails.
     """
 
     reasons: ClassVar[pl.Expr]
 
 
 def failure_reasons(error: BaseException, frame: pl.DataFrame) -> pl.Series | None:
-    """Return why each row fails, with null for the others. None if the rows must be found by bisection."""
+    """Return a column with the reason why each row fails, which is null for valid rows.
+
+    Return None if the error cannot tell, so that the failing rows must be found by bisection.
+    """
     if isinstance(error, ExpressionError):
         with suppress(ValueError, pl.exceptions.PolarsError):
             reasons = frame.select(error.reasons).to_series()
@@ -34,7 +38,7 @@ def failure_reasons(error: BaseException, frame: pl.DataFrame) -> pl.Series | No
 
 
 def column_call(call: ColumnFunctionExpr, arguments: Sequence[pl.Expr], only: pl.Expr | None) -> pl.Expr:
-    """`only`: the rows that the function may see."""
+    """Return a polars expression that calls a `map_columns` function. `only` selects the rows to pass to it."""
     if call.find_failures is None:
         return _mapped(call.function, call.kind, arguments, only)
     reasons = _mapped(call.find_failures, FieldType.STR, arguments, only)
@@ -52,6 +56,8 @@ def column_call(call: ColumnFunctionExpr, arguments: Sequence[pl.Expr], only: pl
 def _mapped(
     function: Callable[..., Any], kind: FieldType, arguments: Sequence[pl.Expr], only: pl.Expr | None
 ) -> pl.Expr:
+    """Wrap a function of columns in a polars expression. Rows that `only` excludes are skipped and give null."""
+
     def apply(rows: pl.Series) -> pl.Series:
         frame = rows.struct.unnest()
         if only is None:
@@ -66,6 +72,7 @@ def _mapped(
 
 
 def _results(function: Callable[..., Any], kind: FieldType, arguments: pl.DataFrame) -> pl.Series:
+    """Call a `map_columns` function, check the length of its result, and convert it to a column of type `kind`."""
     results = function(*arguments.get_columns()) if arguments.height else []
     if len(results) != arguments.height:
         raise ValueError(f"the function of map_columns returned {len(results)} values for {arguments.height} records")

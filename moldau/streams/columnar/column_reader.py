@@ -13,7 +13,7 @@ from moldau.streams.dsl.values.schema import FieldTypes
 
 
 class ColumnReader:
-    """`exprs`: by the names of their columns."""
+    """Evaluates expressions on a frame. `exprs` maps the output column names to their expressions."""
 
     def __init__(self, exprs: Mapping[str, Expr], schema: FieldTypes) -> None:
         self._names = list(exprs)

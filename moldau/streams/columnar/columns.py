@@ -1,4 +1,4 @@
-"""Builds columns from Python values. What a column cannot hold exactly raises, where polars would round or guess."""
+"""Builds columns from Python values. A value that does not fit exactly raises instead of being rounded."""
 
 from __future__ import annotations
 
@@ -26,6 +26,8 @@ _CLASSES |= {"datetime": datetime, "date": date, "decimal": (Decimal, int), "lis
 
 
 class _Dtypes(dict[FieldType, Any]):
+    """Maps field types to polars types. Decimals, enums, lists and structs are derived on demand."""
+
     def __missing__(self, kind: FieldType) -> Any:
         if kind.family == "decimal":
             return pl.Decimal(DECIMAL_DIGITS, kind.scale)
@@ -33,7 +35,7 @@ class _Dtypes(dict[FieldType, Any]):
             raise KeyError(kind)
         if kind.item is not None:
             return self[kind.item] if kind.family == "enum" else pl.List(self[kind.item])
-        return pl.Struct({name: self[each] for name, each in kind.fields})
+        return pl.Struct({name: self[member] for name, member in kind.fields})
 
 
 DTYPES: dict[FieldType, Any] = _Dtypes(
@@ -52,51 +54,61 @@ DTYPES: dict[FieldType, Any] = _Dtypes(
 
 
 def field_column(name: str, values: Sequence[Any], value: ValueType) -> pl.Series:
-    """The column `name` of a stream's values. Raises OverflowError, ValueError and TypeError."""
-    found = value.field_values(name, values)
+    """Extract the field `name` from a stream's values as a column.
+
+    A value that does not fit raises OverflowError, ValueError or TypeError.
+    """
+    cells = value.field_values(name, values)
     path, declared = value.schema.split(name)
     if declared == PRESENCE:
-        return pl.Series(name, [None if each is None else True for each in found], dtype=pl.Boolean)
+        return pl.Series(name, [None if cell is None else True for cell in cells], dtype=pl.Boolean)
     is_untyped = value.schema.is_open or value.schema.at(path) is FieldType.ANY
-    return to_column(name, value.schema[name], found, is_untyped=is_untyped, label=".".join(path))
+    return to_column(name, value.schema[name], cells, is_untyped=is_untyped, label=".".join(path))
 
 
 def to_column(
     name: str, kind: FieldType, values: Sequence[Any], *, is_untyped: bool = False, label: str = ""
 ) -> pl.Series:
-    """`is_untyped`: the values are as JSON has them, and have not been validated."""
+    """Convert Python values to a column of type `kind`, and raise if a value does not fit exactly.
+
+    With `is_untyped`, the values are plain JSON values and are validated first. `label` names the field in errors.
+    """
     field = f"the field {label or name!r}"
     kind = FieldType.STR if kind is FieldType.ANY else kind
     if is_untyped:
         values = _validated(field, kind, values)
     try:
         if kind is FieldType.DATETIME:
-            micros = [None if each is None else (to_cell(kind, each) - EPOCH) // _MICROSECOND for each in values]
+            micros = [None if value is None else (to_cell(kind, value) - EPOCH) // _MICROSECOND for value in values]
             return pl.Series(name, micros, dtype=pl.Int64).cast(DTYPES[kind])
-        cells = values if kind.is_exact else [to_cell(kind, each) for each in values]
+        cells = values if kind.is_exact else [to_cell(kind, value) for value in values]
     except ValueError as error:
         raise ValueError(f"{field} {error}") from None
     try:
         return pl.Series(name, cells, dtype=DTYPES[kind], strict=True)
     except (TypeError, OverflowError):
-        if kind.is_exact and (wrong := [each for each in cells if not isinstance(each, kind.python | None)]):
+        if kind.is_exact and (wrong := [cell for cell in cells if not isinstance(cell, kind.python | None)]):
             raise TypeError(f"{field} holds a {type(wrong[0]).__name__}, not {kind.value}") from None
         raise OverflowError(f"{field} holds an integer beyond 64 bits{WIDE_INTEGER_HINT}") from None
 
 
 def _validated(field: str, kind: FieldType, values: Sequence[Any]) -> list[Any]:
+    """Convert untyped JSON values to the Python type of `kind`, and raise if that would fail or lose digits."""
     try:
-        found: list[Any] = msgspec.convert(values, described(list[kind.python | None]))  # type: ignore[name-defined]
+        converted: list[Any] = msgspec.convert(values, described(list[kind.python | None]))  # type: ignore[name-defined]
     except msgspec.ValidationError as error:
         reason = str(error).partition(" - at ")[0]
         raise TypeError(f"{field} is read as {kind.value} ({reason}); col(NAME, TYPE) sets another type") from None
-    if kind is FieldType.FLOAT and any(type(each) is int and abs(each) > EXACT_FLOAT_MAX for each in values):
+    if kind is FieldType.FLOAT and any(type(value) is int and abs(value) > EXACT_FLOAT_MAX for value in values):
         raise ValueError(f"{field} is read as float, but holds an integer beyond 53 bits; use col(NAME, int)")
-    return found
+    return converted
 
 
 def to_cell(kind: FieldType, value: Any) -> Any:
-    """Raises ValueError with the end of a sentence about the field."""
+    """Convert a Python value to the form that a column of type `kind` stores.
+
+    Raise ValueError if it does not fit. The message starts with "holds", so that callers can prefix the field's name.
+    """
     if value is None or value is msgspec.UNSET:
         return None
     family = kind.family
@@ -104,7 +116,7 @@ def to_cell(kind: FieldType, value: Any) -> Any:
         return value.value if isinstance(value, Enum) else kind.python(value).value
     if family == "struct":
         get = value.get if isinstance(value, dict) else lambda name: getattr(value, name)
-        return {name: to_cell(each, get(name)) for name, each in kind.fields}
+        return {name: to_cell(member, get(name)) for name, member in kind.fields}
     if not isinstance(value, _CLASSES[family]):  # type: ignore[arg-type]
         raise ValueError(f"holds a {type(value).__name__}, not {kind.value}")
     if family == "datetime" and value.utcoffset() is None:
@@ -114,12 +126,13 @@ def to_cell(kind: FieldType, value: Any) -> Any:
     if family == "int" and not -(1 << 63) <= value < 1 << 63:
         raise ValueError("holds an integer beyond 64 bits")
     if kind.item is not None:
-        cells = [to_cell(kind.item, each) for each in value]
+        cells = [to_cell(kind.item, item) for item in value]
         return sorted(cells, key=repr) if isinstance(value, set | frozenset) else cells
     return str(value) if family == "uuid" else float(value) if family == "float" else value
 
 
 def _decimal(value: Decimal, scale: int) -> Decimal:
+    """Return the decimal with exactly `scale` places. Raise ValueError if it does not fit without rounding."""
     if not value.is_finite():
         raise ValueError(
             f"holds {value}, but expressions need finite decimals; remove such values first, in a `filter` or `map` "

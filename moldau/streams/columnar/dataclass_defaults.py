@@ -1,7 +1,8 @@
-"""Writes the fields of a dataclass that its input lacked.
+"""Makes sure that the default values of dataclass fields are written to outputs.
 
-For a class without slots, msgspec leaves such a default on the class when it decodes, and then omits it when it
-encodes. Only outputs are completed, on copies: stored values must keep their bytes, by which they are retracted.
+When msgspec decodes a dataclass without slots, it does not set missing fields on the instance. It then omits them when
+it encodes the instance. This module adds them to a copy, and only for outputs: stored values must keep their bytes,
+because retractions are matched by them.
 """
 
 from __future__ import annotations
@@ -21,23 +22,25 @@ _SCALARS = frozenset({int, float, str, bytes, bool, type(None)})
 
 
 def writing_defaults(kind: Any, encode: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
-    """Return `encode` itself if no value of that type can lack a field."""
+    """Wrap `encode` so that it also writes dataclass defaults. Return it unchanged if `kind` does not need that."""
     return (lambda value: encode(_completed(value))) if _has_class_defaults(kind, set()) else encode
 
 
 def _has_class_defaults(kind: Any, seen: set[type]) -> bool:
+    """Return whether a type contains, at any depth, a dataclass that has defaults and no slots."""
     if not isinstance(kind, type):
         return any(_has_class_defaults(argument, seen) for argument in typing.get_args(kind))
     if kind in seen or is_model(kind):
         return False
     seen.add(kind)
-    own = dataclasses.fields(kind) if dataclasses.is_dataclass(kind) and "__slots__" not in vars(kind) else ()
-    return any(field.default is not dataclasses.MISSING for field in own) or any(
+    fields = dataclasses.fields(kind) if dataclasses.is_dataclass(kind) and "__slots__" not in vars(kind) else ()
+    return any(field.default is not dataclasses.MISSING for field in fields) or any(
         _has_class_defaults(field.type, seen) for field in fields_of_class(kind) or ()
     )
 
 
 def _completed(value: Any) -> Any:
+    """Return a copy of a value in which each dataclass is a dict of all its fields, including defaults."""
     if type(value) in _SCALARS:
         return value
     if isinstance(value, list | tuple | set | frozenset):

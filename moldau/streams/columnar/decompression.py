@@ -26,13 +26,14 @@ _STORED = 1 << 31  # in a block's size: it is not compressed
 _USUAL_RATIO = 3
 _REUSED_BYTES = range(1 << 20, 32 << 20)
 
-# The allocator returns a buffer of this size to the system, which clears it again for each fetch.
+# Keeps one large buffer for reuse. A freed buffer of this size goes back to the system, which must zero it again for
+# the next fetch.
 _unused: deque[Octets] = deque(maxlen=1)
 
 
 def decompressed(batches: Sequence[RecordBatch]) -> tuple[Octets, list[int]]:
-    """The records of all batches, and where those of each batch end. Raises CorruptData."""
-    output = _Output(sum(each.size * (_USUAL_RATIO if each.codec else 1) for each in batches) + _BLOCK_BYTES)
+    """Decompress batches into one buffer, and return it with each batch's end. Raise CorruptData on bad input."""
+    output = _Output(sum(batch.size * (_USUAL_RATIO if batch.codec else 1) for batch in batches) + _BLOCK_BYTES)
     ends = []
     for batch in batches:
         packed = memoryview(batch.data())[HEADER_SIZE:]
@@ -43,6 +44,8 @@ def decompressed(batches: Sequence[RecordBatch]) -> tuple[Octets, list[int]]:
 
 
 class _Output:
+    """A growing buffer for decompressed records."""
+
     def __init__(self, capacity: int) -> None:
         self.size = 0
         try:
@@ -63,7 +66,10 @@ class _Output:
         self.size += len(data)
 
     def append_lz4(self, frame: memoryview) -> bool:
-        """Returns False, and appends nothing, unless the frame is valid and of the usual kind."""
+        """Decompress an lz4 frame directly into the buffer, and return whether that worked.
+
+        Nothing is appended if the frame is invalid or uses other options than Kafka's clients do.
+        """
         start, at = self.size, _FIRST_BLOCK
         if frame[: len(_LZ4_START)] != _LZ4_START:
             return False
@@ -87,7 +93,8 @@ class _Output:
         return False
 
     def finish(self) -> Octets:
-        # Its base is no array, so all its views refer to it, and it is finalized after the last of them.
+        """Return the filled part of the buffer. A large buffer is reused once nothing refers to the result."""
+        # `used` is built on a memoryview, so all NumPy views of it keep `used` itself alive.
         used = np.frombuffer(self._array.data[: self.size], np.uint8)
         if len(self._array) in _REUSED_BYTES:
             weakref.finalize(used, _unused.append, self._array)

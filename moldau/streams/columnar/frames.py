@@ -1,4 +1,4 @@
-"""Operations on frames that run for every batch.
+"""Provides faster replacements for the polars operations that run for every batch.
 
 Polars plans a query for `select`, `drop`, `with_columns`, `gather` and `repeat`, and runs it in another thread. That
 costs as much as the work on tens of thousands of rows. These functions give the same results in the calling thread.
@@ -17,7 +17,7 @@ _CHUNKED_SLOWDOWN = 8  # gathering a row from several chunks costs as much as co
 
 
 def frame_of(columns: list[pl.Series]) -> pl.DataFrame:
-    """Return a frame of named columns of one length. The constructor would examine each of them in Python."""
+    """Build a frame from columns of equal length, without the slow checks of the DataFrame constructor."""
     return columns[0].to_frame().hstack(columns[1:], in_place=True) if columns else pl.DataFrame()
 
 
@@ -26,7 +26,7 @@ def select_columns(frame: pl.DataFrame, names: Iterable[str]) -> pl.DataFrame:
 
 
 def drop_columns(frame: pl.DataFrame, *names: str) -> pl.DataFrame:
-    """Return the frame without those of the columns that it has."""
+    """Return the frame without the named columns. Unknown names are ignored."""
     frame = frame.clone()
     for name in set(names).intersection(frame.columns):
         frame.drop_in_place(name)
@@ -34,7 +34,7 @@ def drop_columns(frame: pl.DataFrame, *names: str) -> pl.DataFrame:
 
 
 def set_columns(frame: pl.DataFrame, columns: Iterable[pl.Series]) -> pl.DataFrame:
-    """Return `frame.with_columns(columns)`. Each has the frame's height."""
+    """Return a frame with the columns added or replaced. Each column must have the frame's height."""
     frame, names = frame.clone(), frame.columns
     for column in columns:
         if column.name in names:
@@ -45,7 +45,7 @@ def set_columns(frame: pl.DataFrame, columns: Iterable[pl.Series]) -> pl.DataFra
 
 
 def take_rows(frame: pl.DataFrame, indexes: npt.NDArray[Any]) -> pl.DataFrame:
-    """Return `frame[indexes]`. No index is negative."""
+    """Return the rows at `indexes`, which must not be negative."""
     if len(indexes) == frame.height and (indexes[1:] > indexes[:-1]).all():
         return frame.rechunk()
     return frame_of(take_columns(frame.get_columns(), indexes))

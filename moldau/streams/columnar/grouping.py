@@ -1,6 +1,6 @@
-"""Numbers the groups of a large batch with a kernel, which takes a fraction of the time of polars' `group_by`.
+"""Groups and sorts large batches with kernels and NumPy, which is much faster than polars' `group_by`.
 
-It handles the usual keys: integers and strings. For all others, and without Numba, callers use polars.
+The kernels handle integer and string keys. Polars is used for other keys, and when Numba is not installed.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from moldau.streams.columnar.records import Numbers, load_kernels
 
 ROWS_MIN = 2048  # so that a small test does not wait for the kernel to compile
 _INLINE_BYTES = 12  # Arrow keeps a string of this size in the 16 bytes of its view, and pads it with zeros
-_MULTIPLIER = np.uint64(secrets.randbits(64) | 1)  # unknown to whoever chooses the keys
+_MULTIPLIER = np.uint64(secrets.randbits(64) | 1)  # random, so that nobody can craft colliding keys
 _INDEX = "\0index"
 _RUN_ROWS, _SAMPLE_ROWS = 256, 16  # runs of this mean length are grouped in Python
 _SLOTS_PER_ROW = 8  # a column with a wider range of values is hashed
 
 
 class Groups(NamedTuple):
-    """Groups are numbered in the order of their first rows."""
+    """An assignment of rows to groups. Groups are numbered in the order of their first rows."""
 
     firsts: Numbers  # the first row of each group
     numbers: Numbers  # the group of each row
@@ -34,7 +34,10 @@ class Groups(NamedTuple):
         return np.bincount(self.numbers, minlength=len(self.firsts))
 
     def reduced(self, column: pl.Series, operation: str) -> Numbers | None:
-        """The sum, min or max of each group. None unless the column has only integers whose sums cannot overflow."""
+        """Return the sum, min or max of each group.
+
+        Return None if the column is not Int64, has nulls, or could overflow in a sum.
+        """
         if operation not in ("sum", "min", "max") or column.dtype != pl.Int64 or column.null_count():
             return None
         values = column.to_numpy()
@@ -64,7 +67,10 @@ class Groups(NamedTuple):
 
 
 def groups_of(keys: Sequence[pl.Series]) -> Groups | None:
-    """None if polars has to group these columns."""
+    """Group rows by the key columns without polars.
+
+    Return None if the batch is small, Numba is missing, or the keys are not integers or strings without nulls.
+    """
     if len(keys[0]) < ROWS_MIN or load_kernels() is None:
         return None
     if any(column.null_count() or column.dtype not in (pl.Int64, pl.String, pl.Binary) for column in keys):
@@ -78,9 +84,9 @@ def groups_of(keys: Sequence[pl.Series]) -> Groups | None:
         firsts = starts[np.unique(numbers, return_index=True)[1]]
         return Groups(firsts, np.repeat(numbers, np.diff(starts, append=len(keys[0]))))
     words, hashed = [], []
-    for column, own in zip(keys, cells, strict=True):
-        if column.dtype == pl.Int64 or own.view(np.int32)[:, 0].max() <= _INLINE_BYTES:
-            words += list(own.T)
+    for column, integers in zip(keys, cells, strict=True):
+        if column.dtype == pl.Int64 or integers.view(np.int32)[:, 0].max() <= _INLINE_BYTES:
+            words += list(integers.T)
         else:
             words.append(column.hash().to_numpy().view(np.int64))
             hashed.append(column)
@@ -91,6 +97,7 @@ def groups_of(keys: Sequence[pl.Series]) -> Groups | None:
 
 
 def _groups_of_words(words: list[Numbers]) -> Groups:
+    """Group rows by integer columns. Use direct indexing if the first has a narrow range, and hashing otherwise."""
     count, hashing, kernels = len(words[0]), load_kernels(), load_kernels("grouping_kernels")
     assert hashing is not None
     assert kernels is not None
@@ -111,7 +118,7 @@ def _groups_of_words(words: list[Numbers]) -> Groups:
 
 
 def find_groups(keys: pl.DataFrame) -> Groups:
-    """Like `groups_of`, for any columns."""
+    """Group the rows of `keys` by all its columns, with a kernel if possible and otherwise with polars."""
     if (groups := groups_of(keys.get_columns())) is not None:
         return groups
     rows = first_rows(keys, keys.columns).to_numpy()
@@ -120,14 +127,17 @@ def find_groups(keys: pl.DataFrame) -> Groups:
 
 
 def first_rows(frame: pl.DataFrame, by: Sequence[str]) -> pl.Series:
-    """For each row, the index of the first row of its group."""
+    """Return, for each row, the index of the first row of its group."""
     if (groups := groups_of([frame[name] for name in by])) is not None:
         return pl.Series(groups.firsts.astype(np.uint32)[groups.numbers])
     return frame.with_row_index(_INDEX).select(pl.first(_INDEX).over(by)).to_series()
 
 
 def sorted_by(frame: pl.DataFrame, by: Sequence[str]) -> pl.DataFrame:
-    """`frame.sort`, for keys that are distinct. Polars sorts several columns far more slowly than NumPy sorts one."""
+    """Sort a frame by keys that are unique.
+
+    Integer keys are packed into one number, which NumPy sorts much faster than polars sorts several columns.
+    """
     if frame.height < ROWS_MIN:
         return frame.sort(by) if frame.height > 1 else frame
     integers = takewhile(lambda column: column.dtype == pl.Int64 and not column.null_count(), map(frame.get_column, by))
@@ -144,7 +154,10 @@ def sorted_by(frame: pl.DataFrame, by: Sequence[str]) -> pl.DataFrame:
 
 
 def sort_order(*columns: Numbers) -> Numbers:
-    """Return the indexes of a stable sort. Sorting numbers that end with their index is far faster than `argsort`."""
+    """Return the indexes that sort rows stably by the given columns.
+
+    Each row's index is put into the low bits of its key, because a plain sort is much faster than `argsort`.
+    """
     indexes = np.arange(len(columns[0]))
     bits = len(indexes).bit_length()
     if not bits or (codes := _packed(columns)) is None:
@@ -152,7 +165,7 @@ def sort_order(*columns: Numbers) -> Numbers:
     if (codes[1:] >= codes[:-1]).all():
         return indexes
     if int(codes.max()) >> (63 - bits):
-        order = np.argsort(codes)  # several times as fast as a stable one
+        order = np.argsort(codes)  # several times faster than a stable sort
         ranks = np.cumsum(np.diff(codes[order], prepend=0) != 0)
         codes, indexes = ranks, order
     codes <<= bits
@@ -163,7 +176,7 @@ def sort_order(*columns: Numbers) -> Numbers:
 
 
 def _packed(columns: Sequence[Numbers]) -> Numbers | None:
-    """Return a number from 0 up for each row that sorts as the row does, or None if the ranges are too wide."""
+    """Pack integer columns into one non-negative sort key per row. Return None if that needs over 63 bits."""
     codes, size = None, 1
     for values in columns:
         least = int(values.min())
@@ -179,7 +192,10 @@ def _packed(columns: Sequence[Numbers]) -> Numbers | None:
 
 
 def _cells(column: pl.Series) -> Numbers:
-    """Return a row of integers for each value. Equal rows mean equal values; equal long strings may differ here."""
+    """View a column as a row of integers per value: the number itself, or Arrow's 16-byte string view.
+
+    Equal rows imply equal values. The reverse is not true for long strings.
+    """
     if column.dtype == pl.Int64:
         return column.to_numpy().reshape(-1, 1)
     array = column.alias("keys").to_arrow(compat_level=pl.CompatLevel.newest())
@@ -187,7 +203,7 @@ def _cells(column: pl.Series) -> Numbers:
 
 
 def _run_starts(cells: Sequence[Numbers]) -> Numbers | None:
-    """Return the first rows of the runs of equal keys, if those are long, as when the key is a window."""
+    """Return the index at which each run of equal keys starts, or None if the runs are too short to help."""
     starts = [np.zeros(1, np.int64)]
     for column in cells:
         if (column[:_SAMPLE_ROWS] != column[0]).any():

@@ -1,4 +1,7 @@
-"""Numba kernels that group rows without hashing, and reduce groups. Unsigned indexes save a test for each access."""
+"""Numba kernels that group rows without hashing, and find each group's extreme.
+
+They use unsigned indexes, which spares Numba the test for a negative index.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +16,11 @@ _STEPS_PER_ROW, _FIRST_STEPS = 4, 256
 
 @scanner
 def number_by_slots(leads: Any, others: Any, slots: Any, earlier: Any, firsts: Any, numbers: Any) -> int:
-    """Fill the arrays of `Groups`, and return the count of groups, or -1 if too many groups share their leads.
+    """Group rows by using their first key column, `leads`, as an index into the zeroed array `slots`.
 
-    `leads` are indexes of `slots`, which has zeros. `others` has a row for each further column. The groups of a lead
-    form a list from its slot through `earlier`, whose links are group numbers plus 1.
+    Fill `firsts` and `numbers` as in `Groups`. Return the number of groups, or -1 if too many groups share a lead.
+    `others` has a row for each further key column. Groups with the same lead form a linked list that starts in `slots`
+    and continues in `earlier`. A link is a group number plus 1.
     """
     count = steps = 0
     for row in range(len(leads)):
@@ -42,7 +46,10 @@ def number_by_slots(leads: Any, others: Any, slots: Any, earlier: Any, firsts: A
 
 @scanner
 def find_extremes(numbers: Any, values: Any, is_max: bool, extremes: Any, rows: Any) -> None:
-    """Find each group's extreme, and the first row that has it. `extremes` and `rows` start with its first row."""
+    """Store each group's largest or smallest value in `extremes`, and the first row with that value in `rows`.
+
+    Both arrays must be initialized from the first row of each group.
+    """
     for row in range(len(numbers)):
         group, value = np.uint64(numbers[row]), values[row]
         if value > extremes[group] if is_max else value < extremes[group]:

@@ -1,14 +1,8 @@
-"""A record's headers pass through stateless steps and repartitions, and reach its dead letter.
+"""Packs a record's headers into one column cell, and unpacks them.
 
-The result of a stream's join has the headers of the left record. The results of aggregations do not have the headers of
-their input. Outputs omit `__value_schema_id`, which describes the input's bytes. With tracing, the program's
-`traceparent` replaces that of the input.
+The cell is None if the record has no headers. Otherwise it holds the bytes that follow the value in a Kafka record:
 
-Implementation:
-
-A record's headers as one cell: the bytes that follow its value in a Kafka record, or None if it has none.
-
-varint count, then for each header: varint length, name, varint length (-1 for null), value
+    varint count, then for each header: varint length, name, varint length (-1 for null), value
 """
 
 from __future__ import annotations
@@ -23,7 +17,7 @@ Header = tuple[str, bytes | None]
 
 
 def pack_headers(headers: Iterable[tuple[str, str | bytes | None]]) -> bytes | None:
-    """Raises TypeError."""
+    """Encode headers in Kafka's record format, or return None if there are none. Raise TypeError on bad types."""
     parts = []
     for name, value in headers:
         if not isinstance(name, str) or not isinstance(value, str | bytes | None):
@@ -36,23 +30,23 @@ def unpack_headers(cell: bytes | None) -> list[Header]:
     if cell is None:
         return []
     count, at = read_zigzag(cell, 0)
-    found = []
+    headers = []
     for _ in range(count):
         size, at = read_zigzag(cell, at)
         name = cell[at : at + size].decode(errors="replace")
         size, at = read_zigzag(cell, at + size)
-        found.append((name, None if size < 0 else cell[at : at + size]))
+        headers.append((name, None if size < 0 else cell[at : at + size]))
         at += max(size, 0)
-    return found
+    return headers
 
 
 def headers_column(cells: Sequence[bytes | None]) -> pl.Series | None:
-    """None if no record has headers."""
+    """Return packed headers as a column, or None if no record has headers."""
     return pl.Series(cells, dtype=pl.Binary) if any(cells) else None
 
 
 def last_values(headers: pl.Series, name: str) -> pl.Series:
-    """The value of the last header called `name` in each cell."""
+    """Return the value of each record's last header called `name`."""
     if headers.null_count() == len(headers):
         return headers
     cells = headers.to_list()

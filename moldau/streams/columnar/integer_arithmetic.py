@@ -16,7 +16,7 @@ from moldau.streams.dsl.values.expressions import Expr, FieldExpr, LiteralExpr, 
 
 _INT64_MAX = (1 << 63) - 1
 
-# Each operation, and a bound of its absolute values from those of its operands.
+# For each operator: the operation, and a function that bounds the result's magnitude given the operands' bounds.
 _OPERATIONS: dict[str, tuple[Callable[[Any, Any], Any], Callable[[int, int], int]]] = {
     "+": (operator.add, operator.add),
     "-": (operator.sub, operator.add),
@@ -27,13 +27,16 @@ _OPERATIONS: dict[str, tuple[Callable[[Any, Any], Any], Callable[[int, int], int
 
 
 def integer_column(name: str, expr: Expr, frame: pl.DataFrame) -> pl.Series | None:
-    """Return the result of `to_polars(expr)`, or None if polars has to compute it."""
+    """Evaluate an integer expression with NumPy. Return None if it is unsupported or might overflow."""
     result = _bounded(expr, frame) if frame.height else None
     return pl.Series(name, result[0]) if result is not None and isinstance(result[0], np.ndarray) else None
 
 
 def _bounded(expr: Expr, frame: pl.DataFrame) -> tuple[Any, int] | None:
-    """Return an array or a constant, and a bound of its absolute values."""
+    """Evaluate an integer expression, and return its values with an upper bound on their magnitude.
+
+    Return None if the expression is unsupported, might overflow, or divides by zero.
+    """
     if isinstance(expr, LiteralExpr) and type(expr.value) is int:
         return expr.value, abs(expr.value)
     if isinstance(expr, FieldExpr) and (column := frame[expr.name]).dtype == pl.Int64 and not column.null_count():

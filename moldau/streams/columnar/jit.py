@@ -1,18 +1,6 @@
-"""With the extra `streams-fast`, steps that use only expressions create no Python object for each value.
+"""Provides the decorators that compile kernels with Numba, and low-level intrinsics that Numba lacks.
 
-This needs a Struct without a tag, constraints or `__post_init__`. In JSON, its fields must be `int`, `float`, `str`,
-`bool`, `datetime` or `Any`, each optional or not. A datetime that passes through to an output still needs objects.
-
-Avro is decoded into columns too. If a function or `to` needs whole values, the fields must be numbers, booleans,
-strings, bytes or datetimes. Other values are decoded one by one.
-
-The first run after an installation compiles the decoders, which takes several seconds and additional memory.
-
-Implementation:
-
-The decorator that compiles a kernel with Numba, and what kernels need that Numba lacks.
-
-The intrinsics take contiguous arrays of bytes, and check no bounds.
+The intrinsics take contiguous byte arrays, and do not check bounds.
 """
 
 from __future__ import annotations
@@ -34,12 +22,15 @@ _VECTOR = ir.VectorType(ir.IntType(8), BLOCK)
 
 
 def kernel(function: _Function) -> _Function:
-    """The compiled code is cached if a directory is writable. Otherwise each process compiles it again."""
+    """Compile a function with Numba. The compiled code is cached on disk if a directory is writable."""
     return _compiled(function)
 
 
 def scanner(function: _Function) -> _Function:
-    """A kernel that allocates and returns no array. It counts no references, which would cost more than its work."""
+    """Compile an inlined kernel without reference counting, which would cost more than the kernel's work.
+
+    The function must not allocate or return arrays.
+    """
     return _compiled(function, _nrt=False, forceinline=True)
 
 
@@ -51,21 +42,23 @@ def _compiled(function: _Function, **options: Any) -> _Function:
 
 
 def _address(context: Any, builder: Any, kind: Any, array: Any, at: Any) -> Any:
+    """Emit the LLVM code for a pointer to `array[at]`."""
     return builder.gep(context.make_array(kind)(context, builder, array).data, [at])
 
 
 def _block(context: Any, builder: Any, kind: Any, array: Any, at: Any) -> Any:
+    """Emit the LLVM code that loads BLOCK bytes from `array[at]` as a vector."""
     return builder.load(builder.bitcast(_address(context, builder, kind, array, at), _VECTOR.as_pointer()), align=1)
 
 
 def _bits(builder: Any, flags: Any) -> Any:
-    """The result of a comparison of blocks as a number, in which the lowest bit stands for the first byte."""
+    """Emit the LLVM code that turns a vector comparison into a bit mask, with the first byte as the lowest bit."""
     bits = builder.bitcast(flags, ir.IntType(BLOCK))
     return builder.zext(bits if sys.byteorder == "little" else builder.bitreverse(bits), ir.IntType(64))
 
 
 def _byte_at(_typing: Any, data: Any, _at: Any) -> Any:
-    """`data[at]` as a signed number, without the test for a negative index."""
+    """Define the intrinsic that reads `data[at]` as an int64, without the test for a negative index."""
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         return builder.zext(builder.load(_address(context, builder, data, *arguments)), ir.IntType(64))
@@ -74,7 +67,7 @@ def _byte_at(_typing: Any, data: Any, _at: Any) -> Any:
 
 
 def _word_at(_typing: Any, data: Any, _at: Any) -> Any:
-    """The eight bytes from a position on, as a little-endian number."""
+    """Define the intrinsic that reads eight bytes at a position as a little-endian number."""
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         start = _address(context, builder, data, *arguments)
@@ -85,7 +78,10 @@ def _word_at(_typing: Any, data: Any, _at: Any) -> Any:
 
 
 def _special_bytes(_typing: Any, data: Any, _at: Any) -> Any:
-    """A bit for each of BLOCK bytes that is a quote, a backslash, a control character or not ASCII."""
+    """Define the intrinsic that returns a bit mask of the special bytes among the next BLOCK bytes.
+
+    Special bytes are quotes, backslashes, control characters and non-ASCII bytes.
+    """
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         block = _block(context, builder, data, *arguments)
@@ -99,7 +95,7 @@ def _special_bytes(_typing: Any, data: Any, _at: Any) -> Any:
 
 
 def _different_bytes(_typing: Any, data: Any, _at: Any, _other: Any) -> Any:
-    """A bit for each of BLOCK bytes that differs between two positions."""
+    """Define the intrinsic that compares BLOCK bytes at two positions, and returns a mask of the differences."""
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         blocks = (_block(context, builder, data, arguments[0], at) for at in arguments[1:])
@@ -109,7 +105,7 @@ def _different_bytes(_typing: Any, data: Any, _at: Any, _other: Any) -> Any:
 
 
 def _copy_bytes(_typing: Any, source: Any, _at: Any, target: Any, _to: Any, _count: Any) -> Any:
-    """`target[to : to + count] = source[at : at + count]`."""
+    """Define the intrinsic for `target[to : to + count] = source[at : at + count]`."""
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         origin = _address(context, builder, source, *arguments[:2])
@@ -122,7 +118,7 @@ def _copy_bytes(_typing: Any, source: Any, _at: Any, target: Any, _to: Any, _cou
 
 
 def _prefetch(_typing: Any, data: Any, _at: Any) -> Any:
-    """Ask the processor to load a cache line. It is only a hint, so the position may be outside the array."""
+    """Define the intrinsic that prefetches a cache line. The position may be outside the array."""
 
     def generate(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         address, option = _address(context, builder, data, *arguments), ir.IntType(32)
@@ -135,7 +131,7 @@ def _prefetch(_typing: Any, data: Any, _at: Any) -> Any:
 
 
 def _rarely(_typing: Any, _condition: Any) -> Any:
-    """The condition. The compiler then keeps its registers for the other branch."""
+    """Define the intrinsic that returns a condition, and tells the compiler that it is usually false."""
 
     def generate(_context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         flag = ir.IntType(1)
@@ -146,7 +142,7 @@ def _rarely(_typing: Any, _condition: Any) -> Any:
 
 
 def _stack_numbers(_typing: Any, count: Any) -> Any:
-    """A pointer to a constant number of uninitialized integers, which is valid until the kernel returns."""
+    """Define the intrinsic that allocates `count` uninitialized integers on the kernel's stack."""
 
     def generate(_context: Any, builder: Any, _signature: Any, _arguments: Any) -> Any:
         return cgutils.alloca_once(builder, ir.IntType(64), count.literal_value)  # type: ignore[no-untyped-call]

@@ -1,4 +1,4 @@
-"""Writes JSON from columns, without a Python object per value, wherever that gives the bytes that msgspec would."""
+"""Encodes JSON directly from columns, in the cases where the output is identical to msgspec's."""
 
 from __future__ import annotations
 
@@ -14,14 +14,15 @@ _EXPONENT_FROM = 1e15  # polars writes 1e+16, msgspec 1e16
 
 
 def json_values(batch: ColumnBatch) -> list[bytes] | None:
-    """The JSON of each value; None if they have to be encoded as objects."""
+    """Encode each value as JSON from the batch's columns. Return None if the objects must be encoded instead."""
     if batch.has_rows or len(batch) < _ROWS_MIN or not batch.value.json_names:
         return None
     schema = batch.frame.schema
     if any(schema.get(name) != DTYPES[kind] for name, kind in batch.value.schema.items()):
         return None
     columns = [batch.frame[name] for name in batch.value.schema]
-    if not all((each.abs() < _EXPONENT_FROM).all() for each in columns if each.dtype == pl.Float64):  # NaN too
+    # NaN also fails this test.
+    if not all((column.abs() < _EXPONENT_FROM).all() for column in columns if column.dtype == pl.Float64):
         return None
     lines = io.BytesIO()
     pl.DataFrame(dict(zip(batch.value.json_names, columns, strict=True))).write_ndjson(lines)

@@ -31,8 +31,8 @@ from moldau.streams.columnar.jit import (
 TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, ANYTHING = 1, 2, 3, 4, 5, 6, 7
 # Flags among the bits of the nullable fields.
 CHECKS_CASE = 1 << 61  # a name that differs from a field's only in case is not accepted
-# No name other than those of the fields is accepted. They are given with their escapes, and may be any number: the bits
-# of `required` and `nullable` stand for columns then.
+# Rejects names that are not fields. In this mode, field names are given in escaped form, and their number is unlimited,
+# because the bits of `required` and `nullable` stand for columns.
 IS_CLOSED = 1 << 62
 
 _MAX_DIGITS = 19
@@ -50,8 +50,8 @@ _HIGH_BITS, _ZEROS, _TENS = (np.uint64(0x0101_0101_0101_0101 * octet) for octet 
 _POWERS = 10 ** np.arange(9)
 _PATTERN_BYTES = 16
 _AHEAD_BYTES = 2048  # how early data is prefetched
-# The layout has an entry for each of the first members of an object, as it last was. A member's prefix is the text
-# between the value before it and its own, such as `, "price": `.
+# The layout remembers how the first members of an object were last written. A member's prefix is the text between the
+# previous value and its own value, such as `, "price": `.
 _PREFIX_AT, _PREFIX_SIZE, _FIELD, _KIND, _BIT, _COLUMN, _ENTRY = range(7)
 _LAYOUT_SIZE = 128 * _ENTRY
 _TRUE = np.frombuffer(b"true", np.uint8)
@@ -61,7 +61,7 @@ _NULL = np.frombuffer(b"null", np.uint8)
 
 @scanner
 def _hex(data: Any, at: int) -> int:
-    """The number of the escape `uXXXX` at `at`, or -1."""
+    """Parse the escape `uXXXX` at `at`, and return its number, or -1 if it is invalid."""
     if byte_at(data, at) != _LOWER_U:
         return -1
     number = 0
@@ -78,7 +78,7 @@ def _hex(data: Any, at: int) -> int:
 
 @scanner
 def _escape(data: Any, at: int) -> Any:
-    """(code point, next position) of the escape whose backslash is at `at`; the position is -1 if it is invalid."""
+    """Parse the JSON escape at `at`. Return its code point and the next position, which is -1 if it is invalid."""
     if _ESCAPED[byte_at(data, at + 1)]:
         return np.int64(_ESCAPED[byte_at(data, at + 1)]), at + 2
     code = _hex(data, at + 1)
@@ -90,12 +90,12 @@ def _escape(data: Any, at: int) -> Any:
 
 @scanner
 def _character_size(data: Any, at: int) -> int:
-    """The size of a UTF-8 sequence of several bytes; 0 if it is invalid."""
+    """Return the length of the multi-byte UTF-8 sequence at `at`, or 0 if it is invalid."""
     lead = byte_at(data, at)
     if not 0xC2 <= lead <= 0xF4:
         return 0
     size = 2 + (lead >= 0xE0) + (lead >= 0xF0)
-    low = 0xA0 if lead == 0xE0 else 0x90 if lead == 0xF0 else 0x80  # no longer form than necessary
+    low = 0xA0 if lead == 0xE0 else 0x90 if lead == 0xF0 else 0x80  # rejects overlong forms
     high = 0x9F if lead == 0xED else 0x8F if lead == 0xF4 else 0xBF  # no surrogate, nothing after U+10FFFF
     for index in range(1, size):
         if not low <= byte_at(data, at + index) <= high:
@@ -106,12 +106,12 @@ def _character_size(data: Any, at: int) -> int:
 
 @scanner
 def _plain_end(data: Any, at: int) -> int:
-    """The position of the next quote, backslash, control character or invalid UTF-8."""
+    """Return the position of the next quote, backslash, control character or invalid UTF-8."""
     while True:
         while at + BLOCK <= len(data):
-            found = special_bytes(data, at)
-            if found:
-                at += np.int64(trailing_zeros(found))  # type: ignore[assignment, call-arg]
+            special = special_bytes(data, at)
+            if special:
+                at += np.int64(trailing_zeros(special))  # type: ignore[assignment, call-arg]
                 break
             at += BLOCK
         octet = byte_at(data, at)
@@ -127,7 +127,7 @@ def _plain_end(data: Any, at: int) -> int:
 
 @scanner
 def _text_end(data: Any, at: int) -> int:
-    """The end of the string that continues at `at`; -1 if it is invalid."""
+    """Return the position of the closing quote of the string that contains `at`, or -1 if it is invalid."""
     while at >= 0:
         at = _plain_end(data, at)
         if byte_at(data, at) != _BACKSLASH:
@@ -138,7 +138,7 @@ def _text_end(data: Any, at: int) -> int:
 
 @scanner
 def _after(data: Any, at: int, word: Any) -> int:
-    """The position after `word`; -1 if the data does not match it."""
+    """Return the position after `word`, or -1 if the data at `at` does not match it."""
     for octet in word:
         if byte_at(data, at) != octet:
             return -1
@@ -148,19 +148,19 @@ def _after(data: Any, at: int, word: Any) -> int:
 
 @scanner
 def _digit_count(word: Any) -> Any:
-    """With how many digits eight bytes begin."""
+    """Return the number of leading ASCII digits in an eight-byte word."""
     digits = word ^ _ZEROS
-    others = ((digits + _TENS) | digits) & _HIGH_BITS  # a carry can only mark later bytes too
+    others = ((digits + _TENS) | digits) & _HIGH_BITS  # a carry affects only bytes after the first non-digit
     return np.int64(trailing_zeros(others)) >> 3  # type: ignore[call-arg]
 
 
 @scanner
 def _digits_value(word: Any, count: int) -> Any:
-    """The number that the first `count` of eight bytes spell."""
+    """Parse the first `count` bytes of an eight-byte word as a decimal number."""
     if not count:
         return 0
     digits = (word ^ _ZEROS) << np.uint64(64 - 8 * count)
-    # Each step joins neighbours: to numbers of two, four and eight digits.
+    # Each step combines neighbours, giving numbers of two, four and then eight digits.
     digits = digits * np.uint64(10 << 8 | 1) >> np.uint64(8) & np.uint64(0x00FF_00FF_00FF_00FF)
     digits = digits * np.uint64(100 << 16 | 1) >> np.uint64(16) & np.uint64(0x0000_FFFF_0000_FFFF)
     return np.int64(digits * np.uint64(10_000 << 32 | 1) >> np.uint64(32))
@@ -168,7 +168,10 @@ def _digits_value(word: Any, count: int) -> Any:
 
 @scanner
 def _number(data: Any, at: int) -> Any:
-    """(kind, value, next position) of a number; the position is -1 where there is none, or it may be out of range."""
+    """Parse a JSON number, and return its kind, its value if it is an integer, and the next position.
+
+    The position is -1 if the number is invalid or may be out of range.
+    """
     negative = byte_at(data, at) == _MINUS
     at += negative
     begin, value = at, np.int64(0)
@@ -205,7 +208,7 @@ def _number(data: Any, at: int) -> Any:
 
 @scanner
 def _literal(data: Any, at: int) -> Any:
-    """As `_number`, for true, false and null."""
+    """Parse true, false or null. Return the kind, the value and the next position, which is -1 on a mismatch."""
     if byte_at(data, at) == _TRUE[0]:
         return LITERAL, 1, _after(data, at, _TRUE)
     if byte_at(data, at) == _FALSE[0]:
@@ -215,7 +218,7 @@ def _literal(data: Any, at: int) -> Any:
 
 @scanner
 def _nested_end(data: Any, at: int) -> int:
-    """The position after the object or array at `at`; -1 if it may be invalid."""
+    """Return the position after the JSON object or array at `at`, or -1 if it may be invalid."""
     objects, depth = 0, 0
     while True:
         if depth and objects & 1:
@@ -249,7 +252,7 @@ def _nested_end(data: Any, at: int) -> int:
 
 @scanner
 def _digits(data: Any, at: int, count: int) -> int:
-    """The number that has `count` digits, or -1."""
+    """Parse exactly `count` decimal digits. Return -1 if any byte is not a digit."""
     number = 0
     for index in range(at, at + count):
         if not _ZERO <= byte_at(data, index) <= _NINE:
@@ -260,7 +263,10 @@ def _digits(data: Any, at: int, count: int) -> int:
 
 @scanner
 def _instant(data: Any, at: int, end: int) -> Any:
-    """(is valid, microseconds since 1970) of RFC 3339 text with a time zone and up to six decimal places."""
+    """Parse an RFC 3339 timestamp, and return whether it is valid and its microseconds since 1970.
+
+    The text must have a time zone and at most six decimal places.
+    """
     if (
         end - at < 20
         or byte_at(data, at + 4) != _MINUS
@@ -303,7 +309,10 @@ def _instant(data: Any, at: int, end: int) -> Any:
 
 @scanner
 def instants(data: Any, numbers: Any, ends: Any, present: Any) -> bool:
-    """Turn a column of strings into microseconds. It is separate, because few programs need to compile it."""
+    """Parse timestamp strings, replacing their start positions in `numbers` by microseconds since 1970.
+
+    Return whether all are valid. This kernel is separate from `project`, because few programs need to compile it.
+    """
     for record in range(len(numbers)):
         if present[record]:
             is_valid, numbers[record] = _instant(data, numbers[record], ends[record])
@@ -313,11 +322,14 @@ def instants(data: Any, numbers: Any, ends: Any, present: Any) -> bool:
 
 
 def name_patterns(names: Sequence[bytes]) -> Any:
-    """For each field, `"name":` as two words and their masks. One that is too long, or needs escapes, never matches."""
+    """Encode `"name":` for each field as two 64-bit words and two masks, for fast comparison.
+
+    A name that is too long or needs escapes gets a pattern that never matches.
+    """
     rows = []
     for name in names:
         text = b'"%s":' % name
-        fits = len(text) <= _PATTERN_BYTES and not any(each in b'"\\' or each < _SPACE for each in name)
+        fits = len(text) <= _PATTERN_BYTES and not any(octet in b'"\\' or octet < _SPACE for octet in name)
         mask = b"\xff" * len(text) if fits else b""
         rows.append((text if fits else b"?").ljust(_PATTERN_BYTES, b"\0") + mask.ljust(_PATTERN_BYTES, b"\0"))
     return np.frombuffer(b"".join(rows), "<u8").astype(np.uint64).reshape(-1, 4)
@@ -325,7 +337,7 @@ def name_patterns(names: Sequence[bytes]) -> Any:
 
 @scanner
 def _field(data: Any, begin: int, end: int, names: Any, name_ends: Any, ignored: Any) -> int:
-    """The field with the name from `begin` to `end`, or -1. The `ignored` bits of each byte may differ."""
+    """Return the index of the field named `data[begin:end]`, or -1. The `ignored` bits of each byte may differ."""
     for field in range(len(name_ends) - 1):
         first, index = name_ends[field], 0
         if name_ends[field + 1] - first == end - begin:
@@ -338,7 +350,10 @@ def _field(data: Any, begin: int, end: int, names: Any, name_ends: Any, ignored:
 
 @scanner
 def _name(data: Any, at: int, expected: Any, names: Any, name_ends: Any, patterns: Any, flags: int) -> Any:
-    """(field or -1, position of the value) of the member at `at`; the position is -1 if its name is not accepted."""
+    """Parse the member name at `at`, trying the `expected` field first.
+
+    Return the field's index, or -1 for an unknown name, and the position of the value, or -1 if the name is rejected.
+    """
     if (
         expected < np.uint64(len(patterns))
         and at + _PATTERN_BYTES <= len(data)
@@ -374,9 +389,10 @@ def _repeated_members(
     ends: Any,
     present: Any,
 ) -> Any:
-    """Read the members that are as in the layout and hold plain ASCII or a small natural number, which most do.
+    """Read consecutive object members on the fast path, and stop at the first that needs the general parser.
 
-    Returns the next position, the next entry, the fields seen, and whether the next member has its entry's prefix.
+    A member qualifies if it matches the layout and holds plain ASCII or a small non-negative integer. Return the next
+    position, the next layout entry, the mask of fields seen, and whether the next member's prefix matches.
     """
     last = len(data) - 3 * BLOCK  # leaves room for a prefix, a quote and a block
     while entry < known and not rarely(at > last):
@@ -444,7 +460,10 @@ def project(
     ends: Any,  # where that text ends
     present: Any,  # given as all false
 ) -> int:
-    """Fill the columns. Returns a bit for each that has escapes; -1 if a record may be invalid or has a field twice."""
+    """Parse JSON objects, and write the wanted fields into the column arrays.
+
+    Return a bit mask of the columns that contain escapes, or -1 if a record may be invalid or repeats a field.
+    """
     escaped, layout, known = 0, stack_numbers(_LAYOUT_SIZE), np.int64(0)
     for record in range(len(begins)):
         at, entry, seen, field = begins[record], np.int64(0), np.int64(0), np.int64(-1)
@@ -511,7 +530,7 @@ def project(
 
 @scanner
 def gather(data: Any, begins: Any, ends: Any, texts: Any, text_ends: Any) -> None:
-    """Copy the strings of a column into one contiguous buffer, without their escapes."""
+    """Copy the strings of a column into one contiguous buffer, and resolve their escapes."""
     to = 0
     for record in range(len(begins)):
         at, end = begins[record], ends[record]

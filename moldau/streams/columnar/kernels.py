@@ -19,7 +19,7 @@ _LINES_AT_ONCE = 16
 
 @scanner
 def _varint(data: Any, at: int, end: int) -> Any:
-    """(value, next position); the position is -1 where the data ends early or the number is too long."""
+    """Read a zigzag varint, and return it with the next position. The position is -1 if the varint is invalid."""
     if not rarely(at + 2 > end):  # most have one byte or two
         short = byte_at(data, at)
         if short < 0x80:
@@ -40,11 +40,12 @@ def _varint(data: Any, at: int, end: int) -> Any:
 
 @scanner
 def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: Any, offsets: Any) -> int:
-    """Fill the columns. Returns the index of the first corrupt batch, or -1.
+    """Parse Kafka records into the output arrays. Return the index of the first corrupt batch, or -1.
 
-    `batches` has a row for each: the end of its records in `data`, their count, the base offset, the base timestamp,
-    and 1 if the timestamps' deltas apply. `begins` and `sizes` get a row each for keys, values and headers. The size of
-    null is -1, as is that of no headers. A line feed replaces their count then, directly after the value.
+    `batches` has one row per batch: the end of its records in `data`, their count, the base offset, the base timestamp,
+    and 1 if timestamp deltas apply. `begins` and `sizes` have three rows: keys, values and headers. The size is -1 for
+    null or for no headers. In a record without headers, the header count is overwritten with a line feed, which then
+    terminates the value.
     """
     at, record, loaded = 0, np.uint64(0), 0
     for batch in range(len(batches)):
@@ -55,7 +56,8 @@ def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: A
             if at < 0 or size < 1 or size > end - at:
                 return batch
             stop = at + size
-            # Each size says where the next one is, so every record would wait for a cache miss.
+            # Without prefetching, every record would wait for a cache miss, because its position depends on the
+            # previous size.
             while loaded < stop + _AHEAD_BYTES:
                 for line in range(_LINES_AT_ONCE):
                     prefetch(data, loaded + line * CACHE_LINE)
@@ -85,7 +87,7 @@ def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: A
 
 @scanner
 def concatenate(data: Any, begins: Any, sizes: Any, target: Any, ends: Any) -> None:
-    """Copy pieces of `data`. `ends` gets 0, and then the position after each."""
+    """Copy slices of `data` one after another into `target`. Fill `ends` with 0 and the end of each slice."""
     to = ends[0] = 0
     for piece in range(len(begins)):
         later = min(piece + _AHEAD_PIECES, len(begins) - 1)
@@ -107,9 +109,9 @@ def count_lines(data: Any) -> int:
 
 @scanner
 def number_rows(keys: Any, multiplier: Any, bits: int, slots: Any, firsts: Any, numbers: Any) -> int:
-    """Fill the arrays of `Groups`, and return the count of groups.
+    """Group rows with a hash table. Fill `firsts` and `numbers` as in `Groups`, and return the number of groups.
 
-    `keys` has a row for each column. `slots` is an empty hash table of `bits` bits, with more slots than rows.
+    `keys` has one row per key column. `slots` is a zeroed table of size `2**bits`, larger than the number of rows.
     """
     count = 0
     for row in range(keys.shape[1]):

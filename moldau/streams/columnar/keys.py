@@ -1,6 +1,6 @@
-r"""Group keys and their partitions for whole columns, with the results of `key_of` and `partition_of`.
+r"""Computes group keys and their partitions for whole columns. The results match `key_of` and `partition_of`.
 
-Where null is a group, a key of several fields has JSON's null. A key of one field is `\N` for null, as in PostgreSQL's
+If null forms a group, a key of several fields has JSON's null. A key of one field is `\N` for null, as in PostgreSQL's
 text format, and a value that consists of backslashes and a final `N` gets one more backslash.
 """
 
@@ -30,23 +30,24 @@ _KEYS_MIN = 64  # fewer keys of one length are hashed faster one by one
 
 
 def group_key(values: Sequence[Any], *, nulls: bool) -> bytes:
-    """Return the key of one group. `nulls`: whether null is a group."""
+    """Return the record key of one group. `nulls` says whether null values form a group."""
     if not nulls or len(values) > 1:
         return key_of(values)
     return NULL_GROUP if values[0] is None else _escaped(key_of(values))
 
 
 def plain_key(key: bytes) -> bytes | None:
-    """Return what `key_of` writes for the one field of a key that may be null, or None for null."""
+    """Undo the escaping of a nullable single-field key. Return None for the key of the null group."""
     return None if key == NULL_GROUP else key[1:] if _LIKE_NULL.fullmatch(key) else key
 
 
 def _escaped(key: bytes) -> bytes:
+    """Prefix a backslash to a key that could be mistaken for the key of the null group."""
     return b"\\" + key if _LIKE_NULL.fullmatch(key) else key
 
 
 def group_keys(groups: pl.DataFrame, *, nulls: bool = False) -> pl.Series:
-    """Return the key of each row. Without `nulls`, it is null if one of the row's values is."""
+    """Return the record key of each row. Without `nulls`, a row that contains a null gets a null key."""
     keys = _keys_without_nulls(groups)
     if not nulls:
         return keys
@@ -61,6 +62,7 @@ def group_keys(groups: pl.DataFrame, *, nulls: bool = False) -> pl.Series:
 
 
 def _keys_without_nulls(groups: pl.DataFrame) -> pl.Series:
+    """Return the record key of each row, or null for a row that contains a null."""
     if groups.width == 1 and groups.dtypes[0] in (pl.String, pl.Binary):
         return groups.to_series().cast(pl.Binary)
     if groups.dtypes == [pl.Int64]:
@@ -74,7 +76,7 @@ def _keys_without_nulls(groups: pl.DataFrame) -> pl.Series:
 
 
 def integer_keys(column: pl.Series) -> pl.Series:
-    """Return the keys of an Int64 column. Formatting a number costs more than looking up the key of a repeated one."""
+    """Format an Int64 column as record keys. Values that repeat often are formatted only once."""
     if len(column) >= _LOOKUP_ROWS and not column.null_count():
         values = column.to_numpy()
         least, distinct = int(values.min()), None
@@ -89,14 +91,14 @@ def integer_keys(column: pl.Series) -> pl.Series:
 
 
 def canonical_column(column: pl.Series) -> pl.Series:
-    """With one representation of equal values: 0.0 for -0.0, and a single NaN. The other types have only one."""
+    """Normalize the floats in a column, so that -0.0 becomes 0.0 and all NaNs are identical."""
     if not _has_floats(column.dtype):
         return column
     return column.alias("value").to_frame().select(canonical(pl.nth(0), column.dtype)).to_series().alias(column.name)
 
 
 def canonical(values: pl.Expr, dtype: Any) -> pl.Expr:
-    """`canonical_column` for an expression of the type `dtype`."""
+    """Return an expression that turns -0.0 into 0.0 and unifies NaNs, also inside lists and structs."""
     if not _has_floats(dtype):
         return values
     if isinstance(dtype, pl.List):
@@ -118,10 +120,10 @@ def _needs_no_escapes(column: pl.Series) -> bool:
 
 
 def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
-    """The partition of each key. None of them is null."""
-    found = np.zeros(len(keys), np.int64)
+    """Return the partition of each key, using Kafka's murmur2 hash. No key may be null."""
+    result = np.zeros(len(keys), np.int64)
     if partitions == 1 or not len(keys):
-        return found
+        return result
     array = keys.rechunk().alias("keys").to_arrow(compat_level=pl.CompatLevel.oldest())  # Arrow takes no NUL in a name
     _, offsets, content = array.buffers()
     ends = np.frombuffer(offsets, np.int64)[array.offset : array.offset + len(keys) + 1]
@@ -130,16 +132,19 @@ def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
     for size in np.unique(sizes).tolist():
         places = np.flatnonzero(sizes == size)
         if len(places) < _KEYS_MIN:
-            found[places] = [partition_of(key, partitions) for key in keys[places]]
+            result[places] = [partition_of(key, partitions) for key in keys[places]]
         else:
             padded = np.zeros((len(places), size // 4 * 4 + 4), np.uint8)
             padded[:, :size] = data[ends[places, None] + np.arange(size)]
-            found[places] = (_murmur2(padded.view("<u4"), size) & np.uint32(0x7FFF_FFFF)) % partitions
-    return found
+            result[places] = (_murmur2(padded.view("<u4"), size) & np.uint32(0x7FFF_FFFF)) % partitions
+    return result
 
 
 def _murmur2(words: npt.NDArray[np.uint32], size: int) -> npt.NDArray[np.uint32]:
-    """A row per key of `size` bytes. Its last word has the bytes after the whole ones."""
+    """Return the murmur2 hashes of keys that are all `size` bytes long.
+
+    `words` has one row per key. The last word of a row holds the remaining `size % 4` bytes, padded with zeros.
+    """
     hashed: npt.NDArray[Any] = np.full(len(words), _SEED ^ np.uint32(size))
     for index in range(size // 4):
         block = words[:, index] * _M

@@ -18,23 +18,27 @@ from moldau.streams.dsl.values.value_classes import is_model, restored_model
 
 
 def read_external(cls: Any, value: Any) -> Any:
+    """Build a `cls` from a JSON value of a user's topic, applying pydantic's validators and aliases."""
     return _adapter(cls).validate_json(msgspec.json.encode(value))
 
 
 def write_external(value: Any) -> Any:
+    """Convert a value to JSON types for a user's topic, applying pydantic's serializers and aliases."""
     return _adapter(value.__class__).dump_python(value, mode="json", by_alias=True)
 
 
 def read_typed(cls: Any, value: Any) -> Any:
-    """As `read_external`, for the formats that have bytes and times of their own."""
+    """Validate a value with pydantic, for formats that have native bytes and time types."""
     return _adapter(cls).validate_python(value)
 
 
 def write_typed(value: Any) -> Any:
+    """Convert a model to a dict, for formats that have native bytes and time types."""
     return value.model_dump(by_alias=True) if is_model(type(value)) else write_external(value)
 
 
 def read_internal(cls: Any, value: Any) -> Any:
+    """Restore a value from an internal topic or from state, without running a model's validators again."""
     if isinstance(cls, ModelUnion) and isinstance(value, dict):
         cls = cls.union.classes.get(value.get(cls.union.tag), cls)
     if not is_model(cls) or not isinstance(value, dict):
@@ -43,17 +47,19 @@ def read_internal(cls: Any, value: Any) -> Any:
     if missing := [name for name, field in fields.items() if field.is_required() and name not in value]:
         raise ValueError(f"{cls.__name__} needs the field {missing[0]}")
     return restored_model(
-        cls, {name: _field(fields[name].annotation, each) if name in fields else each for name, each in value.items()}
+        cls, {name: _field(fields[name].annotation, item) if name in fields else item for name, item in value.items()}
     )
 
 
 def write_internal(value: Any) -> Any:
+    """Convert a value for an internal topic or for state, without a model's serializers and aliases."""
     if is_model(type(value)):
         return {**{name: getattr(value, name) for name in type(value).model_fields}, **(value.model_extra or {})}
     return value.get_secret_value() if hasattr(value, "get_secret_value") else write_external(value)
 
 
 def _field(annotation: Any, value: Any) -> Any:
+    """Convert a stored JSON value to the annotated type of a model's field."""
     is_strict = value not in ("NaN", "Infinity", "-Infinity")
     try:
         return msgspec.convert(value, described(annotation), strict=is_strict, dec_hook=read_internal)
@@ -63,6 +69,7 @@ def _field(annotation: Any, value: Any) -> Any:
 
 @cache
 def _adapter(cls: Any) -> Any:
+    """Return pydantic's TypeAdapter for a type. Raise TypeError if pydantic is not loaded or rejects the type."""
     pydantic = sys.modules.get("pydantic")
     if pydantic is not None:
         if isinstance(cls, ModelUnion):

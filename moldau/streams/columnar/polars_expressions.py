@@ -77,7 +77,7 @@ _NUMBERS = ("int", "float", "decimal")
 
 
 def to_polars(expr: Expr, schema: FieldTypes) -> pl.Expr:
-    """Raises as `type_of`."""
+    """Type-check an expression against `schema`, and compile it to a polars expression."""
     compiled, kind = _compiled(expr, schema, None), type_of(expr, schema)
     if isinstance(expr, LiteralExpr) or not _has_times(kind):
         return compiled
@@ -91,7 +91,10 @@ def _has_times(kind: FieldType) -> bool:
 
 
 def checked_times(cells: pl.Series, expr: Expr | str) -> pl.Series:
-    """Raises OverflowError now, while the record is known. Such a cell would fail when it becomes a Python value."""
+    """Return the column, or raise OverflowError if it has a date or time outside Python's range.
+
+    The value would otherwise fail later, when the record that it came from is no longer known.
+    """
     if cells.dtype == pl.List:
         checked_times(cells.explode(), expr)
     elif cells.dtype == pl.Struct:
@@ -106,20 +109,24 @@ def checked_times(cells: pl.Series, expr: Expr | str) -> pl.Series:
 
 
 def checked_sum(of: pl.Expr, kind: FieldType) -> pl.Expr:
-    """A sum that raises where polars would wrap around: a strict cast finds the overflow."""
+    """Return a sum expression that raises on overflow, where polars' own sum would wrap around."""
     if kind.family == "decimal":
         return of.sum() + of.cast(pl.Float64).sum().cast(DTYPES[kind]) * 0
     return of.cast(pl.Int128).sum().cast(pl.Int64) if kind is FieldType.INT else of.sum()
 
 
 def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
-    """`only`: the rows that need a result. Polars computes all branches of `when`, so the others must not fail."""
+    """Compile an expression and its operands to polars.
+
+    `only` selects the rows that need a result. Polars evaluates all branches of `when` for all rows, so the other rows
+    are set to null to keep them from failing.
+    """
     kind = type_of(expr, schema)
     if isinstance(expr, FieldExpr):
         column = pl.col(expr.name)
         return column if only is None else pl.when(only).then(column)
     if isinstance(expr, ColumnFunctionExpr):
-        return column_call(expr, [_compiled(each, schema, only) for each in expr.of], only)
+        return column_call(expr, [_compiled(operand, schema, only) for operand in expr.of], only)
     if isinstance(expr, LiteralExpr):
         if kind.has_column and kind.family in ("list", "struct"):
             return pl.lit(to_column("literal", kind, [expr.value])).first()
@@ -129,8 +136,10 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
     if name == "when":
         is_true = first.fill_null(False)
         branches = [
-            pl.lit(None) if is_null_literal(each) else _compiled(each, schema, rows if only is None else only & rows)
-            for each, rows in zip(expr.of[1:], (is_true, ~is_true), strict=True)
+            pl.lit(None)
+            if is_null_literal(branch)
+            else _compiled(branch, schema, rows if only is None else only & rows)
+            for branch, rows in zip(expr.of[1:], (is_true, ~is_true), strict=True)
         ]
         return pl.when(is_true).then(branches[0].cast(DTYPES[kind])).otherwise(branches[1].cast(DTYPES[kind]))
     if _may_overflow(expr) and only is not None and not isinstance(expr.of[0], FieldExpr):
@@ -140,22 +149,22 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
     constants = [argument(expr, index) for index in range(1, len(expr.of))]
     if name in _METHODS:
         return _METHODS[name](first, *constants)  # type: ignore[no-any-return]
-    given = type_of(expr.of[0], schema)
+    source = type_of(expr.of[0], schema)
     if name.startswith("dt."):
-        return _temporal(name.removeprefix("dt."), first, given, *constants)
+        return _temporal(name.removeprefix("dt."), first, source, *constants)
     if name == "is_in":
-        known = [each for each in constants[0] if each is not None]
-        if given.family in _NUMBERS and any(type(each) is not given.python for each in known):
-            return pl.any_horizontal(_compiled(expr.of[0] == each, schema, only) for each in known)
-        cells = [to_cell(type_of(LiteralExpr(each), schema), each) for each in known]
-        return first.is_in(pl.Series(cells, dtype=DTYPES[given]).implode())
+        known = [value for value in constants[0] if value is not None]
+        if source.family in _NUMBERS and any(type(value) is not source.python for value in known):
+            return pl.any_horizontal(_compiled(expr.of[0] == value, schema, only) for value in known)
+        cells = [to_cell(type_of(LiteralExpr(value), schema), value) for value in known]
+        return first.is_in(pl.Series(cells, dtype=DTYPES[source]).implode())
     if name == "list.contains":
-        assert given.item is not None
-        return first.list.contains(_compiled(expr.of[1], schema, None).cast(DTYPES[given.item]))
+        assert source.item is not None
+        return first.list.contains(_compiled(expr.of[1], schema, None).cast(DTYPES[source.item]))
     if name == "list.sum":
         return first.list.eval(checked_sum(pl.element(), kind)).list.first()
     if name == "cast":
-        return _cast(first, given, kind)
+        return _cast(first, source, kind)
     if kind is FieldType.INT:
         return first.cast(pl.Int128).abs().cast(pl.Int64) if name == "abs" else first
     return first.abs() if name == "abs" else first.round(constants[0], mode="half_to_even").cast(DTYPES[kind])
@@ -169,27 +178,30 @@ def _may_overflow(expr: OperationExpr) -> bool:
 
 
 def _binary(expr: OperationExpr, kind: FieldType, operands: list[pl.Expr], schema: FieldTypes) -> pl.Expr:
+    """Apply a binary operator to compiled operands, without silent overflow or rounding."""
     name = expr.name
     if kind is FieldType.INT and _may_overflow(expr):
-        return _BINARY[name](*(each.cast(pl.Int128) for each in operands)).cast(pl.Int64)  # type: ignore[no-any-return]
+        return _BINARY[name](*(side.cast(pl.Int128) for side in operands)).cast(pl.Int64)  # type: ignore[no-any-return]
     if kind is FieldType.DATETIME and name in ARITHMETIC:
         micros = argument(expr, 1) // timedelta(microseconds=1)
         return _datetime(_BINARY[name](operands[0].dt.epoch("us"), pl.lit(micros, pl.Int64)))
     common = common_type(expr, expr.of, schema) if name in COMPARISONS else kind
     if common.family == "decimal":  # in the scale of the result, polars does not have to round
-        operands = [each.cast(DTYPES[common]) for each in operands]
+        operands = [operand.cast(DTYPES[common]) for operand in operands]
     return _BINARY[name](*operands)  # type: ignore[no-any-return]
 
 
 def _temporal(part: str, time: pl.Expr, kind: FieldType, zone: str, *arguments: Any) -> pl.Expr:
+    """Apply the polars `dt` method named `part` to dates or times, in the time zone `zone`."""
     local = time if kind is FieldType.DATE or zone == "UTC" else time.dt.convert_time_zone(zone)
-    found: pl.Expr = getattr(local.dt, part)(*arguments)
+    result: pl.Expr = getattr(local.dt, part)(*arguments)
     if part == "truncate":
-        return found.dt.convert_time_zone("UTC")
-    return found if part in ("date", "strftime") else found.cast(pl.Int64)
+        return result.dt.convert_time_zone("UTC")
+    return result if part in ("date", "strftime") else result.cast(pl.Int64)
 
 
 def _cast(value: pl.Expr, given: FieldType, kind: FieldType) -> pl.Expr:
+    """Return an expression that converts `value` from the type `given` to the type `kind`."""
     source, target = given.family, kind.family
     if source == target:
         return value
@@ -208,9 +220,10 @@ def _cast(value: pl.Expr, given: FieldType, kind: FieldType) -> pl.Expr:
 
 
 def _converted(cells: pl.Series, given: FieldType, kind: FieldType) -> pl.Series:
+    """Cast a column value by value in Python, for the conversions that polars does not do exactly."""
     values = given.from_cells(cells.to_list())
     if kind is FieldType.STR:
-        values = [each if each is None else _text(each) for each in values]
+        values = [value if value is None else _text(value) for value in values]
     return to_column(cells.name, kind, values, is_untyped=True)
 
 
@@ -219,7 +232,7 @@ def _text(value: Any) -> str:
 
 
 def _datetime(micros: pl.Expr) -> pl.Expr:
-    """Fails outside the years 1 to 9999, which Python cannot represent."""
+    """Convert microseconds since 1970 to datetimes. The expression fails outside Python's years 1 to 9999."""
     is_valid = micros.is_between(*_MICROS).fill_null(True)
     too_large = pl.lit(1 << 64, pl.Int128)
     return pl.when(is_valid).then(micros).otherwise(too_large).cast(pl.Int64).cast(DTYPES[FieldType.DATETIME])

@@ -1,6 +1,7 @@
-"""Projection pushdown: reads only the JSON fields that expressions use, if no step needs whole values.
+"""Decodes only the JSON fields that expressions use, if no step needs whole values (projection pushdown).
 
-The columns equal those from decoding whole values. Anything the kernels do not accept is left to the caller.
+The columns hold the same values as a full decode would give. If the kernels reject a batch, the caller decodes it in
+full.
 """
 
 from __future__ import annotations
@@ -30,9 +31,10 @@ _CLASSES = (int, str, float, bool, datetime, Any)
 
 
 class JsonProjection:
-    """`checks_case`: a value with a field's name in another case is left to the caller.
+    """Decodes selected fields of JSON objects into columns.
 
-    `as_text`: the float fields whose columns get the digits as they were written.
+    With `checks_case`, a batch is rejected if a name differs from a field's name only in case. The float fields in
+    `as_text` are returned as strings, with their original digits.
     """
 
     def __init__(
@@ -61,41 +63,50 @@ class JsonProjection:
             kernels.name_patterns(names),
             np.asarray([kinds[without_none(field.type)] for field in fields], np.int64),
             np.asarray([places.get(field.name, -1) for field in fields], np.int64),
-            sum(each << place for place, each in enumerate(required)),
+            sum(flag << place for place, flag in enumerate(required)),
             sum((without_none(field.type) != field.type) << place for place, field in enumerate(fields))
             | (kernels.CHECKS_CASE if checks_case else 0),
         )
         self._pause = self._paused = 0
 
     def read(self, values: ValueSpans) -> dict[str, pl.Series] | None:
-        """The needed fields of values that are not null. Returns None if a value may be invalid."""
+        """Return the needed fields as columns, or None if the caller has to decode the values in full.
+
+        The values must not be null.
+        """
         if self._paused:  # back off after failures: trying every batch would cost more than it saves
             self._paused -= 1
             return None
-        found = self._read(values)
-        self._pause = 0 if found is not None else min(2 * self._pause + 1, _LONGEST_PAUSE)
+        columns = self._read(values)
+        self._pause = 0 if columns is not None else min(2 * self._pause + 1, _LONGEST_PAUSE)
         self._paused = self._pause
-        return found
+        return columns
 
     def _read(self, values: ValueSpans) -> dict[str, pl.Series] | None:
+        """Run the kernel and build the columns. Return None if the kernel rejects a value."""
         shape, data = (self._width, len(values.sizes)), values.data
-        found = numbers, ends, present = np.empty(shape, np.int64), np.empty(shape, np.int64), np.zeros(shape, np.bool_)
-        escaped = self._kernels.project(*values, *self._schema, *found) if shape[1] else -1
+        arrays = numbers, ends, present = (
+            np.empty(shape, np.int64),
+            np.empty(shape, np.int64),
+            np.zeros(shape, np.bool_),
+        )
+        escaped = self._kernels.project(*values, *self._schema, *arrays) if shape[1] else -1
         if escaped < 0:
             return None
         if not present.all():  # the kernel writes nothing for null
             numbers *= present
             ends *= present
-        if not all(self._kernels.instants(data, *(each[place] for each in found)) for place in self._times):
+        if not all(self._kernels.instants(data, *(array[place] for array in arrays)) for place in self._times):
             return None
         return {
-            name: self._column(name, kind, data, *(each[place] for each in found), has_escapes=escaped >> place & 1)
+            name: self._column(name, kind, data, *(array[place] for array in arrays), has_escapes=escaped >> place & 1)
             for place, (name, kind) in enumerate(self._columns.items())
         }
 
     def _column(
         self, name: str, kind: FieldType, data: Any, numbers: Any, ends: Any, present: Any, *, has_escapes: int
     ) -> pl.Series:
+        """Build a polars column from the kernel's output arrays for one field."""
         import pyarrow as pa
 
         if kind in (FieldType.STR, FieldType.FLOAT):
@@ -109,7 +120,7 @@ class JsonProjection:
 
 
 def projection_of(root: Step) -> JsonProjection | None:
-    """The projection for a source's steps; None if they need whole values, or the values are not flat."""
+    """Return a decoder for the JSON fields that a source's steps read, or None if a full decode is needed."""
     kernels = load_kernels("json_kernels")
     needed = needed_fields(root)
     if kernels is None or needed is None or not _is_flat(root.value):
@@ -120,7 +131,7 @@ def projection_of(root: Step) -> JsonProjection | None:
 
 
 def needed_fields(root: Step) -> list[str] | None:
-    """The fields that a source and its steps read; None if they need whole values."""
+    """Return the fields that a source and its steps read, or None if they need whole values."""
     assert isinstance(root.what, SourceNode)
     needed = _fields_before_processors(root) if passes_json(root) else fields_read_after(root)
     timestamp, schema = root.what.timestamp, root.value.schema
@@ -131,31 +142,34 @@ def needed_fields(root: Step) -> list[str] | None:
 
 
 def passes_json(root: Step) -> bool:
-    """Whether a source's values only go to processors, which decode them after the repartition."""
+    """Return whether a source's JSON can be repartitioned unchanged, because it only goes to processors."""
     is_json = isinstance(root.what, SourceNode) and root.what.format == JSON and not root.is_table
     if not is_json or not _is_flat(root.value) or _fields_before_processors(root) is None:
         return False
     # A factory could give another value when a record is processed again.
-    return all(each.default_factory is msgspec.NODEFAULT for each in msgspec.structs.fields(root.value.type))
+    return all(field.default_factory is msgspec.NODEFAULT for field in msgspec.structs.fields(root.value.type))
 
 
 def _fields_before_processors(step: Step) -> list[str] | None:
-    """The fields that filters and group keys read; None if there is any other step."""
-    found: list[str] = []
+    """Return the fields that filters and group keys read between `step` and its processors.
+
+    Return None if any other kind of step follows.
+    """
+    names: list[str] = []
     for following in step.next:
         what = following.what
         if isinstance(what, InputNode) and isinstance(what.operator.what, ProcessNode):
-            found += (name for expr in what.by for name in fields_of(expr))
+            names += (name for expr in what.by for name in fields_of(expr))
             continue
         later = _fields_before_processors(following)
         if later is None or not isinstance(what, FilterNode) or not isinstance(what.predicate, Expr):
             return None
-        found += [*fields_of(what.predicate), *later]
-    return found
+        names += [*fields_of(what.predicate), *later]
+    return names
 
 
 def _is_flat(value: ValueType) -> bool:
-    """Whether the values are objects of plain fields, and nothing but their types has to be checked."""
+    """Return whether the type is a Struct of simple fields that needs no validation beyond their types."""
     if not value.is_struct:
         return False
     config, fields = value.type.__struct_config__, msgspec.structs.fields(value.type)

@@ -30,7 +30,7 @@ _LINE = 10
 
 
 class ValueSpans(NamedTuple):
-    """Where values are in a buffer. A line feed follows each. The size of null is -1."""
+    """The positions and sizes of values in a buffer. A line feed follows each value. Null has the size -1."""
 
     data: Octets
     begins: Numbers
@@ -45,17 +45,17 @@ class ValueSpans(NamedTuple):
         return [None if end < begin else view[begin:end].tobytes() for begin, end in places]
 
     def to_column(self) -> pl.Series:
-        """Byte strings without a Python object for each."""
+        """Return the values as a binary column, without creating a Python object for each."""
         import pyarrow as pa
 
-        there = self.sizes >= 0
-        if not there.any():
-            return constant_column("", None, pl.Binary, len(there))
+        present = self.sizes >= 0
+        if not present.any():
+            return constant_column("", None, pl.Binary, len(present))
         data, ends = self.concatenated()
-        return arrow_column(pa.large_binary(), there, ends, data)
+        return arrow_column(pa.large_binary(), present, ends, data)
 
     def concatenated(self) -> PackedValues:
-        """The values without anything between them; and 0, then the end of each. It needs the kernels."""
+        """Copy the values into one buffer. Return it with their boundaries, starting at 0. This needs Numba."""
         kernels = load_kernels()
         assert kernels is not None
         data, ends = np.empty(int(np.maximum(self.sizes, 0).sum()), np.uint8), np.empty(len(self.sizes) + 1, np.int64)
@@ -72,7 +72,10 @@ def arrow_column(arrow_type: Any, present: npt.NDArray[np.bool_], *buffers: npt.
 
 
 class RecordColumns:
-    """Records of one partition. `headers` has a cell of `pack_headers` for each record, or is None if none has any."""
+    """The records of one partition, as columns.
+
+    `headers` holds the packed headers of each record, or is None if no record has headers.
+    """
 
     __slots__ = ("_keys", "_packed", "_spans", "_values", "headers", "offsets", "timestamps")
 
@@ -116,7 +119,7 @@ class RecordColumns:
 
     @property
     def is_from_kernels(self) -> bool:
-        """Whether the kernels have decoded the records, so that they are loaded and `spans` copies nothing."""
+        """Whether the kernels decoded the records. If so, `spans` is available without copying."""
         return self._spans is not None
 
     @property
@@ -126,7 +129,10 @@ class RecordColumns:
 
     @property
     def spans(self) -> ValueSpans | None:
-        """None if a value is null. Also for a short list, so that a small test does not wait for kernels to compile."""
+        """The positions of the values in one buffer, or None if a value is null.
+
+        It is also None for a short list of values, so that small tests do not wait for kernels to compile.
+        """
         if self._spans is not None:
             return self._spans if self._spans.sizes.min(initial=0) >= 0 else None
         if len(self) < _LINES_MIN or None in self.values:
@@ -136,7 +142,7 @@ class RecordColumns:
 
     @property
     def lines(self) -> memoryview | None:
-        """All values, one on each line. None as for `spans`, and if a value has a line feed."""
+        """All values in one buffer, one per line. It is None if `spans` is None or a value contains a line feed."""
         if self.spans is None:
             return None
         data, kernels = self.packed()[0], None if self._spans is None else load_kernels()
@@ -144,9 +150,9 @@ class RecordColumns:
         return data.data if count == len(self) else None
 
     def packed(self) -> PackedValues:
-        """All values in one buffer, each followed by a line feed; and 0, then the position after each line feed.
+        """Return a buffer of all values, each followed by a line feed, and their boundaries, starting at 0.
 
-        A null value is empty here.
+        A null value is written as an empty value.
         """
         if self._packed is None and self._spans is not None:
             self._packed = self._spans._replace(sizes=np.maximum(self._spans.sizes, 0) + 1).concatenated()
@@ -162,7 +168,7 @@ class RecordColumns:
         return value in self._values_at(np.flatnonzero(self._spans.sizes == len(value)))
 
     def values_at(self, places: Sequence[int]) -> list[bytes]:
-        """Some values, of which none is null, without an object for each of the others."""
+        """Return the values at the given indexes, which must not be null."""
         return self._values_at(np.asarray(places, np.int64))  # type: ignore[return-value]
 
     def _values_at(self, at: Numbers) -> list[bytes | None]:
@@ -171,7 +177,7 @@ class RecordColumns:
         return list(map(self.values.__getitem__, at.tolist()))
 
     def value_column(self, at: Numbers) -> pl.Series:
-        """Some values as a column."""
+        """Return the values at the given indexes as a column."""
         if self._spans is not None:
             return self._spans.taken(at).to_column()
         return pl.Series(self._values_at(at), dtype=pl.Binary)
@@ -181,7 +187,7 @@ class RecordColumns:
         return self._taken(at, self.values[at] if self._spans is None else self._spans.taken(at))
 
     def only(self, places: Sequence[int]) -> RecordColumns:
-        """The records at the given indexes."""
+        """Return the records at the given indexes."""
         at = np.asarray(places, dtype=np.int64)
         return self._taken(at, self._values_at(at) if self._spans is None else self._spans.taken(at))
 
@@ -207,14 +213,14 @@ def from_lists(
 
 
 def columns(part: FetchedPartition) -> RecordColumns:
-    """Raises CorruptData."""
+    """Decode the fetched batches of a partition into columns. Raise CorruptData if a batch is damaged."""
     kernels = load_kernels()
     return columns_without_kernels(part) if kernels is None else _compiled(part, kernels)
 
 
 @cache
 def load_kernels(module: str = "kernels") -> ModuleType | None:
-    """A module of compiled kernels in this package, or None without Numba."""
+    """Import a kernel module of this package. Return None if Numba is not installed."""
     try:
         return import_module(f"{__package__}.{module}")
     except ImportError:
@@ -233,6 +239,7 @@ def columns_without_kernels(part: FetchedPartition) -> RecordColumns:
 
 
 def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
+    """Decode fetched batches into columns with the kernels, skipping records before the fetch position."""
     data, ends = decompressed(part.batches)
     batches = np.empty((len(ends), 5), np.int64)
     for at, (batch, begin, end) in enumerate(zip(part.batches, [0, *ends], ends, strict=False)):
@@ -245,7 +252,7 @@ def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
     timestamps, offsets = np.empty(count, np.int64), np.empty(count, np.int64)
     if (corrupt := kernels.read_records(data, batches, begins, sizes, timestamps, offsets)) >= 0:
         raise CorruptData(f"a record of the batch at offset {part.batches[corrupt].base_offset} is corrupt")
-    keys, values, headers = (ValueSpans(data, *each) for each in zip(begins, sizes, strict=True))
+    keys, values, headers = (ValueSpans(data, *span) for span in zip(begins, sizes, strict=True))
     cells = headers.to_column() if headers.sizes.max(initial=0) > 0 else None
     if cells is not None:
         data[headers.begins] = _LINE  # the kernel has done that for the records without headers

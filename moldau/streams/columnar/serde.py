@@ -1,4 +1,4 @@
-"""Serialization of keys and values: JSON for structs and numbers, UTF-8 for strings.
+"""Serializes keys and values: structs and numbers as JSON, and strings as UTF-8.
 
 A batch is decoded in one call if each value is a single line. Otherwise values are decoded one by one, which also
 identifies the invalid ones.
@@ -60,9 +60,9 @@ class Broken(Exception):
 
 
 class ValueSerde:
-    """Reads and writes the values of one type as JSON: the default format, and that of internal topics.
+    """Reads and writes the values of one type as JSON, which is the default format and is used in internal topics.
 
-    `is_external`: for a user's topic, where the validators and aliases of pydantic models apply.
+    Set `is_external` for a user's topic, where the validators and aliases of pydantic models apply.
     """
 
     def __init__(self, value: ValueType, *, is_external: bool = False) -> None:
@@ -76,18 +76,20 @@ class ValueSerde:
         self._is_text = value.type is str
         self._samples_left = _POST_INIT_SAMPLES if not is_external and hasattr(value.type, "__post_init__") else 0
         self._searches_left = _FRACTION_SAMPLES if is_external and value.type is dict else 0
-        # A generated class only states its defaults. Rows that were stored before it gained a field need them.
+        # A generated class does not apply its defaults itself. They are needed for rows that were stored before it
+        # gained a field.
         stated = value.fields if not is_external and hasattr(value.type, SCHEMA_DEFAULTS) else ()
         self._defaults = {
             field.encode_name: field.default for field in stated if field.default is not msgspec.NODEFAULT
         }
 
     def decode_batch(self, records: RecordColumns) -> list[Any] | None:
+        """Decode all values in one call. Return None if they have to be decoded one by one."""
         lines = records.lines if self._plain is None and len(records) else None
         return None if lines is None else self._decode_lines(lines, records.packed()[1][1:] - 1)
 
     def _decode_lines(self, lines: Any, feeds: Numbers) -> list[Any] | None:
-        """Decode one value per line. `feeds`: the position of each line's end. None if one may be invalid or empty."""
+        """Decode one value per line, or return None if a line may be invalid. `feeds` holds the line ends."""
         # msgspec takes any whitespace as a separator. The count proves one value per line only if no line is blank and
         # no value continues on the next line.
         data = np.frombuffer(lines, np.uint8)
@@ -95,21 +97,21 @@ class ValueSerde:
         if _NO_START[data[0]] or _NO_START.take(data[feeds[:-1] + 1]).any() or _NO_END.take(data[feeds - 1]).any():
             return None
         try:
-            found: list[Any] = self._json.decode_lines(lines)
+            rows: list[Any] = self._json.decode_lines(lines)
         except Exception:  # noqa: BLE001 - __post_init__ may raise anything
             return None
-        return found if len(found) == len(feeds) else None
+        return rows if len(rows) == len(feeds) else None
 
     def decode(self, values: Sequence[bytes]) -> list[Any]:
-        """Raises Broken."""
+        """Decode all values. Raise Broken for the first invalid value."""
         if self._samples_left and len(values):
             self._check_post_init(values[0])
         if self._plain is None and len(values) > 1:
             joined = b"\n".join([*values, b""])
             # If there are as many lines as values, no value contains a line feed.
             feeds = np.flatnonzero(np.frombuffer(joined, np.uint8) == ord("\n"))
-            if len(feeds) == len(values) and (found := self._decode_lines(joined, feeds)) is not None:
-                return found
+            if len(feeds) == len(values) and (decoded := self._decode_lines(joined, feeds)) is not None:
+                return decoded
         rows = []
         for value in self._each(values):
             if isinstance(value, Broken):
@@ -118,7 +120,10 @@ class ValueSerde:
         return rows
 
     def _check_post_init(self, stored: bytes) -> None:
-        """It only warns, because the field that changes may be one that no result depends on."""
+        """Warn if the type's `__post_init__` changes a value each time it is decoded.
+
+        This is not an error, because the results may not depend on the field that changes.
+        """
         self._samples_left -= 1
         with suppress(Exception):  # decoding reports it
             once = self._decode(stored)
@@ -139,7 +144,7 @@ class ValueSerde:
             logger.warning("a long fraction loses digits with value=dict. To keep them, declare a class with a Decimal")
 
     def decode_valid(self, values: Sequence[bytes]) -> tuple[list[Any], list[Broken]]:
-        """The values that can be decoded, and those that cannot."""
+        """Return the successfully decoded values, and an error for each invalid value."""
         rows, broken = [], []
         for value in self._each(values):
             if isinstance(value, Broken):
@@ -149,17 +154,19 @@ class ValueSerde:
         return rows, broken
 
     def _each(self, values: Sequence[bytes]) -> Iterator[Any]:
+        """Yield each decoded value, or a Broken error in its place."""
         decode = self._plain or self._decode
         self._check_fractions(values[0] if len(values) else b"")
         for index, value in enumerate(values):
             try:
-                found = decode(value)
+                decoded = decode(value)
             except Exception as error:  # noqa: BLE001 - __post_init__ may raise anything
-                found = Broken(index, f"{error}{format_hint(value)}")
-                found.__cause__ = error
-            yield found
+                decoded = Broken(index, f"{error}{format_hint(value)}")
+                decoded.__cause__ = error
+            yield decoded
 
     def _decode(self, value: bytes) -> Any:
+        """Decode one JSON value. If it fails validation, retry with defaults or with NaN and infinity as strings."""
         try:
             return self._json.decode(value)
         except msgspec.ValidationError:
@@ -170,13 +177,13 @@ class ValueSerde:
             return self._lax.decode(value)
 
     def encode_column(self, values: Sequence[Any]) -> pl.Series:
-        """What `encode` returns for each value."""
+        """Encode values into a binary column. This is a faster form of calling `encode` for each."""
         if not self._is_raw:
             as_json, as_msgpack = _ENCODERS[self._hook]
-            found = pl.Series(list(map(as_json, values)), dtype=pl.Binary)
+            column = pl.Series(list(map(as_json, values)), dtype=pl.Binary)
             with suppress(OverflowError):  # an integer beyond 64 bits
-                if not found.bin.contains(b"null").any() or not _NOT_FINITE_MSGPACK.search(as_msgpack(values)):
-                    return found
+                if not column.bin.contains(b"null").any() or not _NOT_FINITE_MSGPACK.search(as_msgpack(values)):
+                    return column
         return pl.Series(list(map(self.encode, values)), dtype=pl.Binary)
 
     def encode(self, value: Any) -> bytes:
@@ -186,42 +193,45 @@ class ValueSerde:
 
 
 def schema_id(value: bytes) -> int | None:
-    """The id in a value in Confluent's wire format; None for any other value."""
+    """Return the schema id of a value in Confluent's wire format, or None for any other value."""
     return int.from_bytes(value[1:ID_BYTES]) if len(value) >= ID_BYTES and value[0] == BY_ID else None
 
 
 def format_hint(value: bytes) -> str:
-    """What to add to the error for a value that was read without a schema registry."""
+    """Return a hint to append to a decoding error if the value seems to start with a schema id."""
     if schema_id(value) is None:
         return ""
     return '; the value seems to start with a schema id: set format="avro", "protobuf" or "json-schema"'
 
 
 def to_json(value: Any, hook: Callable[[Any], Any] = write_external) -> bytes:
-    """JSON in which NaN and the infinities do not become null."""
+    """Encode a value as JSON, writing NaN and the infinities as strings instead of null."""
     as_json, as_msgpack = _ENCODERS[hook]
-    found = as_json(value)
-    if b"null" not in found:
-        return found
+    encoded = as_json(value)
+    if b"null" not in encoded:
+        return encoded
     try:
         if not _NOT_FINITE_MSGPACK.search(as_msgpack(value)):  # far cheaper than a walk in Python
-            return found
+            return encoded
     except OverflowError:
         pass  # an integer beyond 64 bits
     return msgspec.json.encode(named_floats(msgspec.to_builtins(value, enc_hook=hook)))
 
 
 def named_floats(value: Any) -> Any:
-    """Builtin values with NaN and the infinities as strings."""
+    """Replace NaN and the infinities by strings, also inside dicts, lists and tuples."""
     if isinstance(value, float) and not math.isfinite(value):
         return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
     if isinstance(value, dict):
-        return {key: named_floats(each) for key, each in value.items()}
-    return [named_floats(each) for each in value] if isinstance(value, list | tuple) else value
+        return {key: named_floats(item) for key, item in value.items()}
+    return [named_floats(item) for item in value] if isinstance(value, list | tuple) else value
 
 
 def key_of(values: Sequence[Any]) -> bytes:
-    """The record key of a group: bytes and anything textual unquoted, all else as JSON. Equal values have one key."""
+    """Encode a group's values as a record key, so that equal values give the same key.
+
+    A single text or bytes value is written without quotes. Everything else is written as JSON.
+    """
     if len(values) > 1:
         return to_json(values if _CANONICAL.issuperset(map(type, values)) else _canonical(values))
     value = values[0] if type(values[0]) in _CANONICAL else _canonical(values[0])
@@ -231,6 +241,7 @@ def key_of(values: Sequence[Any]) -> bytes:
 
 
 def _canonical(value: Any) -> Any:
+    """Convert a value to builtin types, normalizing decimals and time zones so that equal values match."""
     if type(value) in _CANONICAL:
         return value
     if isinstance(value, Decimal):
@@ -238,10 +249,10 @@ def _canonical(value: Any) -> Any:
     if isinstance(value, datetime) and value.utcoffset() is not None:
         value = value.astimezone(UTC)
     if isinstance(value, dict):
-        return {name: _canonical(each) for name, each in value.items()}
+        return {name: _canonical(item) for name, item in value.items()}
     return list(map(_canonical, value)) if isinstance(value, list | tuple) else msgspec.to_builtins(value)
 
 
 def stored_row(kinds: Sequence[FieldType]) -> Any:
-    """A type for a row of stored columns, as `msgspec.msgpack.Decoder` takes it."""
+    """Return the tuple type with which msgspec decodes a stored row of nullable columns."""
     return tuple[tuple(kind.stored | None for kind in kinds)]  # type: ignore[misc]

@@ -25,9 +25,10 @@ _to_builtins = partial(msgspec.to_builtins, builtin_types=_NATIVE, enc_hook=writ
 
 
 class StructMirror:
-    """`struct` is a Struct with the fields of `kind`, or `kind` itself if it has only Structs.
+    """Converts between a user's type and an equivalent msgspec Struct.
 
-    `is_read`: a model's fields are named by their validation aliases, else by their serialization aliases.
+    `struct` is that Struct, or `kind` itself if no conversion is needed. With `is_read`, a model's fields are named by
+    their validation aliases, and otherwise by their serialization aliases.
     """
 
     def __init__(self, kind: Any, *, is_read: bool) -> None:
@@ -48,7 +49,7 @@ class StructMirror:
 
 
 def accepted_names(kind: Any) -> dict[str, mi.Type]:
-    """The type of the input under each name that a class reads. A model's field may have several names."""
+    """Return the input names that a class accepts, with their types. A model's field may have several names."""
     fields = getattr(mi.type_info(_mirrored(kind, True, ())), "fields", ())
     names = {field.encode_name: field.type for field in fields}
     for field in fields if is_model(kind) else ():
@@ -63,7 +64,7 @@ def accepted_names(kind: Any) -> dict[str, mi.Type]:
 
 
 def defaulted_names(kind: Any) -> set[str]:
-    """The names whose absence from the input gives a field its default. A model's aliased fields are left out."""
+    """Return the input names of the fields that have defaults, except for a model's aliased fields."""
     if accepts_any_name(kind):
         return set()
     if is_model(kind):
@@ -75,7 +76,7 @@ def defaulted_names(kind: Any) -> set[str]:
 
 
 def accepts_any_name(kind: Any) -> bool:
-    """Whether a type may also read other names than its `accepted_names`."""
+    """Return whether a type may read input names other than its `accepted_names`."""
     if not is_model(kind):
         return not isinstance(mi.type_info(_mirrored(kind, True, ())), mi.StructType)
     decorators = kind.__pydantic_decorators__
@@ -84,10 +85,11 @@ def accepts_any_name(kind: Any) -> bool:
 
 
 def _mirrored(kind: Any, is_read: bool, within: tuple[type, ...]) -> Any:
+    """Return a type annotation with its dataclasses, TypedDicts and models replaced by equivalent Structs."""
     origin, arguments = typing.get_origin(kind), typing.get_args(kind)
     if origin is None:
         return _mirrored_class(kind, is_read, within) if isinstance(kind, type) else kind
-    inner = tuple(_mirrored(each, is_read, within) for each in arguments)
+    inner = tuple(_mirrored(argument, is_read, within) for argument in arguments)
     if all(new is old for new, old in zip(inner, arguments, strict=True)):
         return kind
     return (Annotated if origin is Annotated else typing.Union if origin is types.UnionType else origin)[inner]
@@ -95,17 +97,21 @@ def _mirrored(kind: Any, is_read: bool, within: tuple[type, ...]) -> Any:
 
 @cache
 def _mirrored_class(cls: type, is_read: bool, within: tuple[type, ...]) -> Any:
+    """Return a Struct with the fields of `cls`, or `cls` itself if it needs no conversion.
+
+    `within` holds the enclosing classes, to detect recursive types.
+    """
     is_struct = issubclass(cls, msgspec.Struct)
     if cls in within and not is_struct:
         raise ConfigError(f"{cls.__name__} contains itself; for a schema, only a msgspec.Struct may")
     fields = None if cls in within else fields_of_class(cls)
     if fields is None:
         return str if cls.__module__.startswith("pydantic") else cls  # URLs and the like
-    kinds = [_mirrored(each.type, is_read, (*within, cls)) for each in fields]
-    if is_struct and all(kind is each.type for kind, each in zip(kinds, fields, strict=True)):
+    kinds = [_mirrored(field.type, is_read, (*within, cls)) for field in fields]
+    if is_struct and all(kind is field.type for kind, field in zip(kinds, fields, strict=True)):
         return cls
-    columns = [(each.name, kind, _default(cls, each, kind)) for each, kind in zip(fields, kinds, strict=True)]
-    names = {each.name: _read_name(cls, each) if is_read else each.encode_name for each in fields}
+    columns = [(field.name, kind, _default(cls, field, kind)) for field, kind in zip(fields, kinds, strict=True)]
+    names = {field.name: _read_name(cls, field) if is_read else field.encode_name for field in fields}
     # Defaults are left out of what is read, so that the class applies its own.
     return msgspec.defstruct(cls.__name__, columns, rename=names, kw_only=True, omit_defaults=True)
 
@@ -116,6 +122,7 @@ def _read_name(cls: Any, field: ValueField) -> str:
 
 
 def _default(cls: Any, field: ValueField, kind: Any) -> Any:
+    """Return a `msgspec.field` that gives a mirrored field the same default as `field` has in `cls`."""
     declared = cls.model_fields if is_model(cls) else getattr(cls, "__dataclass_fields__", {})
     factory = getattr(declared.get(field.name), "default_factory", None)
     if factory not in (None, dataclasses.MISSING):

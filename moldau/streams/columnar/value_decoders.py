@@ -1,19 +1,4 @@
-"""Each record is read with the schema that it was written with, and its fields are matched by their encoded names.
-
-- A field that your type lacks is skipped.
-- A field that the record lacks gets its default. In Avro and Protobuf it may also be `None`, if its type allows that.
-- An integer fits a `float` field. Except in JSON Schema, a string fits a `bytes` field, and the reverse.
-- An Avro or Protobuf timestamp becomes a `datetime` in UTC, to the microsecond. An `int` field gets milliseconds.
-- In JSON Schema, Kafka Connect writes decimals as Base64, and dates and times as integers. A field of the matching
-  Python type gets their value. With `use.latest.version`, they are also written in that way.
-- An enum becomes a `str`, or the member of an `Enum` or `Literal` whose value is the symbol.
-- A proto3 zero value is `0`, `""` or `False`, and not the field's default.
-- An unset Protobuf `optional` or message field is `None` if its type allows that, and otherwise gets its default.
-
-Implementation:
-
-Decoders for the values of source topics in MessagePack and in the formats of a schema registry.
-"""
+"""Decodes the values of source topics in MessagePack and in the formats of a schema registry."""
 
 from __future__ import annotations
 
@@ -43,7 +28,7 @@ class RecordDecoder:
         return None if self._columns is None or len(records) < KERNEL_RECORDS else self._columns.rows(records)
 
     def decode(self, values: Sequence[bytes]) -> list[Any]:
-        """Raises Broken."""
+        """Decode all values. Raise Broken for the first invalid value."""
         rows: list[Any] = []
         try:
             for value in values:
@@ -54,14 +39,14 @@ class RecordDecoder:
 
 
 def schema_guids(records: RecordColumns) -> set[str]:
-    """The GUIDs with which values begin."""
+    """Return the distinct schema GUIDs in the prefixes of the values."""
     data, ends = records.packed()
     starts = ends[:-1][(data[ends[:-1]] == BY_GUID) & (np.diff(ends) > GUID_BYTES)]
     return {str(schema_in(prefix)) for prefix in {data[at : at + GUID_BYTES].tobytes() for at in starts.tolist()}}
 
 
 def schema_ids(records: RecordColumns) -> set[int]:
-    """The `schema_id` of all values."""
+    """Return the distinct schema ids of the values that are in Confluent's wire format."""
     data, ends = records.packed()
     starts = ends[:-1][np.diff(ends) > ID_BYTES]
     starts = starts[data[starts] == BY_ID]

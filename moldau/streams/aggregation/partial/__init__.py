@@ -1,1 +1,1 @@
-"""Aggregations of append-only input: partial aggregates, windows and results."""
+"""Aggregates append-only input by computing partial aggregates per batch and merging them."""

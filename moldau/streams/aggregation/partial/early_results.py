@@ -1,15 +1,4 @@
-"""The timestamp of an early result is capped at the clock, because brokers reject times far in the future.
-
-The results of `emit=timedelta(...)` are not stored. So they are never retracted, cannot be grouped or joined, and may
-be repeated after a restart.
-
-`emit="record"` is slower than `"update"`. It limits a single key to a few hundred records per second in sliding
-windows, and in sessions with `count_distinct`, `quantile`, `collect` or your own functions.
-
-Implementation:
-
-Remembers which groups the next early results of a table are for.
-"""
+"""Tracks which groups of a windowed table have changed since it last emitted early results."""
 
 from __future__ import annotations
 
@@ -19,7 +8,7 @@ _KEYS_MAX = 1 << 20  # beyond this, all groups are emitted instead of remembered
 
 
 class ChangedGroups:
-    """`keys`: the columns of group and pane."""
+    """Collects the keys of changed rows. `keys` names the group columns and the pane column."""
 
     def __init__(self, keys: list[str]) -> None:
         self._keys = keys
@@ -28,6 +17,7 @@ class ChangedGroups:
         self.has_all = False
 
     def add(self, changed: pl.DataFrame) -> None:
+        """Remember the keys of changed rows. If there are too many, treat all groups as changed."""
         if self.has_all:
             return
         self._changed.append(changed.select(self._keys))
@@ -38,7 +28,7 @@ class ChangedGroups:
             self._changed, self._count = ([], 0) if self.has_all else ([distinct], distinct.height)
 
     def take(self) -> list[pl.DataFrame] | None:
-        """The keys that have changed; None for all."""
+        """Return and forget the changed keys. None means that all groups count as changed."""
         changed = None if self.has_all else self._changed
         self._changed, self._count, self.has_all = [], 0, False
         return changed

@@ -1,4 +1,4 @@
-"""Sums of floats without rounding errors, so that they depend neither on batching nor on the aggregation engine.
+"""Adds floats without rounding errors, so that sums depend neither on batching nor on the aggregation engine.
 
 A sum has two columns: the float that is nearest to it, and its remainder, which is one of
 
@@ -6,7 +6,7 @@ A sum has two columns: the float that is nearest to it, and its remainder, which
     8 bytes     a little-endian double; the sum is the float plus this one
     9 or more   the whole sum as the text of a fraction, padded with spaces
 
-NumPy computes the first two for all groups at once. The last is for sums that need more than about 106 bits.
+NumPy computes the first two forms for all groups at once. The third is for sums of more than about 106 bits.
 """
 
 from __future__ import annotations
@@ -29,12 +29,14 @@ _HUGE = 2.0**900  # sums of smaller floats cannot overflow
 
 
 class ExactSums(NamedTuple):
+    """A column of exact sums, each stored as the nearest float and an encoded remainder."""
+
     nearest: pl.Series
     remainders: pl.Series
 
 
 def adds_exactly(values: pl.Series) -> bool:
-    """Whether plain float addition is exact in any order, as it is for small whole numbers."""
+    """Return whether the values are whole numbers small enough to add as floats without rounding."""
     if values.dtype.is_decimal():
         return False
     numbers = (values.drop_nulls() if values.null_count() else values).to_numpy()
@@ -44,7 +46,7 @@ def adds_exactly(values: pl.Series) -> bool:
 
 
 def sum_values(values: pl.Series, groups: Numbers, count: int) -> ExactSums:
-    """Add numbers of any type. `groups` has a number below `count` for each."""
+    """Return the exact sum of each of `count` groups. `groups` holds the group number of each value."""
     cells = values.to_physical().fill_null(0)
     if values.dtype.is_float():
         return _sums(cells.to_numpy(), groups, count, {})
@@ -58,6 +60,7 @@ def sum_values(values: pl.Series, groups: Numbers, count: int) -> ExactSums:
 
 
 def merge_sums(sums: ExactSums, groups: Numbers, count: int) -> ExactSums:
+    """Add exact sums into `count` groups. `groups` holds the group number of each sum."""
     nearest, sizes = sums.nearest.to_numpy(), sums.remainders.bin.size().fill_null(0).to_numpy()
     is_double, is_text = sizes == _DOUBLE.size, sizes > _DOUBLE.size
     fractions: dict[int, Fraction] = {}
@@ -69,12 +72,13 @@ def merge_sums(sums: ExactSums, groups: Numbers, count: int) -> ExactSums:
 
 
 def exact_means(sums: ExactSums, counts: pl.Series) -> pl.Series:
-    """Each mean is rounded only once."""
+    """Divide exact sums by their counts, rounding each mean only once."""
     rows = zip(sums.nearest.to_list(), sums.remainders.to_list(), counts.to_list(), strict=True)
     return pl.Series([_mean(*row) for row in rows], dtype=pl.Float64)
 
 
 def _mean(nearest: float, remainder: bytes | None, count: int) -> float | None:
+    """Divide an exact sum, given as its nearest float and encoded remainder, by `count`."""
     if remainder is None:
         return nearest / count if count else None
     if len(remainder) > _DOUBLE.size:
@@ -85,7 +89,10 @@ def _mean(nearest: float, remainder: bytes | None, count: int) -> float | None:
 
 
 def _sums(terms: Floats, groups: Numbers, count: int, fractions: dict[int, Fraction]) -> ExactSums:
-    """`fractions`: a further term of some groups."""
+    """Return the exact sum of the float terms in each of `count` groups.
+
+    `groups` holds the group number of each term. `fractions` holds additional terms by group number.
+    """
     is_finite, is_usual = np.isfinite(terms), np.abs(terms) < _HUGE
     high, low, needs_fraction = _double_sums(np.where(is_usual, terms, 0.0), groups, count)
     needs_fraction[groups[~is_usual]] = needs_fraction[list(fractions)] = True
@@ -107,9 +114,10 @@ def _sums(terms: Floats, groups: Numbers, count: int, fractions: dict[int, Fract
 
 
 def _double_sums(terms: Floats, groups: Numbers, count: int) -> tuple[Floats, Floats, npt.NDArray[np.bool_]]:
-    """Each sum as two floats, and whether they are too few for it.
+    """Return each group's sum as a high and a low float, and a mask of the sums that are still inexact.
 
-    A round cuts the leading bits off all terms at the same place, which leaves so few that they add up exactly.
+    Each iteration splits all terms at the same bit position. The leading parts have so few bits that they add up
+    exactly. The next iteration handles the rest.
     """
     high, low, is_inexact = np.zeros(count), np.zeros(count), np.zeros(count, np.bool_)
     while largest := float(np.abs(terms).max(initial=0)):
@@ -124,7 +132,7 @@ def _double_sums(terms: Floats, groups: Numbers, count: int) -> tuple[Floats, Fl
 
 
 def _two_sum(left: Floats, right: Floats) -> tuple[Floats, Floats]:
-    """The rounded sum and its exact error."""
+    """Return the rounded sum and its exact rounding error."""
     total = left + right
     taken = total - left
     return total, (left - (total - taken)) + (right - taken)

@@ -1,4 +1,4 @@
-"""Partial aggregates ("parts"): computed per batch, merged, and finished into results.
+"""Computes partial aggregates ("parts") for each batch, merges them, and turns them into results.
 
     rows -> partial -> merge, merge, ... -> finish
 
@@ -50,8 +50,8 @@ from moldau.streams.state.size_limit import SizeLimit
 
 WINDOW = "\0window"
 NO_WINDOW = 0
-REMAINDER = "\0remainder"  # after the name of a float sum
-UPDATED = "\0updated"  # a part of a table with a time to live; the table sets it
+REMAINDER = "\0remainder"  # the suffix that names the remainder column of a float sum
+UPDATED = "\0updated"  # the time of a row's last update, set by tables with a time to live
 # Until they are merged into the state, parts carry their record count and the location of their first record.
 RECORDS = "\0records"
 PARTITION = "\0partition"
@@ -63,12 +63,15 @@ OnFailure = Callable[[Sequence[Any], Exception], None]  # takes the values of a 
 
 _SINGLE = "\0single"
 _MEMBERS = "\0members"  # the row numbers of a group
-_HUGE_SUM = 1 << 56  # 128 of them overflow
+_HUGE_SUM = 1 << 56  # 128 sums of this size overflow 64 bits
 _NOTHING = np.empty(0, np.uint32)
 
 
 class PartialAggregates(NamedTuple):
-    """The parts of one batch, a row per group and window with RECORDS and ORIGIN, and the dropped records' origins."""
+    """The partial aggregates of one batch, and the origins of the records that were dropped.
+
+    `frame` has one row per group and window, and includes the columns RECORDS and ORIGIN.
+    """
 
     frame: pl.DataFrame
     late: npt.NDArray[np.uint32]
@@ -77,7 +80,10 @@ class PartialAggregates(NamedTuple):
 
 
 class Aggregator:
-    """Computes, merges and finishes the parts of one aggregation. Without `exact_sums`, floats round at each step."""
+    """Computes, merges and finishes the partial aggregates ("parts") of one aggregation.
+
+    Without `exact_sums`, float sums are rounded at each step.
+    """
 
     def __init__(self, what: AggregationNode, layout: ColumnLayout = UNEDITED, *, exact_sums: bool = True) -> None:
         self.what, self.layout = what, layout
@@ -85,7 +91,9 @@ class Aggregator:
         self.has_nulls = what.group.has_nulls
         self.keys = [*self.group, WINDOW]
         aggregates = what.aggregates.items()
-        self.parts = [part for name, each in aggregates for part in partial_columns(name, each, what.of.schema)]
+        self.parts = [
+            part for name, aggregate in aggregates for part in partial_columns(name, aggregate, what.of.schema)
+        ]
         if what.group.ttl_ms is not None:
             self.parts.append(PartialColumn(UPDATED, FieldType.INT, pl.lit(0, pl.Int64), "max"))
         self._float_sums = {part.name: part.terms for part in self.parts if part.terms is not None and exact_sums}
@@ -93,14 +101,16 @@ class Aggregator:
         nothing = pl.lit(None, pl.Binary)
         self.parts += [PartialColumn(name, FieldType.BYTES, nothing, "remainder") for name in self.remainders]
         self._summaries = {
-            name: create_summary(each, what.of) for name, each in aggregates if each.kind not in COLUMNAR_KINDS
+            name: create_summary(aggregate, what.of)
+            for name, aggregate in aggregates
+            if aggregate.kind not in COLUMNAR_KINDS
         }
         self.kinds = [*what.group.kinds.values(), FieldType.INT, *(part.kind for part in self.parts)]
         self.columns = [*self.keys, *(part.name for part in self.parts)]
         self.schema = {name: DTYPES[kind] for name, kind in zip(self.columns, self.kinds, strict=True)}
         self.repartition_schema = self.schema | dict.fromkeys(PROVENANCE, pl.Int64)
         self._format = ValueSerde(what.of)
-        sums = [name for name, each in what.aggregates.items() if each.kind == "sum"]
+        sums = [name for name, aggregate in what.aggregates.items() if aggregate.kind == "sum"]
         self._integer_sums = [name for name in sums if self.schema[name] == pl.Int64]
         self._fields = what.columns
         self._calls_functions = what.calls_functions
@@ -123,18 +133,18 @@ class Aggregator:
         window += "" if what.group.ttl_ms is None else " with a time to live"
         if what.reduces:
             return f"a reduced {what.of.type.__name__} by ({groups}){window}"
-        aggregates = ", ".join(f"{name}={each!r}" for name, each in what.aggregates.items())
+        aggregates = ", ".join(f"{name}={aggregate!r}" for name, aggregate in what.aggregates.items())
         # Stored Decimals would be rounded to a smaller scale.
         scales = "".join(f", {part.name} as {part.kind.value}" for part in self.parts if part.kind.family == "decimal")
         return self.layout.stored_shape(f"{aggregates} by ({groups}){window}{scales}")
 
     @property
     def grouping(self) -> str:
-        """How the groups are computed."""
+        """A text that describes how records are grouped."""
         return ", ".join(f"{name}={expr!r}" for name, expr in self.what.group.by.items()) or "key"
 
     def check(self, parts: pl.DataFrame) -> None:
-        """Raises Broken if a stored value of a reduce does not have the program's type."""
+        """Raise Broken if a stored value of a reduce does not have the type that the program declares."""
         if self.what.reduces:
             for values in parts.select(self.parts[0].name).iter_slices():
                 self._format.decode(values.to_series().to_list())
@@ -146,16 +156,19 @@ class Aggregator:
         return f"{self.shape} as ({', '.join(kind.value for kind in kinds)})"
 
     def with_remainders(self, rows: pl.DataFrame) -> pl.DataFrame:
-        """The rows of a snapshot, which has no remainders if an earlier version wrote it."""
+        """Add the remainder columns of float sums, as nulls, to rows from an older snapshot that lacks them."""
         return rows.with_columns(pl.lit(None, pl.Binary).alias(name) for name in self.remainders if name not in rows)
 
     def cell_order(self, before: int = 0, after: int = 0) -> CellOrder:
-        """Return the order of the parts in stored rows that have so many other values before and after them."""
+        """Return the mapping between the state columns and their positions in a stored row.
+
+        `before` and `after` are the numbers of other values that precede and follow these columns in the row.
+        """
         empty = [0 if part.merge == "sum" else None for part in self.parts]
         return CellOrder(self.layout, [part.name for part in self.parts], empty, before, after)
 
     def empty_total(self) -> pl.DataFrame:
-        """The part of `group_all` without records, as it is repartitioned."""
+        """Return the partial aggregate of a `group_all` that has no records, in the repartition schema."""
         cells = [TOTAL, NO_WINDOW, *self.cell_order().empty, 0, -1, -1]
         columns = zip(self.repartition_schema.items(), cells, strict=True)
         return pl.DataFrame([pl.Series(name, [cell]).cast(dtype) for (name, dtype), cell in columns])
@@ -163,17 +176,18 @@ class Aggregator:
     def partial(
         self, batch: ColumnBatch, *, separate: bool = False, places: RecordPlaces | None = None
     ) -> PartialAggregates:
-        """The parts of a batch. Raises pl.exceptions.InvalidOperationError where an integer overflows.
+        """Aggregate a batch by group and window, and report which records were dropped.
 
-        `separate`: one part for each record, so that a merge that fails can name the record. `places` break ties
-        between equal timestamps, unless the batch has the columns PARTITION and OFFSET.
+        With `separate`, each record gets its own partial aggregate, so that a failing merge can name the record.
+        `places` holds the partitions and offsets that break ties between equal timestamps. It is ignored if the batch
+        has these columns. An integer overflow raises pl.exceptions.InvalidOperationError.
         """
         # A polars call costs as much as a thousand rows, so unnecessary calls are avoided.
         if self._calls_functions and self.what.fields is None:
             batch = batch.copied()  # the function may change its arguments
-        given = batch.with_fields(self._fields)
-        groups = self._groups(given)
-        frame = given.hstack(groups)
+        fields = batch.with_fields(self._fields)
+        groups = self._groups(fields)
+        frame = fields.hstack(groups)
         late = future = without_key = _NOTHING
         if not self.has_nulls and any(column.null_count() for column in groups):
             has_null = frame.select(pl.any_horizontal(column.is_null() for column in groups)).to_series()
@@ -210,6 +224,7 @@ class Aggregator:
         return PartialAggregates(parts, late, future, without_key)
 
     def _partial_by_polars(self, frame: pl.DataFrame, by: Sequence[str], *, in_order: bool) -> pl.DataFrame:
+        """Compute partial aggregates with polars, and recompute exactly any float sums that it may have rounded."""
         computed = [part.compute.alias(part.name) for part in self.parts]
         computed += [*([pl.first(GROUP)] if self._summaries else ()), pl.len().alias(RECORDS), pl.first(ORIGIN)]
         terms = frame.select(**self._float_sums).get_columns() if self._float_sums else []
@@ -219,7 +234,7 @@ class Aggregator:
         return _with_sums(parts, {values.name: sum_values(values, groups, parts.height) for values in inexact})
 
     def _partial_by_kernel(self, frame: pl.DataFrame, by: Sequence[str], groups: Groups) -> pl.DataFrame | None:
-        """What polars' `group_by` gives in `partial`, if the aggregates are simple."""
+        """Compute partial aggregates with the grouping kernels. Return None if the aggregates need polars."""
         counts = groups.counts()
         if (columns := self.reduced_parts(frame, groups, counts)) is None:
             return None
@@ -228,11 +243,15 @@ class Aggregator:
         return pl.DataFrame([*keys, *columns, pl.Series(RECORDS, counts.astype(np.uint32)), origins])
 
     def _is_reducible(self, frame: pl.DataFrame) -> bool:
+        """Return whether the aggregates are simple enough to try the grouping kernels on `frame`."""
         is_simple = all(part.field is not None or part.merge == "summary" for part in self.parts)
         return is_simple and not any(frame[part.counted].null_count() for part in self.parts if part.counted)
 
     def reduced_parts(self, frame: pl.DataFrame, groups: Groups, counts: Numbers) -> list[pl.Series] | None:
-        """Return the parts of each group, with null for summaries. None if polars has to compute them."""
+        """Compute the state columns of the groups without polars, or return None if that is not possible.
+
+        The columns of summaries are filled with nulls.
+        """
         if not self._is_reducible(frame):
             return None
         columns = []
@@ -246,7 +265,7 @@ class Aggregator:
         return columns
 
     def _merged_by_kernel(self, parts: pl.DataFrame) -> pl.DataFrame | None:
-        """What polars' `group_by` gives in `merge`, if the keys and aggregates are simple."""
+        """Merge partial aggregates with the grouping kernels. Return None if the keys or aggregates need polars."""
         if self._summaries or any(self.schema[part.name] != pl.Int64 for part in self.parts):
             return None
         parts = parts.rechunk()
@@ -265,6 +284,7 @@ class Aggregator:
         return pl.DataFrame([*columns, *(firsts[name] for name in places)])
 
     def _summarized(self, parts: pl.DataFrame, rows: GroupedRows) -> pl.DataFrame:
+        """Fill the summary columns of `parts` with each group's state, computed from `rows`."""
         groups = parts.drop_in_place(GROUP).to_list()
         for name, summary in self._summaries.items():
             states = pl.Series(name, list(map(summary.partial(rows).get, groups)), pl.Binary)
@@ -272,17 +292,21 @@ class Aggregator:
         return parts
 
     def check_size(self, parts: pl.DataFrame, limit: SizeLimit) -> None:
-        """Raises OverflowError if a reduced value is too large for the changelog."""
+        """Raise OverflowError if a reduced value is too large for the changelog."""
         if self.what.reduces:
             sizes = parts[self.parts[0].name].bin.size().drop_nulls().to_numpy()
             limit.check(int(sizes.max(initial=0)), self.what.name)
 
     def has_huge_sum(self, parts: pl.DataFrame) -> bool:
-        """Whether a part is likely to overflow the state. Its records then stay separate, so that they fail alone."""
+        """Return whether an integer sum is so large that merging it is likely to overflow.
+
+        The caller then keeps the records separate, so that only the record that overflows fails.
+        """
         sums = (parts[name].to_numpy() for name in self._integer_sums)
-        return any(each.max(initial=0) > _HUGE_SUM or each.min(initial=0) < -_HUGE_SUM for each in sums)
+        return any(column.max(initial=0) > _HUGE_SUM or column.min(initial=0) < -_HUGE_SUM for column in sums)
 
     def _groups(self, frame: pl.DataFrame) -> list[pl.Series]:
+        """Return the columns to group by. Without group expressions, that is the record key."""
         if not self._by:
             return [frame[KEY].cast(pl.String).alias(f"\0by_{KEY_FIELD}")]
         computed = {column.name: column for column in self._computed(frame)}
@@ -292,7 +316,7 @@ class Aggregator:
         ]
 
     def merge(self, frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
-        """One row per group and window of several frames of parts."""
+        """Merge frames of partial aggregates into one row per group and window."""
         if len(frames) == 1:
             return frames[0]
         parts = pl.concat(frames)
@@ -313,12 +337,15 @@ class Aggregator:
             merged = self._reduced(merged, lambda values: self._format.decode(values))
         for name, summary in self._summaries.items():
             collected = merged[name].list.drop_nulls().to_list()
-            states = [summary.merge(each) if len(each) > 1 else each[0] if each else None for each in collected]
+            states = [summary.merge(group) if len(group) > 1 else group[0] if group else None for group in collected]
             merged = merged.with_columns(pl.Series(name, states, pl.Binary))
         return merged
 
     def finish(self, parts: pl.DataFrame, failed: OnFailure | None = None) -> pl.DataFrame:
-        """The result rows, in a deterministic order. Without `failed`, it may raise ResultFailed."""
+        """Turn partial aggregates into result rows, sorted by window and group.
+
+        If a result cannot be computed, call `failed`. Without that callback, raise ResultFailed.
+        """
         what = self.what
         ends: list[pl.Expr] = []
         if what.group.window is not None:
@@ -335,6 +362,7 @@ class Aggregator:
         return finished
 
     def _summary_results(self, summary: Summary, parts: pl.DataFrame, name: str, failed: OnFailure | None) -> list[Any]:
+        """Return the result of each state in the column `name`. A failure that is passed to `failed` gives None."""
         values: list[Any] = []
         for state in parts[name].to_list():
             try:
@@ -347,28 +375,29 @@ class Aggregator:
         return values
 
     def _finished(self, parts: pl.DataFrame, name: str) -> pl.Expr | pl.Series:
+        """Return the result column of the aggregate `name`. A mean uses the exact sum if there are remainders."""
         if (total := f"{name}\0sum") in self._float_sums and parts[total + REMAINDER].count():
             return exact_means(_sums_of(parts, total), parts[f"{name}\0count"]).alias(name)
         return finished_column(name, self.what.aggregates[name], self.schema.get(name))
 
     def _reduced(self, parts: pl.DataFrame, rows: Callable[[list[Any]], list[Any]]) -> pl.DataFrame:
-        """Fold the lists that a user's function has to reduce."""
+        """Apply the user's reduce function to each group's list. `rows` converts a list into the values to reduce."""
         part = self.parts[0]
         function = self.what.aggregates[part.name].function
         assert function is not None
-        folded = [self._format.encode(reduce(function, rows(each))) for each in parts[part.name].to_list()]
+        folded = [self._format.encode(reduce(function, rows(group))) for group in parts[part.name].to_list()]
         self._format.decode(folded)  # a result of another type must not reach the state
         return parts.with_columns(pl.Series(part.name, folded, dtype=pl.Binary))
 
 
 def ignore_failure(_group: Sequence[Any], _error: Exception) -> None:
-    """For old values and queries: a failure is reported when its result is emitted."""
+    """Ignore a result that fails in a query or as an old value. The failure is reported when it is emitted."""
 
 
 def _aggregated(
     frame: pl.DataFrame, by: Sequence[str], columns: Sequence[pl.Expr], *, in_order: bool
 ) -> tuple[pl.DataFrame, Numbers]:
-    """A row for each group, and for each row of `frame` the number of its group's row."""
+    """Group and aggregate `frame`. Also return, for each input row, the index of its group in the result."""
     frame = frame.hstack([row_numbers(_MEMBERS, frame.height)])
     parts = frame.group_by(by, maintain_order=in_order).agg(*columns, pl.col(_MEMBERS))
     members, groups = parts.drop_in_place(_MEMBERS), np.empty(frame.height, np.int64)
@@ -391,10 +420,12 @@ def _with_sums(parts: pl.DataFrame, sums: dict[str, ExactSums]) -> pl.DataFrame:
 def _numbered(
     frame: pl.DataFrame, by: Sequence[str], places: RecordPlaces | None, groups: Groups | None
 ) -> pl.DataFrame:
-    """With the columns that summaries need."""
+    """Add the columns that summaries need: PARTITION, OFFSET, GROUP and SIGN."""
     if OFFSET not in frame.columns:
         origins = frame[ORIGIN].to_numpy().astype(np.intp)
-        partitions, offsets = (np.full(len(origins), -1),) * 2 if places is None else (each[origins] for each in places)
+        partitions, offsets = (
+            (np.full(len(origins), -1),) * 2 if places is None else (array[origins] for array in places)
+        )
         frame = frame.hstack([pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)])
     firsts = first_rows(frame, by) if groups is None else pl.Series(groups.firsts.astype(np.uint32)[groups.numbers])
     return frame.hstack([firsts.alias(GROUP), pl.Series(SIGN, np.ones(frame.height, np.int64))])

@@ -1,14 +1,7 @@
-"""Headers distinguish the results of a window.
+"""Builds the record headers that mark window results as early or revised.
 
-| Header | Meaning |
-|---|---|
-| none | The first result of a closed window. |
-| `moldau.early` | The window is still open. |
-| `moldau.revision` | Replaces the result of a closed window. Revisions are numbered from 1. |
-| `moldau.retraction` | Takes back the result with the same key and value. |
-
-A key alone does not identify a window's result. So if a filter passed a result and drops its revision, the topic gets
-the earlier result again as a retraction. Steps that group or join the results see each replaced value retracted.
+`moldau.early` means that the window is still open. `moldau.revision` means that the result replaces an earlier result
+of a closed window. Revisions are numbered from 1. The first result of a closed window has neither header.
 """
 
 from __future__ import annotations
@@ -27,7 +20,10 @@ def revision_headers(revision: int) -> bytes | None:
 
 
 def early_writer(write: RecordWriter, clock: EngineClock) -> RecordWriter:
-    """Caps the timestamp of an early result at the clock: brokers reject a time far ahead, such as a day's end."""
+    """Return a writer that caps the timestamps of early results at the current time.
+
+    Brokers reject timestamps that are far in the future, such as the end of a daily window.
+    """
 
     def capped(
         topic: str,

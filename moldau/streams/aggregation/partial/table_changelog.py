@@ -27,7 +27,10 @@ from moldau.streams.state.formats.internal_formats import (
 
 
 class TableChangelog:
-    """`inputs`: the ids of the topics that the table reads. `retracts`: an operator takes its results."""
+    """Writes and restores the changelog of one partition of a table of partial aggregates.
+
+    `inputs` maps the table's input topics to their ids. `retracts` says that a later operator needs retractions.
+    """
 
     def __init__(
         self,
@@ -53,6 +56,7 @@ class TableChangelog:
         self._last_checkpoint = b""
 
     def put(self, rows: pl.DataFrame) -> None:
+        """Write rows to the changelog, preceded by the state schema if that has not been written yet."""
         write, topic, partition = self._write, self._topic, self._partition
         if not self._has_shape:
             write(topic, SHAPE_KEY, self._aggregator.shape.encode(), None, partition)
@@ -63,12 +67,14 @@ class TableChangelog:
             write(topic, keys[-1], values[-1], None, partition, None, self._reached)
 
     def _write_all(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
+        """Write as many records as possible in bulk, and the rest one by one."""
         topic, partition = self._topic, self._partition
         written = self._write_many(topic, keys, values, None, partition) if keys and self._write_many else 0
         for key, value in zip(keys[written:], values[written:], strict=True):
             self._write(topic, key, value, None, partition)
 
     def _reached(self, offset: int) -> None:
+        """Note that the changelog record at `offset` has been written."""
         self.offset = offset + 1
 
     def delete(self, rows: pl.DataFrame) -> None:
@@ -84,14 +90,14 @@ class TableChangelog:
         )
 
     def save_checkpoint(self, times: SourceTimes, closings: ClosedWindows, *, has_time: bool) -> None:
-        """A table that has seen nothing yet keeps its changelog empty."""
+        """Write the checkpoint if it has changed. A table that has had no input keeps its changelog empty."""
         checkpoint = msgspec.msgpack.encode(self.checkpoint(times, closings))
         if checkpoint != self._last_checkpoint and (self._has_shape or times.expected or has_time):
             self._last_checkpoint = checkpoint
             self._write(self._topic, TIMES_KEY, checkpoint, None, self._partition)
 
     def restore(self, log: Changelog, store: AggregateStore) -> TableCheckpoint:
-        """Raises StateMismatch."""
+        """Restore `store` and return the last checkpoint. Raise StateMismatch if the state does not fit the program."""
         with stored_values(self._aggregator.what.name):
             metadata = self._restore_rows(log, store)
         # After an edit of the columns, the changelog may still have an earlier shape.
@@ -102,7 +108,7 @@ class TableChangelog:
         return stored
 
     def _restore_rows(self, log: Changelog, store: AggregateStore) -> dict[bytes, bytes | None]:
-        """Returns the changelog's other records."""
+        """Load the rows of the snapshot and changelog into `store`. Return the changelog's metadata records."""
         if log.saved is not None:
             if log.saved.spilled:
                 store.restore_spilled(log.saved.spilled)
@@ -116,7 +122,7 @@ class TableChangelog:
             if shape not in ("", self._aggregator.shape, *self._aggregator.layout.earlier_shapes):
                 raise self._mismatch(f"it holds {shape}, and the program {self._aggregator.shape}")
             store.restore(*self._format.decode_changes(last))
-        if self._aggregator.what.reduces:  # only now: a value that was overwritten may have an older type
+        if self._aggregator.what.reduces:  # checked last, because overwritten values may have an older type
             for window in store.windows():
                 for rows in store.slices(window):
                     self._aggregator.check(rows)
@@ -124,6 +130,7 @@ class TableChangelog:
         return metadata
 
     def _check(self, stored: TableCheckpoint) -> None:
+        """Raise StateMismatch if the grouping or the input topics have changed since the checkpoint."""
         if stored.grouping not in (None, self._grouping):
             raise self._mismatch(f"it is grouped by {stored.grouping}, and the program by {self._grouping}")
         for topic, topic_id in stored.inputs.items():

@@ -1,10 +1,10 @@
-"""One partition of a table of partial aggregates. It puts together the parts that each own some of its state.
+"""Runs one partition of a table of partial aggregates, by coordinating these classes.
 
-AggregateStore   the rows
-TableChangelog   what has been written to the changelog
-TableRows        merges parts into the rows, and emits results
-RowExpiry        without windows: when rows are due for deletion
-TableWindows     with windows: the panes, as `WindowRules` wants them closed and deleted
+AggregateStore   holds the rows
+TableChangelog   writes and restores the changelog
+TableRows        merges partial aggregates into the rows, and emits results
+RowExpiry        finds expired rows in a table without windows
+TableWindows     closes and deletes windows when `WindowRules` asks for it
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from moldau.streams.state.snapshot_file import PendingSnapshot
 
 
 class TablePartition:
-    """Call `restore` first. `inputs`: the ids of the topics that it reads."""
+    """One partition of a table of partial aggregates. Call `restore` before using it."""
 
     def __init__(
         self,
@@ -52,9 +52,11 @@ class TablePartition:
         budget: WorkBudget,
         write_many: BulkWriter | None = None,
     ) -> None:
-        """`advanced` gets the progress of the results at the end of each commit, and the time.
+        """Set up an empty partition.
 
-        `retracts` and `old_values`: whether a later step `needs_retractions` and `needs_old_values`.
+        `inputs` maps the input topics to their ids. `advanced` is called at the end of each commit with the time
+        progress of the results and the clock time. `retracts` and `old_values` say whether a later step needs
+        retractions and old values.
         """
         group = aggregator.what.group
         self.aggregator = aggregator
@@ -89,18 +91,18 @@ class TablePartition:
 
     @property
     def pending_rows(self) -> int:
-        """The parts that the next commit merges."""
+        """The number of partial aggregates that the next commit will merge."""
         return sum(parts.height for parts in self._new)
 
     @property
     def is_idle(self) -> bool:
-        """Whether it receives no records, so that queries do not wait for it."""
+        """Whether the partition receives no records. Queries do not wait for an idle partition."""
         return self.progress.idle and self.progress.closing == UNKNOWN
 
     def restore(self, log: Changelog, time: int) -> None:
-        """Rebuild the state from its changelog. `time`: the source's, where nothing was repartitioned.
+        """Restore the state from the changelog. Raise StateMismatch if it does not fit the program.
 
-        Raises StateMismatch.
+        `time` is the stream time of the source. It is used only if the input is not repartitioned.
         """
         stored, group = self._log.restore(log, self.state), self.aggregator.what.group
         self.times = SourceTimes(stored.expected, stored.shown)
@@ -118,7 +120,7 @@ class TablePartition:
         return StateMismatch(self.aggregator.what.name, reason)
 
     def snapshot(self) -> PendingSnapshot:
-        """As of the last commit."""
+        """Return a snapshot of the state as of the last commit."""
         checkpoint = self._log.checkpoint(self.times, self._closings)
         checkpoint.revisable = self._closings.revisable
         times = msgspec.msgpack.encode(checkpoint)
@@ -129,11 +131,11 @@ class TablePartition:
             self._new.append(parts)
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
-        """Merge the added parts, and close the windows that have ended."""
+        """Merge the pending partial aggregates, and close the windows that have ended."""
         added = pl.concat(self._new) if self._new else None
         self.now_ms, self._new = now_ms, []
         if self._windows is None:
-            self.progress = progress  # also that of its results, for the joins that wait for it
+            self.progress = progress  # joins that wait for the results also read this
             self._commit_rows(added)
         else:
             progress = progress._replace(closing=max(progress.closing, self.least_closing))
@@ -143,10 +145,12 @@ class TablePartition:
         self._advanced(progress, now_ms)
 
     def committed(self) -> None:
+        """Let queries see which windows the finished commit has closed."""
         if self._windows is not None:
             self.queried_before = self._windows.rules.closed_before
 
     def _commit_rows(self, added: pl.DataFrame | None) -> None:
+        """Update a table without windows: delete expired rows, merge `added`, and log and emit the changes."""
         if self._expiry is not None:
             expired = self._expiry.expired(added, self.now_ms)
             if expired is not None and expired.height:

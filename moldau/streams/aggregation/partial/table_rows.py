@@ -1,4 +1,7 @@
-"""Changes the rows of a table of partial aggregates, and emits their results. A part that fails does so alone."""
+"""Updates the rows of a table of partial aggregates, and emits their results.
+
+A partial aggregate that fails to merge does not affect the others.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,10 @@ ResultWriter = Callable[[pl.DataFrame, bytes | None], None]  # takes results and
 
 @dataclass(eq=False)
 class TableRows:
-    """`emits_old_values`: a result that replaces another follows that one's UPDATE_BEFORE."""
+    """Merges partial aggregates into a store, and emits the results.
+
+    With `emits_old_values`, an updated result is preceded by the old result as an UPDATE_BEFORE.
+    """
 
     aggregator: Aggregator
     store: AggregateStore
@@ -48,7 +54,10 @@ class TableRows:
     emits_old_values: bool
 
     def emit(self, old: pl.DataFrame | None, changed: pl.DataFrame, headers: bytes | None = None) -> None:
-        """Emit the results of `changed`, each directly after the UPDATE_BEFORE of its row in `old`, if it has one."""
+        """Emit the results of the changed rows.
+
+        If old values are wanted, each result is preceded by an UPDATE_BEFORE for the matching row of `old`.
+        """
         aggregator = self.aggregator
         results = aggregator.finish(changed, self._fail_group)
         if self.emits_old_values and old is not None and old.height:
@@ -73,7 +82,7 @@ class TableRows:
         return records
 
     def combined(self, rows: pl.DataFrame, combine: Callable[[pl.DataFrame], pl.DataFrame]) -> pl.DataFrame:
-        """Merge the panes of windows. A result whose reduce raises, or whose sum overflows, fails alone."""
+        """Merge panes into window rows with `combine`. Report and omit the groups for which it raises."""
         try:
             return combine(rows)
         except RECORD_ERRORS as error:
@@ -95,7 +104,7 @@ class TableRows:
         self._policy.dropped[BROKEN] += 1
 
     def merge(self, parts: pl.DataFrame) -> pl.DataFrame:
-        """Merge parts into the state. Returns the new state of their groups."""
+        """Merge partial aggregates into the store, and return the new rows of their groups."""
         changed = [rows for _, rows in bisected(parts, self._merged, self._fail_part)]
         if len(changed) == 1:
             return changed[0]
@@ -103,7 +112,7 @@ class TableRows:
         return rows.unique(self.aggregator.keys, keep="last")
 
     def _merged(self, parts: pl.DataFrame) -> pl.DataFrame:
-        """Merge all parts or none: a reduce may raise, and a sum may overflow."""
+        """Merge partial aggregates atomically: nothing changes if a reduce raises or a sum overflows."""
         limit = self._policy.clock.size_limit if self._policy.source.tolerant else None
         return self.store.merge(select_columns(parts, self.aggregator.columns), limit)
 
@@ -111,13 +120,14 @@ class TableRows:
         fail_part(self.aggregator, self._policy, reported_row(part, 0), self._explained(error))
 
     def _explained(self, error: Exception) -> Exception:
+        """Translate polars' error for an overflowing sum into an OverflowError. Return other errors unchanged."""
         if not self.aggregator.what.reduces and isinstance(error, pl.exceptions.InvalidOperationError):
             return OverflowError(f"a sum of table {self.aggregator.what.name} overflows 64 bits{WIDE_INTEGER_HINT}")
         return error
 
 
 def fail_part(aggregator: Aggregator, policy: ErrorPolicy, part: dict[str, Any], error: Exception) -> None:
-    """Handle the records of a part as failed."""
+    """Report a failed partial aggregate to the error policy, and count all its records as dropped."""
     hidden = [UPDATED, *aggregator.remainders]
     values = {column.name: part[column.name] for column in aggregator.parts if column.name not in hidden}
     first = next(iter(values.values()))

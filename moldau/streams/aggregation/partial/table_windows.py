@@ -1,4 +1,4 @@
-"""The `WindowStore` of a table of partial aggregates: maps windows to panes, and keeps the changelog up to date."""
+"""Manages the windows of a table of partial aggregates: maps them to panes, emits results and logs changes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _WHOLE_ROWS = 1 << 17  # up to this size, a window in memory closes at once, whi
 
 
 class TableWindows:
-    """The store of `rows`, and `closings`, are restored already."""
+    """The `WindowStore` of a table of partial aggregates. `rows.store` and `closings` must be restored first."""
 
     def __init__(
         self, rows: TableRows, log: TableChangelog, closings: ClosedWindows, budget: WorkBudget, *, once: bool
@@ -46,7 +46,7 @@ class TableWindows:
         self.retire(UNKNOWN, FUTURE)
 
     def commit(self, parts: pl.DataFrame | None, progress: TimeProgress, now_ms: int) -> TimeProgress:
-        """Return the progress of the results."""
+        """Merge partial aggregates, close the windows that are due, and return the time progress of the results."""
         self.has_backlog = False
         if parts is not None and self._group.fixed_window.by_clock:
             now = np.asarray([progress.shown])
@@ -55,14 +55,14 @@ class TableWindows:
         changed = None if parts is None else self._add(self._admitted(parts, now_ms))
         progress = self.rules.advance(progress, now_ms)
         if changed is not None:
-            # Only now, because in a backfill most panes begin and end in one commit.
+            # Write the changelog last. In a backfill, most panes begin and end in one commit and need no records.
             gone = [pane for pane in _row_counts(changed) if pane not in self._store]
             self._log.put(changed.filter(~pl.col(WINDOW).is_in(gone)) if gone else changed)
             self._unlogged.clear()
         return progress
 
     def _admitted(self, parts: pl.DataFrame, now_ms: int) -> pl.DataFrame:
-        """Count and leave out the parts of windows that can no longer be corrected."""
+        """Return the partial aggregates whose windows still accept records, and count the others as expired."""
         window, panes = self._group.fixed_window, set(_row_counts(parts))
         if gone := [pane for pane in panes if not any(map(self.rules.accepts, reversed(pane_windows(window, pane))))]:
             is_gone = parts[WINDOW].is_in(gone)
@@ -95,24 +95,27 @@ class TableWindows:
         return changed
 
     def _touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
+        """Return the rows that the groups and panes in `keys` contribute to, in the windows at `starts`."""
         return self._combined(self._view.touched(keys, starts))
 
     def _combined(self, rows: pl.DataFrame) -> pl.DataFrame:
         return self._rows.combined(rows, self._view.combine)
 
     def _in_pieces(self, work: Callable[[int], int]) -> bool:
+        """Call `work` until it is done or the commit's time budget is spent. Return whether it is done."""
         while self._budget.has_time:
             if self._budget.spend(work, _PIECE_ROWS, calls_functions=False) is None:
                 return True
         self.has_backlog = True
         return False
 
-    # As the store of `WindowRules`.
+    # The methods of `WindowStore`, which `WindowRules` calls.
 
     def starts(self, since: int, before: int) -> list[int]:
         return self._view.starts(since, before)
 
     def emit_closed(self, starts: Sequence[int], after: bytes, most_rows: int) -> list[ClosedRows]:
+        """Emit final results, either for several small windows or for the next page of one large window."""
         if not after and (whole := self._small_windows(starts, most_rows)):
             counts: dict[int, int] = {}
             for rows in self._view.rows(whole):
@@ -126,7 +129,7 @@ class TableWindows:
         return [ClosedRows(0)]
 
     def _small_windows(self, starts: Sequence[int], most_rows: int) -> Sequence[int]:
-        """The first windows that can close at once."""
+        """Return the leading window starts whose windows are in memory and small enough to close in one step."""
         for count, start in enumerate(starts):
             panes = self._view.panes(start)
             rows = max(map(self._store.memory_rows, panes), default=0)
@@ -141,6 +144,7 @@ class TableWindows:
         return rows
 
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:
+        """Emit early results of the given open windows, for the changed groups or for every group."""
         changed = self._changed.take()
         if changed is None or every_group:
             for rows in self._view.rows(starts):
@@ -152,6 +156,7 @@ class TableWindows:
         self._log.save_closing(window, closing)
 
     def retire(self, since: int, before: int) -> None:
+        """Schedule the deletion of panes that no window needs. Panes that were never logged are removed at once."""
         for pane in self._view.unused_panes(since, before):
             if pane in self._unlogged:
                 self._store.remove(pane)
@@ -163,7 +168,10 @@ class TableWindows:
         return bool(self._store.retired)
 
     def delete_retired(self, most_rows: int) -> int:  # noqa: ARG002 - a page is small enough
-        """A pane stays in the store, and so in snapshots, until the changelog has all its tombstones."""
+        """Write tombstones for the next page of a retired pane. Return the work done in rows, or 0 if none is left.
+
+        A pane stays in the store, and therefore in snapshots, until the changelog has all its tombstones.
+        """
         if (pane := next(iter(self._store.retired), None)) is None:
             return 0
         if self._deleting is None:

@@ -23,7 +23,7 @@ Mask = npt.NDArray[np.bool_]
 
 
 def assign_panes(window: FixedWindow, grace_ms: int, times: Timestamps, now: Timestamps) -> tuple[Timestamps, Mask]:
-    """The pane of each record, and whether any of its windows was open at its stream time `now`."""
+    """Return each record's pane, and whether any of the record's windows is open at its stream time `now`."""
     if isinstance(window, Hopping):
         last = times // window.every_ms
         earlier = last - (np.maximum(times, now - grace_ms) - window.size_ms) // window.every_ms - 1
@@ -35,17 +35,21 @@ def assign_panes(window: FixedWindow, grace_ms: int, times: Timestamps, now: Tim
 
 
 def late_records(window: Window | None, delay_ms: int, times: Timestamps, now: Timestamps) -> Mask:
-    """Whether a record's last window, or else its timestamp, was at least `delay_ms` before its stream time `now`."""
+    """Return a mask of the late records.
+
+    A record is late if its last window ended at least `delay_ms` before its stream time `now`. Without windows, the
+    record's timestamp takes the place of the window's end.
+    """
     if isinstance(window, FixedWindow):
         is_late = ~assign_panes(window, delay_ms, times, now)[1]
     else:
         is_late = times + (delay_ms + (window.reach_ms if isinstance(window, DynamicWindow) else 0)) <= now
-    found: Mask = is_late & (now != FUTURE)
-    return found
+    mask: Mask = is_late & (now != FUTURE)
+    return mask
 
 
 def has_partly_late(window: Hopping, grace_ms: int, times: Timestamps, now: Timestamps) -> bool:
-    """Whether a record is late for some of its windows, but not for all."""
+    """Return whether any record is late for some of its windows, but not for all of them."""
     is_behind = now - times > grace_ms
     if not is_behind.any():
         return False
@@ -55,10 +59,10 @@ def has_partly_late(window: Hopping, grace_ms: int, times: Timestamps, now: Time
 
 
 def window_end(window: FixedWindow, start: pl.Expr, starts: pl.Series) -> pl.Expr:
-    """The end of the window that begins at `start`, which is one of `starts`."""
+    """Return an expression for the end of the window that begins at `start`. `starts` holds all possible starts."""
     if not isinstance(window, Calendar) or starts.is_empty():
         return start + window.size_ms
-    return start.replace_strict({each: window.end(each) for each in starts.unique()}, return_dtype=pl.Int64)
+    return start.replace_strict({time: window.end(time) for time in starts.unique()}, return_dtype=pl.Int64)
 
 
 def _ends(window: FixedWindow, starts: Timestamps) -> Timestamps:
@@ -69,7 +73,7 @@ def _ends(window: FixedWindow, starts: Timestamps) -> Timestamps:
 
 
 def pane_windows(window: FixedWindow, pane: int) -> range:
-    """The starts of the windows that a pane belongs to."""
+    """Return the starts of the windows that a pane belongs to."""
     if not isinstance(window, Hopping):
         return range(pane, pane + 1)
     last, earlier = divmod(pane, window.overlap)
@@ -77,21 +81,23 @@ def pane_windows(window: FixedWindow, pane: int) -> range:
 
 
 def pane_start(window: FixedWindow, pane: int) -> int:
+    """Return the start of the first window that a pane belongs to."""
     return pane_windows(window, pane)[0]
 
 
 def pane_bounds(window: Hopping, panes: Timestamps) -> tuple[Timestamps, Timestamps]:
-    """The starts of each pane's first and last window."""
+    """Return the starts of each pane's first and last window."""
     last, earlier = np.divmod(panes, window.overlap)
     return (last - earlier) * window.every_ms, last * window.every_ms
 
 
 def first_pane(window: FixedWindow, time: int) -> int:
-    """Panes with a lower id belong only to windows that start before `time`."""
+    """Return the lowest id of a pane that can belong to a window starting at or after `time`."""
     return -(-time // window.every_ms) * window.overlap if isinstance(window, Hopping) else time
 
 
 def _calendar_starts(window: Calendar, times: Timestamps) -> Timestamps:
+    """Return the start of the calendar window of each timestamp, computing each distinct window only once."""
     ordered: Any = np.sort(times)
     starts, at = [], 0
     while at < len(ordered):

@@ -1,4 +1,4 @@
-"""A table's state by window. The store holds panes (see `window_assignment`); a window is the merge of its panes.
+"""Reads a table's state by window. The store holds panes (see `window_assignment`), which are merged into windows.
 
 Methods that return rows set WINDOW to the window's start. Where several panes contribute, a group has several rows,
 which `combine` merges. That is a separate step because it may run a user's function.
@@ -26,7 +26,7 @@ _ROWS_AT_ONCE = 1 << 18
 
 
 class WindowView:
-    """For tables whose panes are their windows, and for those without windows."""
+    """Reads a table in which each pane is a whole window, or which has no windows."""
 
     def __init__(self, store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> None:
         self._store = store
@@ -35,32 +35,32 @@ class WindowView:
         self._empty = pl.DataFrame(schema=aggregator.schema)
 
     def starts(self, since: int = UNKNOWN, before: int = FUTURE) -> list[int]:
-        """The windows that have records, in order."""
+        """Return the starts of the windows that have records, in order."""
         return self._stored(since, before)
 
     def _stored(self, since: int, before: int) -> list[int]:
-        """A range of the panes. Tens of thousands may be kept for corrections."""
+        """Return the stored pane ids in a range. Bisection matters here, as there may be tens of thousands."""
         panes = self._store.windows()
         return panes[bisect_left(panes, since) : bisect_left(panes, before)]
 
     def window(self, start: int) -> pl.DataFrame:
-        """One row per group."""
+        """Return the rows of a window, one per group."""
         return self._store.window(start)
 
     def slices(self, start: int) -> Iterator[pl.DataFrame]:
-        """Yield the same rows in frames, without loading all that are on disk."""
+        """Yield the rows of a window in several frames, so that rows on disk are not all loaded at once."""
         return self._store.slices(start)
 
     def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:
-        """The row of one group, if any."""
+        """Return the row of one group in a window, or an empty frame."""
         return self._store.find(start, group)
 
     def between(self, start: int, low: Sequence[Any], high: Sequence[Any], most: int) -> pl.DataFrame:
-        """The first rows with `low <= group < high`; see `AggregateView.range`."""
+        """Return the first `most` rows of a window with `low <= group < high`."""
         return self._store.range(start, low, high, most)
 
     def rows(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
-        """The rows of windows, in as few frames as their size allows."""
+        """Yield the rows of the given windows, combining small windows into larger frames."""
         frames, count = [], 0
         for window in self._each(starts):
             frames.append(window)
@@ -72,33 +72,37 @@ class WindowView:
             yield pl.concat(frames)
 
     def _each(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
+        """Yield one frame per window, or several frames for a window that has spilled to disk."""
         for start in starts:
             yield from self.slices(start) if self._store.is_spilled(start) else [self.window(start)]
 
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
-        """The rows, in the windows `starts`, of the groups and panes in `keys`."""
+        """Return the rows of the groups and panes in `keys`, limited to the windows at `starts`."""
         return self._store.get(keys.filter(pl.col(WINDOW).is_in(starts)))
 
     def windows_of(self, panes: pl.Series) -> set[int]:
         return set(panes.unique().to_list())
 
     def combine(self, rows: pl.DataFrame) -> pl.DataFrame:
+        """Merge the rows that a group has in several panes. Here a window has only one pane, so nothing changes."""
         return rows
 
     def panes(self, start: int) -> list[int]:
         return [start]
 
     def pages(self, start: int, after: bytes = b"") -> Iterator[tuple[pl.DataFrame, bytes]]:
-        """The rows of a window; see `group_pages`."""
+        """Yield the rows of a window in pages, each with its last group. Pass that group as `after` to resume."""
         for rows, last_group in self._store.group_pages(self.panes(start), after):
             yield rows.with_columns(pl.lit(start, pl.Int64).alias(WINDOW)), last_group
 
     def unused_panes(self, since: int, before: int) -> list[int]:
-        """The panes of a range of windows that belong to no window that is kept."""
+        """Return the panes in a range of window starts that no retained window needs."""
         return [pane for pane in self._stored(since, before) if not self._closings.is_kept(pane)]
 
 
 class HoppingView(WindowView):
+    """Reads a table with hopping windows, in which each window is the merge of several panes."""
+
     def __init__(self, store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> None:
         super().__init__(store, aggregator, closings)
         assert isinstance(aggregator.what.group.window, Hopping)
@@ -106,31 +110,34 @@ class HoppingView(WindowView):
         self._keep_ms = aggregator.what.group.keep_ms
 
     def starts(self, since: int = UNKNOWN, before: int = FUTURE) -> list[int]:
+        """Return the starts of the retained windows that have records, in order."""
         every = self._window.every_ms
         following = -(-max(since, self._closings.final_before - self._keep_ms) // every) * every
         first, last = pane_bounds(self._window, self._reaching(following, before))
         is_wanted = first < before
-        found: list[int] = []
+        starts: list[int] = []
         for low, high in sorted(zip(first[is_wanted].tolist(), last[is_wanted].tolist(), strict=True)):
-            found += range(max(low, following), min(high + 1, before), every)
+            starts += range(max(low, following), min(high + 1, before), every)
             following = max(following, high + every)
-        return [start for start in found if self._closings.is_kept(start)]
+        return [start for start in starts if self._closings.is_kept(start)]
 
     def _reaching(self, since: int, before: int) -> Timestamps:
-        """The panes that may belong to a window that starts in a range of time."""
+        """Return the panes that may belong to a window starting in `[since, before)`."""
         bounds = (first_pane(self._window, time) for time in (since, before + self._window.size_ms))
         return np.asarray(self._stored(*bounds), np.int64)
 
     def panes(self, start: int) -> list[int]:
+        """Return the ids of the stored panes of a window, oldest first."""
         if start % self._window.every_ms or not self._closings.is_kept(start):
             return []
         panes = self._reaching(start, start + 1)
         first, last = pane_bounds(self._window, panes)
         is_wanted = (first <= start) & (start <= last)
-        # In the order of time, which a reduce may depend on: of two panes with one last window, the wider is older.
+        # A reduce may depend on this order. Of two panes with the same last window, the pane with more windows is
+        # older.
         return [
             pane
-            for _, _, pane in sorted(zip(*(each[is_wanted].tolist() for each in (last, first, panes)), strict=True))
+            for _, _, pane in sorted(zip(*(array[is_wanted].tolist() for array in (last, first, panes)), strict=True))
         ]
 
     def window(self, start: int) -> pl.DataFrame:
@@ -147,6 +154,7 @@ class HoppingView(WindowView):
         return self.combine(self._as(start, panes)).sort(self._aggregator.group).head(most)
 
     def _each(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
+        """Yield the unmerged pane rows of each window, reusing the panes that consecutive windows share."""
         loaded: dict[int, pl.DataFrame] = {}
         for start in starts:
             panes = self.panes(start)
@@ -157,10 +165,12 @@ class HoppingView(WindowView):
             yield self._as(start, list(loaded.values()))
 
     def _as(self, start: int, panes: list[pl.DataFrame]) -> pl.DataFrame:
+        """Concatenate the rows of panes, and set their WINDOW column to `start`."""
         rows = reduce(pl.DataFrame.vstack, panes, self._empty.clone())
         return rows.replace_column(rows.get_column_index(WINDOW), constant_column(WINDOW, start, pl.Int64, rows.height))
 
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
+        """Return the unmerged pane rows of the groups that `keys` affects, for each window in `starts`."""
         group, frames = self._aggregator.group, [self._empty]
         first, last = pane_bounds(self._window, keys[WINDOW].to_numpy())
         groups = keys.select(group).unique()
@@ -169,14 +179,14 @@ class HoppingView(WindowView):
             panes = self.panes(start)
             for pane in set(panes).difference(loaded):
                 loaded[pane] = self._store.get(groups.with_columns(pl.lit(pane, pl.Int64).alias(WINDOW)))
-            own = keys.filter(pl.Series((first <= start) & (start <= last)))
+            affected = keys.filter(pl.Series((first <= start) & (start <= last)))
             rows = self._as(start, [loaded[pane] for pane in panes])
-            frames.append(rows.join(own, on=group, how="semi", nulls_equal=True, maintain_order="left"))
+            frames.append(rows.join(affected, on=group, how="semi", nulls_equal=True, maintain_order="left"))
         return pl.concat(frames)
 
     def windows_of(self, panes: pl.Series) -> set[int]:
-        found = {start for pane in panes.unique().to_list() for start in pane_windows(self._window, pane)}
-        return set(filter(self._closings.is_kept, found))
+        starts = {start for pane in panes.unique().to_list() for start in pane_windows(self._window, pane)}
+        return set(filter(self._closings.is_kept, starts))
 
     def combine(self, rows: pl.DataFrame) -> pl.DataFrame:
         return self._aggregator.merge([self._empty, rows]) if rows.height else rows

@@ -1,1 +1,1 @@
-"""The operators for windows that depend on the records of a key: sessions and sliding windows."""
+"""The operators for sessions and sliding windows, whose bounds depend on the records of each key."""

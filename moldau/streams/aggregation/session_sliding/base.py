@@ -1,4 +1,4 @@
-"""What sessions and sliding windows share: dropping records, timers, retention, and emitting results.
+"""The base class of sessions and sliding windows. It handles late records, timers, retention and output.
 
 A batch is sorted and aggregated in columns. Python code runs per key and window, not per record.
 """
@@ -67,18 +67,21 @@ from moldau.streams.state.row_queue import RowQueue
 
 logger = logging.getLogger("moldau.streams")
 
-ENTRY_BYTES = 100  # what an entry costs besides its key and parts
+ENTRY_BYTES = 100  # an entry's overhead besides its key and partial aggregates
 _BUFFERED_ROWS = 1 << 18
-_BUFFERED_VALUES = 1 << 15  # rows, if each becomes a Python object in an aggregate
+_BUFFERED_VALUES = 1 << 15  # the row limit if an aggregate keeps a Python object per row
 _ROUNDS_AT_ONCE = 32  # with emit="record"; each takes milliseconds
-_KEY_TYPES = (FieldType.STR, FieldType.INT, FieldType.BYTES)  # a single such value can be read from its key
+_KEY_TYPES = (FieldType.STR, FieldType.INT, FieldType.BYTES)  # a group of one such value can be decoded from its key
 
 # Key, `Timeline.group`, start, end, parts, change and headers.
 WindowResult = tuple[bytes, bytes, int, int, bytes, ChangeKind, bytes | None]
 
 
 class SortedRecords(NamedTuple):
-    """`keys` and `groups` are by the numbers of `ordered`, and `times` in its order."""
+    """A batch with the order that sorts its records by key and time.
+
+    `keys` and `groups` are indexed by the key numbers of `ordered`. `times` is already sorted.
+    """
 
     batch: ColumnBatch
     keys: list[bytes]
@@ -91,17 +94,21 @@ class SortedRecords(NamedTuple):
         return np.diff(self.ordered.numbers, prepend=-1).astype(np.bool_)
 
     def column(self, name: str) -> Timestamps:
+        """Return a column of the batch, sorted by key and time."""
         return self.batch.frame[name].to_numpy()[self.ordered.order]
 
 
 class DynamicWindows(ABC):
-    """`_END_OFFSET`: from a window's end to its last millisecond."""
+    """The base operator for sessions and sliding windows.
+
+    Subclasses set `_END_OFFSET`, which is added to a window's end to get its last millisecond.
+    """
 
     _END_OFFSET: int
-    _final_delay_ms = 0  # how long after its close a window can be changed by a record that is not late
-    _backdated_ms = 0  # from the timestamp of a result to its window's last millisecond
+    _final_delay_ms = 0  # how long a record that is not late can still change a closed window
+    _backdated_ms = 0  # how far a result's timestamp precedes its window's last millisecond
     _prepares_singly = False  # whether `_prepare` itself gives an early result for each record
-    _entry_life_ms = 0  # how long after its time the last window that depends on an entry ends
+    _entry_life_ms = 0  # from an entry's time to the end of the last window that needs it
 
     def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
         self._what = what = node.aggregation
@@ -121,7 +128,9 @@ class DynamicWindows(ABC):
         self._groups = None if len(kinds) == 1 and kinds[0] in _KEY_TYPES else StoredRows(self._schema, kinds)
         self._serde = ValueSerde(what.of)
         self._new: list[pl.DataFrame] = []
-        self._most_new = _BUFFERED_VALUES if any(each.grows for each in what.aggregates.values()) else _BUFFERED_ROWS
+        self._most_new = (
+            _BUFFERED_VALUES if any(aggregate.grows for aggregate in what.aggregates.values()) else _BUFFERED_ROWS
+        )
         self._waiting = RowQueue(context.store, b"")
         self._has_changed = False  # windows were closed or deleted since the retention was stored
         self._results: list[WindowResult] = []
@@ -130,41 +139,45 @@ class DynamicWindows(ABC):
 
     @abstractmethod
     def _is_expired(self, times: Timestamps) -> Mask:
-        """Whether records need state that has been deleted."""
+        """Return a mask of the timestamps whose window state has already been deleted."""
 
     @abstractmethod
     def _prepare(self, records: SortedRecords) -> Callable[[], None]:
-        """Aggregate records, which may raise and changes nothing. The result applies them to the timelines."""
+        """Aggregate records, and return a function that applies the result to the timelines.
+
+        This step may raise, so it must not change the state.
+        """
 
     @abstractmethod
     def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
-        """Close the windows that end up to a time, and set the keys' timers. Yields their ends and sizes."""
+        """Close the keys' windows that end by `until`, and set new timers. Yield the ends and sizes in bytes."""
 
     @abstractmethod
     def _emit_early(self, keys: list[bytes]) -> None:
-        """Emit the open windows from `Timeline.changed` on."""
+        """Emit early results for the keys' open windows that have changed."""
 
     @abstractmethod
     def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
-        """The windows of a key that end from `since` to `until`."""
+        """Return the windows of a key that end from `since` to `until`."""
 
     # Queries. They change nothing.
 
     def keys(self, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
-        """The group keys that have state, in the order of their bytes."""
+        """Yield the group keys that have state, in byte order."""
         return self._timelines.keys(start, stop)
 
     def windows(self, key: bytes, since: int = UNKNOWN, until: int = FUTURE) -> pl.DataFrame:
-        """The open and kept windows of a key that end from `since` to `until`, as rows of a table's results."""
+        """Return result rows for the open and retained windows of a key that end from `since` to `until`."""
         return self._finished(self._stored(key, max(since, self._retention.horizon + 1), until))
 
     def last_time(self, end: int) -> int:
-        """The last millisecond of the window with this end."""
+        """Return the last millisecond of the window that ends at `end`."""
         return end + self._END_OFFSET
 
-    # As an operator.
+    # The operator interface.
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002 - there is one input
+        """Buffer input records, and aggregate them when the buffer is full."""
         if self._window.by_clock:
             self._added_ms = self._clock_time(self._context.clock.now_ms)
             now = pl.lit(self._added_ms, pl.Int64)
@@ -173,11 +186,15 @@ class DynamicWindows(ABC):
             self._waiting.append(frame)
             return
         self._new.append(frame)
-        # A user's function runs at once, so that the worker sees what it costs.
-        if self._what.calls_functions or sum(each.height for each in self._new) >= self._most_new:
+        # Call user functions at once, so that the worker can measure their cost.
+        if self._what.calls_functions or sum(buffered.height for buffered in self._new) >= self._most_new:
             self._take_new()
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Aggregate the buffered records, emit the windows that are due, and delete expired state.
+
+        Return the time progress of the results.
+        """
         self._take_new()
         if self._waiting:
             self._context.in_pieces(self._take_singly)
@@ -187,7 +204,7 @@ class DynamicWindows(ABC):
             clock_ms = self._added_ms if self._context.clock.once else self._clock_time(now_ms)
             time = TimeProgress(clock_ms, clock_ms, ended=time.ended)
         time = self._waiting.limited(time)
-        passed, until = (each - group.grace_ms - self._END_OFFSET - 1 for each in time[:2])
+        passed, until = (time_ms - group.grace_ms - self._END_OFFSET - 1 for time_ms in time[:2])
         delay_ms = 0 if self._window.by_clock else self._final_delay_ms
         if self._waits_until_final:
             until -= delay_ms
@@ -218,14 +235,18 @@ class DynamicWindows(ABC):
 
     @cached_property
     def _waits_until_final(self) -> bool:
+        """Whether a result is held back until only late records could still change it."""
         return not self._context.has_idleness or feeds_final_results(self._context.plan.step)
 
     def _clock_time(self, now_ms: int) -> int:
-        """A clock that was set back, or another host's, reopens no window."""
+        """Return the clock time, raised if necessary so that a clock that went back cannot reopen a window."""
         return max(now_ms, self._retention.closed + self._END_OFFSET + 1, self._retention.horizon + 1)
 
     def _close_due(self, until: int, passed: int, now_ms: int, most: int) -> int:
-        """Windows that end after `passed` close only because of idleness. Returns the number of keys handled."""
+        """Close the windows that end by `until` for about `most` keys, and return the number of keys handled.
+
+        Windows that end after `passed` close only because the input is idle, so they stay revisable.
+        """
         keys = self._close_timers.take(until, most)
         if closed := list(self._close(keys, until)):
             self._has_changed, latest = True, max(closed)[0]
@@ -237,20 +258,22 @@ class DynamicWindows(ABC):
         return len(keys)
 
     def _emit_due(self, now_ms: int) -> None:
+        """Emit early results for the keys whose early timers are due."""
         while keys := self._early_timers.take(now_ms):
             self._emit_early(keys)
             self._flush_if_large()
 
     def _delete_due(self) -> None:
+        """Delete the state before the retention horizon, after emitting any results that it still owes."""
         horizon = self._retention.horizon
         while self._close_due(horizon, horizon, 0, _BUFFERED_VALUES):  # nothing is deleted without a result
             pass
-        if self._delete(1):  # else `in_pieces` might report a backlog that is not there
+        if self._delete(1):  # try first, or `in_pieces` might report a false backlog
             self._has_changed = True
             self._context.in_pieces(self._delete)
 
     def _delete(self, most: int) -> int:
-        """Delete some of the state up to the horizon. Returns the number of keys handled."""
+        """Delete expired entries for about `most` keys, and return the number of keys handled."""
         until = self._retention.horizon - self._entry_life_ms
         keys = self._delete_timers.take(until, most)
         for key, line in zip(keys, self._timelines.load(keys), strict=True):
@@ -269,13 +292,14 @@ class DynamicWindows(ABC):
         self._flush_results()
 
     def _flush_results(self) -> None:
+        """Emit the buffered results, and report those that cannot be computed."""
         results, self._results = self._results, []
         if results:
-            for some, frame in bisected(results, self._finished, self._fail_result):
-                self._emit(some, frame)
+            for succeeded, frame in bisected(results, self._finished, self._fail_result):
+                self._emit(succeeded, frame)
 
     def _changed(self, key: bytes, line: Timeline, since: int) -> None:
-        """Note that open windows that end from a time on need an early result."""
+        """Schedule early results for the key's open windows that end at or after `since`."""
         if line.changed == NEVER:
             interval_ms = self._group.early_ms
             due = (self._context.clock.now_ms // interval_ms + 1) * interval_ms if interval_ms else UNKNOWN
@@ -285,7 +309,10 @@ class DynamicWindows(ABC):
     # Input.
 
     def _take_singly(self, most: int) -> int:
-        """Take waiting records in rounds of one for each key, with early results after each. Returns how many."""
+        """Process queued records so that each gets its own early result. Return the number processed.
+
+        Each round takes one record per key, unless `_prepare` can itself emit a result per record.
+        """
         if not self._waiting:
             return 0
         frame = with_added_fields(self._waiting.peek(most), self._what)
@@ -302,6 +329,7 @@ class DynamicWindows(ABC):
         return len(rounds)
 
     def _take_new(self) -> None:
+        """Aggregate the buffered rows, which may be single records or pre-aggregated session fragments."""
         if not self._new:
             return
         frame, self._new = concat_rows(self._new), []
@@ -311,10 +339,11 @@ class DynamicWindows(ABC):
         is_record = frame[LAST].is_null()
         if is_record.any():
             self._take(frame.filter(is_record).drop(LAST, RECORDS))
-        # Their sender has left out the late records.
+        # The sender of the fragments has already removed late records.
         self._take(frame.filter(~is_record).with_columns(pl.col(TIME).alias(STREAM_TIME)))
 
     def _take(self, frame: pl.DataFrame) -> None:
+        """Drop the late and expired records of `frame`, and aggregate the rest."""
         times = frame[TIME].to_numpy()
         is_late = late_records(self._window, self._group.grace_ms, times, frame[STREAM_TIME].to_numpy())
         is_dropped = is_late | self._is_expired(times)
@@ -328,17 +357,20 @@ class DynamicWindows(ABC):
             self._aggregate(ColumnBatch(frame, self._what.of, rows))
 
     def _expired(self, frame: pl.DataFrame) -> None:
+        """Drop records whose windows can no longer be corrected, and log a warning."""
         if not frame.height:
             return
         self._context.drop(EXPIRED, frame)
         self._warnings.warn(
             "table %s: %d records expired: the windows that end up to %d can no longer be corrected. "
-            "window(revise_for=, revise_bytes=) keeps the state of windows that idleness closed for longer",
+            "To keep windows longer after idleness closes them, increase revise_for or revise_bytes in window()",
             *(self._what.name, frame.height, self._retention.horizon),
             now_ms=self._context.clock.now_ms,
         )
 
     def _aggregate(self, batch: ColumnBatch) -> None:
+        """Add a batch to the timelines. A record that raises is reported, and the others are still added."""
+
         def prepare(frame: pl.DataFrame) -> Callable[[], None]:
             return self._prepare(self._sorted(batch.having(frame)))
 
@@ -350,6 +382,7 @@ class DynamicWindows(ABC):
         self._context.drop(BROKEN, _per_record(record)[1:])
 
     def _sorted(self, batch: ColumnBatch) -> SortedRecords:
+        """Order a batch by group key and time, and encode the group values of each key."""
         frame = batch.with_fields(name for expr in self._group.by.values() for name in fields_of(expr))
         times = frame[TIME].to_numpy()
         ordered = key_order(frame.select(GROUP_KEY), times)
@@ -365,7 +398,7 @@ class DynamicWindows(ABC):
         return SortedRecords(batch, keys.to_list(), groups, ordered, times[ordered.order])
 
     def _partial(self, records: SortedRecords, is_first: Mask) -> list[bytes]:
-        """The parts of the runs of sorted records that begin where `is_first` is true."""
+        """Return one partial aggregate per run of sorted records. A run begins where `is_first` is true."""
         frame = records.batch.frame.with_columns(records.ordered.run_numbers(is_first))
         if LAST in frame.columns:
             return self._parts.merge_portable(frame)
@@ -375,10 +408,11 @@ class DynamicWindows(ABC):
     # Output.
 
     def _fail_result(self, results: list[Any], error: Exception) -> None:
-        """Report the only one of `results`, which is a tuple that starts with its key."""
+        """Report a result that could not be computed. `results` holds one tuple, whose first item is the key."""
         self._context.fail(0, {GROUP_KEY: results[0][0]}, self._explained(error))
 
     def _explained(self, error: Exception) -> Exception:
+        """Return the error to report for a failed aggregate. Raise StateMismatch if stored state is the cause."""
         if isinstance(error, Broken):
             raise StateMismatch(self._what.name, f"a stored value has another type: {error}") from None
         if not self._what.calls_functions and isinstance(error, pl.exceptions.InvalidOperationError):
@@ -386,6 +420,7 @@ class DynamicWindows(ABC):
         return error
 
     def _finished(self, results: Sequence[WindowResult]) -> pl.DataFrame:
+        """Convert window results into a frame of group columns, window bounds and aggregate values."""
         keys, groups, starts, ends, parts = (list(map(itemgetter(at), results)) for at in range(5))
         if self._groups is None:
             ((name, dtype),) = self._schema.items()
@@ -402,23 +437,24 @@ class DynamicWindows(ABC):
         return self._parts.finish(parts)
 
     def _emit(self, results: Sequence[WindowResult], frame: pl.DataFrame) -> None:
+        """Emit the finished rows in `frame` with the keys, change kinds and headers of `results`."""
         keys, changes, headers = (list(map(itemgetter(at), results)) for at in (0, 5, 6))
-        own = [
+        metadata = [
             pl.Series(KEY, keys, pl.Binary),
             (frame[WINDOW_END] + (self._END_OFFSET - self._backdated_ms)).alias(TIME),
         ]
         if changes.count(ChangeKind.INSERT) < len(changes):
-            own.append(pl.Series(CHANGE, np.asarray(changes, np.int8)))
+            metadata.append(pl.Series(CHANGE, np.asarray(changes, np.int8)))
         if any(headers):
-            own.append(pl.Series(HEADERS, headers, pl.Binary))
+            metadata.append(pl.Series(HEADERS, headers, pl.Binary))
         if not self._what.reduces:
-            self._context.emit(frame.hstack(own))
+            self._context.emit(frame.hstack(metadata))
             return
         with stored_values(self._what.name):
             values = self._serde.decode(frame[REDUCED].to_list())
-        self._context.emit(pl.DataFrame(own), values)
+        self._context.emit(pl.DataFrame(metadata), values)
 
 
 def _per_record(frame: pl.DataFrame) -> pl.DataFrame:
-    """A fragment's row once for each of its records, so that they are all counted."""
+    """Repeat each pre-aggregated row once per record that it stands for, so that all records are counted."""
     return frame[np.repeat(np.arange(frame.height), frame[RECORDS].to_numpy())] if RECORDS in frame.columns else frame

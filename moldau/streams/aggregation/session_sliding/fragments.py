@@ -1,7 +1,8 @@
-"""Sessionizes a batch before it is repartitioned, so that a key's records travel as one row for each gap's length.
+"""Pre-aggregates session input before it is repartitioned, so that fewer rows are sent.
 
-A fragment is the row of its first record with the columns LAST, RECORDS and one for each part. Records that need a
-decision or may fail stay as they are, and the operator handles both kinds of rows.
+Time is divided into periods as long as the session gap. A key's records in one period become one "fragment": the row of
+the first record, plus the columns LAST, RECORDS and the partial aggregates. Records that may be dropped or may fail are
+sent unchanged. The session operator accepts both kinds of rows.
 """
 
 from __future__ import annotations
@@ -29,22 +30,25 @@ from moldau.streams.engine.stream_time import FUTURE, Timestamps
 LAST = "\0last"
 
 _PERIOD = "\0period"
-_ROWS_MIN = 512  # fewer are cheaper to send than to combine
+_ROWS_MIN = 512  # smaller batches are cheaper to send than to combine
 _COMMUTATIVE = ("count", "sum", "min", "max", "mean")
 
 
 class KeyOrder(NamedTuple):
-    """`order` sorts rows by key and time. In that order, `numbers` has their keys, as places in `firsts`."""
+    """The order that sorts rows by key and time.
+
+    `order` holds the row indexes. `numbers` holds the key of each sorted row, as an index into `firsts`.
+    """
 
     firsts: Numbers  # the first row of each key
     order: Numbers
     numbers: Numbers
 
     def run_numbers(self, is_first: Mask) -> pl.Series:
-        """For each unsorted row, the number of its run. In sorted order, runs begin where `is_first` is true."""
-        found = np.empty(len(is_first), np.int64)
-        found[self.order] = np.cumsum(is_first) - 1
-        return pl.Series(ID, found)
+        """Return the run number of each row, in the original order. `is_first` marks where the sorted runs begin."""
+        runs = np.empty(len(is_first), np.int64)
+        runs[self.order] = np.cumsum(is_first) - 1
+        return pl.Series(ID, runs)
 
 
 def key_order(keys: pl.DataFrame, times: Timestamps) -> KeyOrder:
@@ -54,6 +58,8 @@ def key_order(keys: pl.DataFrame, times: Timestamps) -> KeyOrder:
 
 
 class SessionCombiner:
+    """Combines records of the same session into pre-aggregated rows before they are repartitioned."""
+
     def __init__(self, what: AggregationNode, window: Session, layout: ColumnLayout) -> None:
         self._what = what
         self._window = window
@@ -61,12 +67,14 @@ class SessionCombiner:
         self._keys = ColumnReader(what.group.by, what.of.schema)
 
     def combine(self, batch: ColumnBatch) -> Sequence[ColumnBatch]:
+        """Return the batches to send. A batch that is small, or fails to aggregate, is sent unchanged."""
         if len(batch) >= _ROWS_MIN:
             with suppress(Exception):  # the operator hits the error again and finds the failing record
                 return self._combined(batch)
         return [batch]
 
     def _combined(self, batch: ColumnBatch) -> Sequence[ColumnBatch]:
+        """Return a batch of session fragments, followed by a batch of any records that will be dropped."""
         frame, rest = batch.with_fields(self._what.columns), []
         keys, now = pl.DataFrame(self._keys(frame) or [frame[KEY]]), frame[STREAM_TIME].to_numpy()
         is_dropped = late_records(self._window, self._what.group.grace_ms, frame[TIME].to_numpy(), now) | (
@@ -79,9 +87,9 @@ class SessionCombiner:
             return [batch]
         if is_dropped.any():
             rest = [batch.having(frame.filter(pl.Series(is_dropped)))]
-            frame, keys = (each.filter(pl.Series(~is_dropped)) for each in (frame, keys))
+            frame, keys = (rows.filter(pl.Series(~is_dropped)) for rows in (frame, keys))
         times = frame[TIME].to_numpy()
-        # A key's records in one period of a gap's length are in one session, in whatever order they come.
+        # Records of a key in the same gap-long period always belong to the same session.
         periods = pl.Series(_PERIOD, (times - times.min()) // self._window.gap_ms)
         groups = find_groups(keys.hstack([periods]))
         counts = groups.counts()
@@ -93,11 +101,11 @@ class SessionCombiner:
 
 
 def combiner_of(node: TopologyNode, layout: ColumnLayout) -> SessionCombiner | None:
-    """The combiner for the input of an operator, if it has one."""
+    """Return a combiner if the node is a session aggregation whose input can be pre-aggregated."""
     if not isinstance(node, SessionNode):
         return None
     what, window = node.aggregation, node.aggregation.group.window
     assert isinstance(window, Session)
-    is_commutative = all(each.kind in _COMMUTATIVE for each in what.aggregates.values())
+    is_commutative = all(aggregate.kind in _COMMUTATIVE for aggregate in what.aggregates.values())
     needs_records = window.by_clock or what.group.emits_each
     return SessionCombiner(what, window, layout) if is_commutative and not needs_records else None

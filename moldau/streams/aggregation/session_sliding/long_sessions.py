@@ -1,17 +1,11 @@
-"""A session with more than 4 KiB of values for `count_distinct`, `quantile` and `collect` can spill them to disk.
+"""Stores the values of count_distinct, quantile and collect in long sessions as separate store entries.
 
-When a record joins two such sessions, the values of the smaller one are moved in one commit. The result of `collect`
-must still fit into memory and into one record.
+    "v" + id + place + element     the element's count; `place` (u16) is the aggregate's position in the row
+    "x" + end + id                 marks a closed session, whose values are deleted when the horizon reaches `end`
 
-Implementation:
-
-The values of count_distinct, quantile and collect in long sessions, as one store entry each.
-
-    "v" + id + place + element     the element's count; `place` (u16) is that of the aggregate among the parts
-    "x" + end + id                 empty: the session is closed, and its values are deleted at that horizon
-
-A short session keeps them in its parts, which every commit rewrites. A long one writes only its new values, and the
-others can spill to disk.
+A short session keeps its values inside its partial aggregates, which are rewritten on every change. A session with more
+than 4 KiB of values writes only the new values, and the older ones can spill to disk. When two long sessions merge, the
+values of the smaller one are moved in one commit.
 """
 
 from __future__ import annotations
@@ -36,7 +30,7 @@ from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
 
-_INLINE_BYTES = 4096  # of values; a session with more is long
+_INLINE_BYTES = 4096  # a session with more bytes of values is long
 _MOVED_AT_ONCE = 1 << 14
 _VALUES, _CLOSED = b"v", b"x"
 _ID_BYTES = 12
@@ -49,14 +43,17 @@ _decode_snapshot = msgspec.msgpack.Decoder(tuple[bytes, dict[str, Any]]).decode
 
 
 class LongSessions:
-    """`is_used`: whether the aggregation has such an aggregate, or may have had one."""
+    """Keeps the values of growing aggregates in the store once a session has too many to hold inline.
+
+    `is_used` is true if the aggregation has a growing aggregate, or may have had one before a column was removed.
+    """
 
     def __init__(self, what: AggregationNode, parts: NumberedParts, store: KeyedStore, layout: ColumnLayout) -> None:
         self._parts = parts
         self._store = store
         places = dict(zip(parts.names, parts.order.positions, strict=True))
         self._names = {place: name for name, place in places.items()}
-        # Snapshots are stored, so the key of a result must stay when its column is renamed, and never be used again.
+        # Snapshots are stored, so a result's key must survive the renaming of its column and must never be reused.
         first = dict(enumerate(layout.first_cells or parts.names))
         self._keys = {place: first.get(place) or f"\0{place}" for place in self._names}
         self._tallies = {
@@ -65,7 +62,7 @@ class LongSessions:
         self.is_used = bool(self._tallies) or None in layout.cells
 
     def join(self, session: Entry, members: Sequence[Entry]) -> None:
-        """Give a session the stored values of those that it replaces. The largest set stays where it is."""
+        """Give a merged session the stored values of its members, by moving the smaller sets into the largest."""
         for member in members:
             if member.values is not None and member.emitted == CLOSED:
                 self._store.delete(_CLOSED + time_key(member.time) + member.values.id)
@@ -81,7 +78,7 @@ class LongSessions:
             self._store.delete_range(_VALUES + values.id, prefix_end(_VALUES + values.id))
 
     def store_values(self, key: bytes, session: Entry) -> None:
-        """Move the values out of a session's parts, if it is long."""
+        """Move a session's inline values to the store if the session is long."""
         if session.values is None and len(session.parts) <= _INLINE_BYTES:
             return
         cells = self._cells(session)
@@ -97,7 +94,7 @@ class LongSessions:
         session.parts = _encode(cells)
 
     def snapshot(self, session: Entry) -> bytes:
-        """What `finish` needs for the session's result. It stays valid when the session changes."""
+        """Encode the session's current aggregates for `finish`. Later changes to the session do not affect them."""
         if session.values is None:
             return session.parts
         cells = self._cells(session)
@@ -111,7 +108,7 @@ class LongSessions:
         return _WITH_RESULTS + _encode((_encode(cells), results))
 
     def finish(self, snapshots: Sequence[bytes]) -> pl.DataFrame:
-        """A column for each aggregate."""
+        """Compute the results of session snapshots, with one column per aggregate."""
         parts, results = list(snapshots), {}
         for row, snapshot in enumerate(snapshots if self.is_used else ()):
             if snapshot.startswith(_WITH_RESULTS):
@@ -124,10 +121,11 @@ class LongSessions:
         return frame
 
     def close(self, end: int, values: StoredValues) -> None:
+        """Schedule the values of a closed session for deletion when the retention horizon reaches `end`."""
         self._store.put(_CLOSED + time_key(end) + values.id, b"")
 
     def delete(self, horizon: int, most: int) -> int:
-        """Delete about `most` entries of the closed sessions that end up to a time. Returns how many."""
+        """Delete up to `most` values of closed sessions that end by `horizon`. Return the number deleted."""
         deleted = 0
         for marker, _ in self._store.range(_CLOSED, _CLOSED + time_key(horizon + 1)):
             prefix = _VALUES + marker[-_ID_BYTES:]
@@ -140,11 +138,12 @@ class LongSessions:
         return deleted
 
     def _cells(self, session: Entry) -> list[Any]:
-        """Return the encoded cells of a session by their places, including those of added columns."""
+        """Return a session's encoded cells in stored order, with empty cells for columns that were added later."""
         order, cells = self._parts.order, _decode_cells(session.parts)
         return _decode_cells(_encode(order.to_stored(order.from_stored(cells)))) if order.is_edited else cells
 
     def _add(self, values: StoredValues, place: int, counts: Counts) -> None:
+        """Add elements to the stored values of the aggregate at `place`, and update its state and the total size."""
         multiset = self._multiset(values, place)
         keys = [multiset.prefix + element for element in counts]
         values.size += sum(len(key) for key, known in zip(keys, self._store.get_many(keys), strict=True) if not known)

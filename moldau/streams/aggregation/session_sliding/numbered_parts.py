@@ -1,4 +1,4 @@
-"""Partial aggregates that are identified by a number instead of a group and a window, and stored as bytes."""
+"""Computes and merges partial aggregates that are stored as bytes and grouped by a plain number."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class StoredRows:
-    """Rows of columns, each as a msgpack array."""
+    """Converts between a frame and rows that are encoded as msgpack arrays."""
 
     def __init__(self, schema: dict[str, Any], kinds: Sequence[FieldType], order: CellOrder | None = None) -> None:
         self._order = order or CellOrder(UNEDITED, list(schema))
@@ -41,12 +41,13 @@ class StoredRows:
         return list(map(_encode, zip(*columns, strict=False)))
 
     def cell(self, row: bytes, name: str) -> Any:
+        """Return the value of the column `name` in an encoded row."""
         return self._decode(b"\x91" + (self._order.reordered(row) if self._order.is_edited else row))[0][
             list(self._schema).index(name)
         ]
 
     def decode(self, rows: Sequence[bytes]) -> pl.DataFrame:
-        """Raises Broken if they were stored with other types."""
+        """Decode rows into a frame. Raise Broken if they were stored with other types."""
         rows = list(map(self._order.reordered, rows)) if self._order.is_edited else rows
         array = b"".join([b"\xdd", len(rows).to_bytes(4, "big"), *rows])
         try:
@@ -56,7 +57,10 @@ class StoredRows:
 
 
 class NumberedParts:
-    """Numbers run from 0 without gaps, and results come in their order. Methods raise what an aggregate raises."""
+    """Computes, merges and finishes encoded partial aggregates ("parts") for numbered groups.
+
+    Group numbers start at 0 and have no gaps. Results are ordered by number. Errors of aggregates are not caught.
+    """
 
     def __init__(self, what: AggregationNode, layout: ColumnLayout) -> None:
         group = Grouping({ID: FieldExpr(ID)}, {ID: FieldType.INT}, None, 0)
@@ -68,11 +72,14 @@ class NumberedParts:
         self._empty = pl.DataFrame(schema=aggregator.schema)
 
     def partial(self, batch: ColumnBatch) -> list[bytes]:
-        """The parts of a batch whose frame has the column ID."""
+        """Return the encoded partial aggregate of each group. The batch's ID column holds the group numbers."""
         return self._rows.encode(sorted_by(self._aggregator.partial(batch).frame, [ID]))
 
     def portable(self, batch: ColumnBatch, groups: Groups, counts: Numbers) -> list[pl.Series] | None:
-        """The parts of groups, as columns that can travel with records. None if a sum may overflow the state."""
+        """Return the partial aggregates of groups as columns that can be repartitioned together with records.
+
+        Return None if a sum is so large that merging it may overflow.
+        """
         if (columns := self._aggregator.reduced_parts(batch.frame, groups, counts)) is not None:
             parts = pl.DataFrame(columns)
         else:
@@ -83,7 +90,7 @@ class NumberedParts:
         return [parts[name].alias(other) for name, other in self._portable.items()]
 
     def merge_portable(self, frame: pl.DataFrame) -> list[bytes]:
-        """The merged parts of a frame with ID and the columns from `portable`, which may lack added ones."""
+        """Merge the columns that `portable` produced by ID, and encode them. Missing columns count as empty."""
         parts = pl.DataFrame(
             {
                 name: frame[other] if other in frame else self._empty[name].clear(frame.height)
@@ -93,6 +100,7 @@ class NumberedParts:
         return self._rows.encode(self._merged(parts, frame[ID].to_numpy()))
 
     def merge(self, parts: Sequence[bytes], numbers: Sequence[int]) -> list[bytes]:
+        """Merge the encoded partial aggregates that have the same number."""
         return self._rows.encode(self._merged(self._rows.decode(parts), np.asarray(numbers, np.int64))) if parts else []
 
     def extreme(self, parts: bytes, name: str) -> Any:
@@ -100,11 +108,14 @@ class NumberedParts:
         return self._rows.cell(parts, name)
 
     def finish(self, parts: Sequence[bytes]) -> pl.DataFrame:
-        """A column for each aggregate."""
+        """Compute the results of encoded partial aggregates, with one column per aggregate."""
         return self._aggregator.finish(self._numbered(self._rows.decode(parts), np.arange(len(parts)))).drop(ID)
 
     def merge_prefixes(self, prefixes: Sequence[tuple[list[bytes], int]]) -> list[bytes]:
-        """For each list and length, the merge of that many parts from its start. A list may occur many times."""
+        """For each pair of a list and a length n, merge the list's first n partial aggregates.
+
+        The same list may occur in many pairs, and is decoded only once.
+        """
         parts: list[bytes] = []
         offsets: dict[int, int] = {}
         for pieces, _ in prefixes:
@@ -115,7 +126,7 @@ class NumberedParts:
         return self.merge_ranges(parts, np.arange(len(prefixes)), first, first + lengths)
 
     def merge_ranges(self, parts: Sequence[bytes], numbers: Numbers, first: Numbers, after: Numbers) -> list[bytes]:
-        """For each number, the merge of its ranges `parts[first:after]`, from left to right.
+        """For each group number, merge its ranges `parts[first:after]` from left to right.
 
         Long ranges overlap, so they are put together from shared blocks of 2, 4, 8, ... parts, as in a segment tree.
         """
@@ -135,27 +146,34 @@ class NumberedParts:
             pieces.append(level[np.searchsorted(needed[height], blocks)])
             starts.append(blocks << height)
         order = np.argsort(np.concatenate(starts), kind="stable")
-        owners = np.concatenate([each for each, _ in used])
+        owners = np.concatenate([level_owners for level_owners, _ in used])
         return self._rows.encode(self._merged(pl.concat(pieces)[order], owners[order]))
 
     def _merged(self, parts: pl.DataFrame, numbers: Numbers) -> pl.DataFrame:
         return sorted_by(self._aggregator.merge([self._empty, self._numbered(parts, numbers)]), [ID])
 
     def _numbered(self, parts: pl.DataFrame, numbers: Numbers) -> pl.DataFrame:
+        """Add the key columns that the aggregator expects: the group number and a constant window."""
         return pl.DataFrame([pl.Series(ID, numbers), pl.Series(WINDOW, np.zeros_like(numbers)), *parts])
 
 
 def _blocks(numbers: Numbers, first: Numbers, after: Numbers) -> list[tuple[Numbers, Numbers]]:
-    """By height: the number and index of the blocks that make up the ranges. Block i has the parts from i << height."""
-    found = []
+    """Split the ranges `[first, after)` into aligned blocks whose sizes are powers of two.
+
+    For each height, return the `numbers` of the ranges and the indexes of their blocks. Block i starts at i << height.
+    """
+    levels = []
     while len(numbers):
         left, right = first % 2 == 1, after % 2 == 1
-        found.append((np.concatenate([numbers[left], numbers[right]]), np.concatenate([first[left], after[right] - 1])))
+        levels.append(
+            (np.concatenate([numbers[left], numbers[right]]), np.concatenate([first[left], after[right] - 1]))
+        )
         first, after = (first + 1) // 2, after // 2
         is_left = first < after
         numbers, first, after = numbers[is_left], first[is_left], after[is_left]
-    return found
+    return levels
 
 
 def _halves(blocks: Numbers) -> Numbers:
+    """Return the indexes of the two halves of each block, one level lower in the tree."""
     return np.stack([2 * blocks, 2 * blocks + 1], axis=1).ravel()

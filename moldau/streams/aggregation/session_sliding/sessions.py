@@ -1,21 +1,12 @@
-"""A session is emitted at its end plus `grace`.
+"""The operator for session windows.
 
-A record is late when the session that it would form alone has closed. So for one gap after a session has closed, a
-record can still extend it. The result is then retracted at once, and the corrected session follows when it closes. The
-same happens after a close by idleness, and to early results.
+A session is emitted at its end plus `grace`. A record is late only if the session that it would form alone has closed.
+A record can therefore still extend a session for one gap after it has closed. The old result is then retracted at once,
+and the corrected session is emitted when it closes. With `idle=None`, or if a later step needs final results, the
+operator waits for that extra gap instead.
 
-With `idle=None`, a session is emitted one gap later, and is never retracted. It also waits for that gap if a later step
-needs final results.
-
-`reduce` sees each batch in the order of time. If records arrive out of order, its function must be commutative.
-
-A session's timestamp is one gap after its last record, as in Flink. A join warns if its bound cannot reach back to that
-record. Use `timestamp="last_record"` then, which does not change `window_end`.
-
-Implementation:
-
-Each entry of a key's timeline is one session. The only session of a new key gets its timeline at the end of the commit,
-because in a backfill most are closed and deleted by then.
+Each entry of a key's timeline is one session. For a new key with a single session, creating the timeline is deferred
+until the end of the commit. In a backfill, most such sessions are closed and deleted by then.
 """
 
 from __future__ import annotations
@@ -56,12 +47,14 @@ from moldau.streams.operators.operator import OperatorContext
 _start = attrgetter("start")
 _end_and_key = itemgetter(3, 0)
 
-# Key, timeline, the place from which its entries are replaced, their replacement, and the end of the first new one.
+# Key, timeline, index of the first replaced entry, the new entries, and the end of the first new session.
 _Change = tuple[bytes, Timeline, int, list[Entry], int]
-_Join = tuple[bytes, Timeline, Entry, list[Entry]]  # a session, and those that it is made of
+_Join = tuple[bytes, Timeline, Entry, list[Entry]]  # key, timeline, merged session, its members
 
 
 class Sessions(DynamicWindows):
+    """Aggregates each key's records into sessions, which are separated by gaps of inactivity."""
+
     _END_OFFSET = -1
 
     def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
@@ -81,6 +74,10 @@ class Sessions(DynamicWindows):
         return times < self._retention.horizon
 
     def _prepare(self, records: SortedRecords) -> Callable[[], None]:
+        """Group records into sessions, and merge these with the stored sessions that they overlap.
+
+        Return a function that applies the changes.
+        """
         if self._prepares_singly and LAST not in records.batch.frame.columns:
             return self._prepare_singly(records)
         self._create_timelines()
@@ -106,7 +103,7 @@ class Sessions(DynamicWindows):
         )
         others, bounds = np.flatnonzero(~is_deferred).tolist(), offsets.tolist()
         keys = [records.keys[at] for at in others]
-        is_exact = self._exact_times is not None  # then a session that ends at the same time may continue
+        is_exact = self._exact_times is not None  # sessions that only touch may then still merge
         changes: list[_Change] = []
         joins: list[_Join] = []
         for at, key, line in zip(others, keys, self._timelines.load(keys), strict=True):
@@ -125,13 +122,13 @@ class Sessions(DynamicWindows):
         return partial(self._apply, changes, joins, list(deferred))
 
     def _joined(self, key: bytes, line: Timeline, sessions: list[Entry], joins: list[_Join]) -> list[Entry]:
-        """Replace each run of overlapping sessions by a new one, and add that to `joins`."""
+        """Return the sessions with each overlapping run replaced by one session. Record the merges in `joins`."""
         joined = [sessions[0]]
         members: list[Entry] = []
         for index, session in enumerate(sessions[1:], 1):
             last = joined[-1]
             if session.start > last.time or (
-                # At most two start in one millisecond: a stored session and a new one.
+                # At most two sessions start in the same millisecond: a stored one and a new one.
                 session.start == last.time and not self._is_within_gap(members or [last], sessions[index : index + 2])
             ):
                 joined.append(session)
@@ -146,7 +143,7 @@ class Sessions(DynamicWindows):
         return joined
 
     def _is_within_gap(self, earlier: list[Entry], later: list[Entry]) -> bool:
-        """Whether sessions that only touch in milliseconds overlap in their exact times."""
+        """Return whether sessions that only touch at millisecond precision overlap at full precision."""
         if self._exact_times is None:
             return False
         first, last = self._exact_times
@@ -155,7 +152,10 @@ class Sessions(DynamicWindows):
         return bool(start - end < timedelta(milliseconds=self._window.reach_ms))
 
     def _prepare_singly(self, records: SortedRecords) -> Callable[[], None]:
-        """Find the session after each record. Each is the merge of a prefix of a growing list of parts."""
+        """Compute the session as it is after each record, and return a function that applies and emits them.
+
+        Each version of a session is the merge of a prefix of a growing list of partial aggregates.
+        """
         times, numbers = records.times.tolist(), records.ordered.numbers.tolist()
         parts = self._partial(records, np.ones(len(times), np.bool_))
         lines = self._timelines.load(records.keys)
@@ -173,7 +173,7 @@ class Sessions(DynamicWindows):
             members = drafts[number][place]
             session = Entry(max([end, *map(entry_time, members)]), min([start, *map(_start, members)]), b"")
             drafts[number][place] = [session]
-            *others, longest = sorted([[], *(pieces.pop(id(each), [each.parts]) for each in members)], key=len)
+            *others, longest = sorted([[], *(pieces.pop(id(member), [member.parts]) for member in members)], key=len)
             longest.extend(chain(*others, [parts[at]]))
             pieces[id(session)] = longest
             prefixes.append((longest, len(longest)))
@@ -183,6 +183,7 @@ class Sessions(DynamicWindows):
         return partial(self._apply_singly, joins)
 
     def _apply_singly(self, joins: list[_Join]) -> None:
+        """Put each prepared session into its timeline, and emit it as an early result."""
         for key, line, session, members in joins:
             for member in members:
                 self._absorb(key, line, session, member)
@@ -193,6 +194,7 @@ class Sessions(DynamicWindows):
             self._publish(key, line, session, EMITTED_EARLY)
 
     def _apply(self, changes: list[_Change], joins: list[_Join], deferred: list[WindowResult]) -> None:
+        """Put prepared sessions into their timelines, and set the timers for closing and early results."""
         self._deferred = {result[0]: result for result in deferred}
         self._close_timers.added += map(_end_and_key, deferred)
         for key, line, session, members in joins:
@@ -213,15 +215,20 @@ class Sessions(DynamicWindows):
                 self._changed(key, line, end)
 
     def _absorb(self, key: bytes, line: Timeline, session: Entry, member: Entry) -> None:
+        """Account for the earlier results of `member`, which is being merged into `session`.
+
+        A closed result is retracted now. An early result is retracted when `session` is next emitted.
+        """
         session.revision = max(session.revision, member.revision + (member.emitted == CLOSED))
         session.replaces += member.replaces
         if member.emitted == EMITTED_EARLY:
             session.replaces += ((member.start, member.time, self._long.snapshot(member)),)
-        elif member.emitted == CLOSED:  # at once, while later windows can still take it back
+        elif member.emitted == CLOSED:  # retract now, while downstream windows still accept it
             parts = self._long.snapshot(member)
             self._results.append((key, line.group, member.start, member.time, parts, ChangeKind.RETRACT, None))
 
     def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
+        """Close the keys' sessions that end by `until`, and set new timers. Yield the ends and sizes in bytes."""
         deferred = self._deferred
         lines = iter(self._timelines.load([key for key in keys if key not in deferred]))
         for key in keys:
@@ -260,6 +267,7 @@ class Sessions(DynamicWindows):
                     self._publish(key, line, session, EMITTED_EARLY)
 
     def _publish(self, key: bytes, line: Timeline, session: Entry, kind: int) -> None:
+        """Queue a session's result, after retractions of the results it replaces. `kind` is EMITTED_EARLY or CLOSED."""
         results, group = self._results, line.group
         for start, end, parts in session.replaces:
             results.append((key, group, start, end, parts, ChangeKind.RETRACT, EARLY))
@@ -271,11 +279,12 @@ class Sessions(DynamicWindows):
         session.emitted, session.replaces = kind, ()
 
     def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
+        """Return the sessions of a key that end from `since` to `until`."""
         line = self._timelines.read(key, since)
-        wanted = (each for each in line.entries if since <= each.time <= until)
+        wanted = (session for session in line.entries if since <= session.time <= until)
         return [
-            (key, line.group, each.start, each.time, self._long.snapshot(each), ChangeKind.INSERT, None)
-            for each in wanted
+            (key, line.group, session.start, session.time, self._long.snapshot(session), ChangeKind.INSERT, None)
+            for session in wanted
         ]
 
     def _aggregates(self, parts: Sequence[bytes]) -> pl.DataFrame:
@@ -298,11 +307,12 @@ class Sessions(DynamicWindows):
 
 
 def _overlapping(sessions: list[Entry], start: int, end: int) -> slice:
+    """Return the slice of the sorted sessions that overlap `[start, end)`."""
     return slice(bisect_right(sessions, start, key=entry_time), bisect_left(sessions, end, key=_start))
 
 
 def _running_maxima(numbers: Numbers, times: Timestamps) -> Timestamps:
-    """Return the latest time so far among the rows with each row's number. The numbers ascend."""
+    """Return the running maximum of `times` within each group. `numbers` holds the groups, in ascending order."""
     order, ranks = sort_order(numbers, times), np.empty(len(times), np.int64)
     ranks[order] = np.arange(len(times))
     return times[order[np.maximum.accumulate(ranks)]]

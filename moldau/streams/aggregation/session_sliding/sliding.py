@@ -1,15 +1,10 @@
-"""Records of a group with the same timestamp share a sliding window.
+"""The operator for sliding windows.
 
-If the window that ends at a record has closed, the first open window takes its place. A key's state has an entry for
-each timestamp within `size + grace + keep`. Each commit that closes one of its windows reads those within `size`.
+A key's timeline holds partial aggregates per timestamp. A window is computed from them when it is emitted.
 
-Implementation:
-
-Sliding windows. A key's timeline has the parts of each timestamp; a window is computed when it is emitted.
-
-A window is identified by its end, which it includes. A record with timestamp t is in the windows that end from t to
-t + size, so a window ends wherever the content changes: at t, and at t + size + 1 unless that one is empty. If the
-record's partition has passed t already, the first window that is still open takes the place of the one that ends at t.
+A window is identified by its end, which is inclusive. A record with timestamp t belongs to the windows that end from t
+to t + size. A window is emitted wherever the content changes: at t, and at t + size + 1 if that window is not empty. If
+the window that ends at t has already closed, the record enters the first window that is still open.
 """
 
 from __future__ import annotations
@@ -31,14 +26,16 @@ from moldau.streams.dsl.windows import Sliding
 from moldau.streams.engine.stream_time import Timestamps
 from moldau.streams.operators.operator import OperatorContext
 
-_Ranges = list[tuple[int, int]]  # of entries
-# Key, group, end, entries, the ranges of them that the window has, and the change and headers of each of its results.
+_Ranges = list[tuple[int, int]]  # index ranges into a list of entries
+# A window to compute: key, group, end, entries, its ranges of entries, and the change kind and headers of each result.
 _Request = tuple[bytes, bytes, int, list[Entry], _Ranges, Sequence[tuple[ChangeKind, bytes | None]]]
 
 _INSERT, _BEFORE = ChangeKind.INSERT, ChangeKind.UPDATE_BEFORE
 
 
 class SlidingWindows(DynamicWindows):
+    """Aggregates each key's records in windows of a fixed size that move with the records."""
+
     _END_OFFSET = 0
 
     def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
@@ -51,6 +48,7 @@ class SlidingWindows(DynamicWindows):
         return times + self._size_ms <= self._retention.horizon
 
     def _prepare(self, records: SortedRecords) -> Callable[[], None]:
+        """Aggregate the records by key and timestamp, and return a function that adds them to the timelines."""
         times, stream_times = records.times, records.column(STREAM_TIME)
         since = np.maximum(np.maximum(times, stream_times - self._group.grace_ms), self._retention.horizon + 1)
         is_new_key = records.is_new_key
@@ -59,6 +57,10 @@ class SlidingWindows(DynamicWindows):
         return partial(self._apply, records, entries, [*np.flatnonzero(is_new_key[is_first]).tolist(), len(entries)])
 
     def _apply(self, records: SortedRecords, entries: list[Entry], bounds: list[int]) -> None:
+        """Add entries to the timelines, queue any immediate results, and set timers.
+
+        `bounds` holds the index at which each key's entries start, followed by the total number of entries.
+        """
         requests: list[_Request] = []
         for at, (key, line) in enumerate(zip(records.keys, self._timelines.load(records.keys), strict=True)):
             new = entries[bounds[at] : bounds[at + 1]]
@@ -69,7 +71,7 @@ class SlidingWindows(DynamicWindows):
             if is_visible:
                 requests += self._updates(key, line, old, first)
             if first <= line.closed:
-                self._delete_timers.added += [(each.time, key) for each in new if each.time <= line.closed]
+                self._delete_timers.added += [(entry.time, key) for entry in new if entry.time <= line.closed]
             if (due := self._next_end(new, line.closed)) < line.due:
                 line.due = due
                 self._close_timers.added.append((due, key))
@@ -78,7 +80,10 @@ class SlidingWindows(DynamicWindows):
         self._request(requests)
 
     def _updates(self, key: bytes, line: Timeline, old: list[Entry], first: int) -> Iterator[_Request]:
-        """The corrections, and the early results after each update, for entries that were added from `first` on."""
+        """Yield the windows to emit at once because entries were added at or after the time `first`.
+
+        These are corrections of closed windows, and early results if every update is emitted.
+        """
         until = NEVER if self._group.early_ms == 0 else line.closed
         known = dict(self._windows(old, first, until))
         line.revision += first <= line.closed
@@ -91,6 +96,7 @@ class SlidingWindows(DynamicWindows):
             yield key, line.group, end, line.entries, ranges, [(_INSERT, headers)]
 
     def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
+        """Close the keys' windows that end by `until`. Yield each key's last closed end and the bytes closed."""
         requests: list[_Request] = []
         results = [(_BEFORE, EARLY), (_INSERT, None)] if self._group.early_ms == 0 else [(_INSERT, None)]
         for key, line in zip(keys, self._timelines.load(keys), strict=True):
@@ -99,12 +105,12 @@ class SlidingWindows(DynamicWindows):
                 entries = line.entries
                 for end, ranges in self._windows(entries, line.due, until):
                     requests.append((key, line.group, end, entries, ranges, results))
-                begun = [each for each in entries if line.due <= each.time <= until]
+                begun = [entry for entry in entries if line.due <= entry.time <= until]
                 line.closed = max(self._ends(entries, line.due, until, self._entry_life_ms))
                 line.due = self._next_end(entries, until)
                 if begun:
                     self._delete_timers.added.append((begun[-1].time, key))
-                yield line.closed, sum(ENTRY_BYTES + len(each.parts) for each in begun)
+                yield line.closed, sum(ENTRY_BYTES + len(entry.parts) for entry in begun)
             if line.due != NEVER:
                 self._close_timers.added.append((line.due, key))
         self._request(requests)
@@ -119,30 +125,37 @@ class SlidingWindows(DynamicWindows):
         self._request(requests)
 
     def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
+        """Return the windows of a key that end from `since` to `until`."""
         line = self._timelines.read(key, since - self._entry_life_ms)
         windows = self._windows(line.entries, since, until)
-        return self._computed([(key, line.group, end, line.entries, each, [(_INSERT, None)]) for end, each in windows])
+        return self._computed(
+            [(key, line.group, end, line.entries, ranges, [(_INSERT, None)]) for end, ranges in windows]
+        )
 
     def _next_end(self, entries: list[Entry], after: int) -> int:
+        """Return the first time after `after` at which an entry enters or leaves the window, or NEVER."""
         return min(self._ends(entries, after + 1, NEVER, self._entry_life_ms), default=NEVER)
 
     @staticmethod
     def _ends(entries: list[Entry], since: int, until: int, life_ms: int | None) -> set[int]:
-        """Where entries enter the window, and with `life_ms` where they leave it."""
-        ends = {each.time for each in entries}
+        """Return the times from `since` to `until` at which entries enter the window.
+
+        With `life_ms`, also include the times at which they leave it.
+        """
+        ends = {entry.time for entry in entries}
         if life_ms is not None:
-            ends.update(each.start + life_ms for each in entries)
+            ends.update(entry.start + life_ms for entry in entries)
         return {end for end in ends if since <= end <= until}
 
     def _windows(self, entries: list[Entry], since: int, until: int) -> Iterator[tuple[int, _Ranges]]:
-        """The end and content of the windows that are not empty."""
+        """Yield the end and the entry ranges of each non-empty window that ends from `since` to `until`."""
         times = list(map(entry_time, entries))
-        delayed = [at for at, each in enumerate(entries) if each.time > each.start]
+        delayed = [at for at, entry in enumerate(entries) if entry.time > entry.start]
         longest = max((entries[at].time - entries[at].start for at in delayed), default=0)
         for end in sorted(self._ends(entries, since, until, None if self._per_record else self._entry_life_ms)):
             start = end - self._size_ms
             first, after, ranges = bisect_left(times, start), bisect_right(times, end), []
-            if delayed:  # those near the start may have left already
+            if delayed:  # delayed entries near the start may have left the window already
                 near = min(after, bisect_left(times, start + longest))
                 for at in delayed[bisect_left(delayed, first) : bisect_left(delayed, near)]:
                     if entries[at].start < start:
@@ -153,10 +166,12 @@ class SlidingWindows(DynamicWindows):
                 yield end, ranges
 
     def _request(self, requests: list[_Request]) -> None:
+        """Compute the requested windows and queue their results. Report the windows that fail."""
         for _, results in bisected(requests, self._computed, self._fail_result):
             self._results += results
 
     def _computed(self, requests: Sequence[_Request]) -> list[WindowResult]:
+        """Merge the partial aggregates of each requested window, and return the results."""
         if not requests:
             return []
         parts: list[bytes] = []
@@ -166,7 +181,7 @@ class SlidingWindows(DynamicWindows):
             offset = offsets.get(id(entries))
             if offset is None:
                 offset = offsets[id(entries)] = len(parts)
-                parts += [each.parts for each in entries]
+                parts += [entry.parts for entry in entries]
             rows += [(number, offset + first, offset + after) for first, after in ranges]
         merged = self._parts.merge_ranges(parts, *np.asarray(rows, np.int64).T)
         return [

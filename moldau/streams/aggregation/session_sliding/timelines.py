@@ -1,4 +1,4 @@
-"""The stored state of sessions and sliding windows, in msgpack. These are the keys in the operator's store:
+"""Stores the state of sessions and sliding windows as msgpack, under these keys:
 
     "k" + group key                          a `Timeline`, with the key's latest entries
     "p" + key_prefix(group key) + time       a page of its earlier entries, up to that time
@@ -41,7 +41,10 @@ PENDING, EMITTED_EARLY, CLOSED = 0, 1, 2
 
 
 class StoredValues(msgspec.Struct, array_like=True):
-    """Refers to the values of a long session. `size`: their bytes. `states`: those of the tallies, by place."""
+    """A reference to the stored values of a long session.
+
+    `size` is their size in bytes. `states` holds the state of each tally, by the aggregate's position.
+    """
 
     id: bytes
     size: int = 0
@@ -49,9 +52,12 @@ class StoredValues(msgspec.Struct, array_like=True):
 
 
 class Entry(msgspec.Struct, array_like=True, gc=False):
-    """A session [start, time); or the records with timestamp `start` in the sliding windows that end from `time` on.
+    """One item of a key's timeline, with its partial aggregates.
 
-    `replaces`: start, end and snapshot of the early results that its next result retracts.
+    For sessions, an entry is the session `[start, time)`. For sliding windows, it holds the records with the timestamp
+    `start`, which count in the windows that end at or after `time`.
+
+    `replaces` holds the start, end and snapshot of each early result that the entry's next result retracts.
     """
 
     time: int
@@ -64,7 +70,10 @@ class Entry(msgspec.Struct, array_like=True, gc=False):
 
 
 class Timeline(msgspec.Struct, array_like=True, gc=False):
-    """The entries of a key, ordered by time. `group`: its values, unless the key tells them."""
+    """The entries of one key, ordered by time.
+
+    `group` holds the encoded group values. It is empty if they can be decoded from the key.
+    """
 
     entries: list[Entry]
     due: int = NEVER  # the end of its first open window; a close timer is set for no later than this
@@ -83,7 +92,7 @@ _decode_timers = msgspec.msgpack.Decoder(list[tuple[int, bytes]]).decode
 
 
 class Timelines:
-    """Callers change what `load` returns, and then `flush`."""
+    """A write-back cache of timelines. Callers modify the timelines from `load`, and then call `flush`."""
 
     def __init__(self, store: KeyedStore) -> None:
         self._store = store
@@ -102,7 +111,7 @@ class Timelines:
         return len(self._loaded)
 
     def are_new(self, keys: Sequence[bytes]) -> list[bool]:
-        """Return whether each key has no timeline, and load those that exist."""
+        """Return for each key whether it lacks a timeline. Existing timelines are loaded into the cache."""
         loaded, stored = self._loaded, self._store.get_many([_HEAD + key for key in keys])
         for key, data in compress(zip(keys, stored, strict=True), stored):
             if key not in loaded:
@@ -114,7 +123,7 @@ class Timelines:
         self._loaded[key] = line, None
 
     def unfold(self, key: bytes, line: Timeline, since: int) -> None:
-        """Make `line.entries` complete from a time on."""
+        """Load stored pages into `line.entries` until it has all entries at or after `since`."""
         earlier = []
         while line.pages and line.pages[-1] >= since:
             place = _page_key(key, line.pages.pop())
@@ -124,12 +133,13 @@ class Timelines:
             line.entries[:0] = [entry for page in reversed(earlier) for entry in page]
 
     def trim(self, key: bytes, line: Timeline, until: int) -> None:
-        """Delete the entries up to a time, except for those that share a page with later ones."""
+        """Delete the entries up to the time `until`. A page that also has later entries is kept whole."""
         while line.pages and line.pages[0] <= until:
             self._store.delete(_page_key(key, line.pages.pop(0)))
         del line.entries[: bisect_right(line.entries, until, key=entry_time)]
 
     def flush(self) -> None:
+        """Write the changed timelines to the store, delete the empty ones, and clear the cache."""
         store = self._store
         for key, (line, stored) in self._loaded.items():
             if len(line.entries) > 2 * _PAGE_ENTRIES:
@@ -144,6 +154,7 @@ class Timelines:
         self._loaded, self._unfolded = {}, {}
 
     def _fold(self, key: bytes, line: Timeline) -> None:
+        """Move the oldest entries of a long timeline into separately stored pages."""
         entries, first = line.entries, 0
         while len(entries) - first > 2 * _PAGE_ENTRIES:
             last = entries[first + _PAGE_ENTRIES - 1].time
@@ -156,7 +167,7 @@ class Timelines:
         del entries[:first]
 
     def read(self, key: bytes, since: int) -> Timeline:
-        """A copy as of the last `flush`, with at least the entries from a time on."""
+        """Return a copy of a timeline as of the last `flush`, including all entries at or after `since`."""
         data = self._store.get(_HEAD + key)
         line = Timeline([]) if data is None else _decode_timeline(data)
         pages = (self._store.get(_page_key(key, last)) for last in line.pages if last >= since)
@@ -172,7 +183,7 @@ def _page_key(key: bytes, last: int) -> bytes:
 
 
 class KeyTimers:
-    """Times at which to look at a key again. They cannot be cancelled, so the caller checks what is due."""
+    """Stored timers for keys. A timer cannot be cancelled, so the caller must check whether work is really due."""
 
     def __init__(self, store: KeyedStore, prefix: bytes) -> None:
         self._store = store
@@ -180,12 +191,12 @@ class KeyTimers:
         self.added: list[tuple[int, bytes]] = []
 
     def first(self) -> int:
-        """The time of the first timer, or NEVER."""
+        """Return the time of the first timer, or NEVER."""
         stored = next(self._store.range(self._prefix, self._prefix + time_key(NEVER)), None)
         return min(NEVER if stored is None else key_time(stored[0][1:]), min(self.added, default=(NEVER,))[0])
 
     def take(self, time: int, most: int = _TIMERS_AT_ONCE) -> list[bytes]:
-        """Remove timers up to a time, and return their keys. Call it until it returns none."""
+        """Remove a batch of timers that are due by `time`, and return their keys. Repeat until the list is empty."""
         timers, self.added = self.added, []
         limit = len(timers) + most
         for place, data in self._store.range(self._prefix, self._prefix + time_key(time + 1)):
@@ -199,20 +210,22 @@ class KeyTimers:
         return list(dict.fromkeys(map(itemgetter(1), timers[:due])))
 
     def flush(self) -> None:
+        """Write the added timers to the store, several in each record."""
         timers, self.added = sorted(self.added), []
         for first in range(0, len(timers), _TIMERS_PER_RECORD):
-            some = timers[first : first + _TIMERS_PER_RECORD]
-            place = self._prefix + time_key(some[0][0]) + some[0][1]
+            chunk = timers[first : first + _TIMERS_PER_RECORD]
+            place = self._prefix + time_key(chunk[0][0]) + chunk[0][1]
             if (known := self._store.get(place)) is not None:
-                some = sorted({*some, *_decode_timers(known)})
-            self._store.put(place, _encode(some))
+                chunk = sorted({*chunk, *_decode_timers(known)})
+            self._store.put(place, _encode(chunk))
 
 
 class Retention(msgspec.Struct, array_like=True):
-    """How long closed windows can be corrected.
+    """Tracks which closed windows are still kept for corrections.
 
-    The state of the windows that end up to `horizon` is deleted. `closed`: the latest end that has a result.
-    `revisable`: clock time, latest end and bytes of the windows that idleness has closed, in a bounded number of steps.
+    The state of windows that end by `horizon` is deleted. `closed` is the latest window end that has a result.
+    `revisable` describes the windows that were closed by idleness, in a bounded number of groups. Each group has the
+    clock time of closing, the latest end, and the size in bytes.
     """
 
     horizon: int = UNKNOWN
@@ -228,6 +241,7 @@ class Retention(msgspec.Struct, array_like=True):
         store.put(_RETENTION, _encode(self))
 
     def add(self, now_ms: int, end: int, size: int, limit_ms: int, limit_bytes: int) -> None:
+        """Record windows that were closed by idleness. They join the last group if it is recent and small."""
         if self.revisable:
             closed_ms, known_end, known_size = self.revisable[-1]
             if now_ms - closed_ms < limit_ms // _RETENTION_STEPS and known_size < limit_bytes // _RETENTION_STEPS:
@@ -236,7 +250,7 @@ class Retention(msgspec.Struct, array_like=True):
         self.revisable.append((now_ms, end, size))
 
     def advance(self, final: int, now_ms: int, limit_ms: int, limit_bytes: int) -> None:
-        """Move the horizon to `final`, and further where the oldest revisable windows exceed a limit."""
+        """Move the horizon to `final`, or further if the revisable windows exceed their age or size limit."""
         self.horizon = max(self.horizon, final)
         size = sum(step[2] for step in self.revisable)
         while self.revisable and (size > limit_bytes or now_ms - self.revisable[0][0] > limit_ms):

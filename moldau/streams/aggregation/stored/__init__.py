@@ -1,1 +1,1 @@
-"""Aggregation of single records in a keyed store: for updated input, and for aggregates that grow."""
+"""Aggregates single records in a keyed store, for input with updates and for aggregates whose state grows."""

@@ -1,6 +1,7 @@
-"""Leaves out, before a repartition, the rows of a windowed table that cannot be among a group's top or bottom ones.
+"""Filters the input of a windowed `top` or `bottom` before it is repartitioned.
 
-A row is outranked for good by rows of its group and time that are final: none of them can be retracted.
+A row is dropped if enough rows with the same group and time outrank it. Only final rows are compared, because a
+retraction could otherwise bring a dropped row back into the result.
 """
 
 from __future__ import annotations
@@ -22,20 +23,25 @@ from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.operator import GROUP_KEY
 
-ROWS_MIN = 1024  # fewer are cheaper to send than to rank
+ROWS_MIN = 1024  # smaller frames are cheaper to send than to rank
 _GROUP = "\0ranked_group"
 
 
 class RankFilter:
+    """Drops rows that cannot be among the top or bottom rows of their group."""
+
     def __init__(self, what: AggregationNode) -> None:
-        self._is_ranked = pl.any_horizontal(_is_ranked(each, what) for each in what.aggregates.values())
+        self._is_ranked = pl.any_horizontal(_is_ranked(aggregate, what) for aggregate in what.aggregates.values())
         first, *others = what.aggregates.values()
         self._is_top = first.kind == "top"
         self._lead = first.by[0].name if first.n == 1 and not others and isinstance(first.by[0], FieldExpr) else None
 
     def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
-        """`progress` is sent after these rows, and `sent` was before them."""
-        # After idleness rows may have expired, and the operator counts those.
+        """Return the rows that may still enter a top or bottom result.
+
+        `sent` is the time progress that was sent before these rows. `progress` will be sent after them.
+        """
+        # After idleness, rows may have expired. The operator needs all of them to count them.
         if frame.height < ROWS_MIN or CHANGE in frame.columns or (sent is not None and sent.idle):
             return frame
         is_final = frame[STREAM_TIME] < progress.shown
@@ -46,6 +52,7 @@ class RankFilter:
         return frame
 
     def _ranked(self, frame: pl.DataFrame) -> pl.DataFrame:
+        """Return the best-ranked rows of each group and time."""
         lead = None if self._lead is None else frame.get_column(self._lead, default=None)
         if lead is not None and lead.dtype == pl.Int64 and not lead.null_count():
             groups = find_groups(select_columns(frame, [GROUP_KEY, TIME]))
@@ -54,8 +61,11 @@ class RankFilter:
 
 
 def _is_ranked(aggregate: Aggregate, what: AggregationNode) -> pl.Expr:
-    """Ties stay, and so do rows without a rank: a group has a result even if it has only those."""
-    (lead, *_), is_top = (to_polars(each, what.of.schema) for each in aggregate.by), aggregate.kind == "top"
+    """Return an expression that selects the best `n` rows of each group, including ties.
+
+    Rows with a null rank are kept too, because a group that has only such rows still gets a result.
+    """
+    (lead, *_), is_top = (to_polars(expr, what.of.schema) for expr in aggregate.by), aggregate.kind == "top"
     if aggregate.n == 1:
         is_ranked = lead == (lead.max() if is_top else lead.min()).over(_GROUP)
     else:
@@ -64,17 +74,17 @@ def _is_ranked(aggregate: Aggregate, what: AggregationNode) -> pl.Expr:
 
 
 def _can_rank(aggregate: Aggregate, what: AggregationNode) -> bool:
-    """Whether it takes every row that has a rank."""
+    """Return whether the aggregate is an unfiltered top or bottom of whole rows, ranked by one integer."""
     takes_all = aggregate.of is None and aggregate.where is None and not aggregate.distinct
     is_ranking = aggregate.kind in ("top", "bottom") and aggregate.n is not None and len(aggregate.by) == 1
     return takes_all and is_ranking and type_of(aggregate.by[0], what.of.schema) is FieldType.INT
 
 
 def rank_filter_of(node: TopologyNode) -> RankFilter | None:
-    """The filter for the input of an operator, if it has one."""
+    """Return a `RankFilter` for the node's input, or None if its input cannot be filtered by rank."""
     if not isinstance(node, StoredAggregationNode) or not (node.becomes_final and node.takes_retractions):
         return None
     what = node.aggregation
     if what.group.window is None or what.fields is None or what.group.emits_each:
         return None
-    return RankFilter(what) if all(_can_rank(each, what) for each in what.aggregates.values()) else None
+    return RankFilter(what) if all(_can_rank(aggregate, what) for aggregate in what.aggregates.values()) else None

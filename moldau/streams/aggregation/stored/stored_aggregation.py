@@ -1,7 +1,7 @@
-"""The operator that aggregates single records in a keyed store; `needs_store` says for which tables.
+"""The operator that aggregates single records in a keyed store. `needs_store` decides which tables use it.
 
-As in a table of partial aggregates, a commit emits each group that got records of a stream, whether or not its result
-has changed. Only with updated input is a result that stays the same left out.
+If the input is a stream, a commit emits every group that received records, even if its result is unchanged. This
+matches tables of partial aggregates. If the input has updates, unchanged results are omitted.
 """
 
 from __future__ import annotations
@@ -55,13 +55,15 @@ _RECORD = "\0record"  # numbers the input records; both rows of an update have t
 
 
 class StoredAggregation(QueryableOperator):
+    """Aggregates the records of one partition in a keyed store, and emits the changed results."""
+
     def __init__(self, node: StoredAggregationNode, context: OperatorContext) -> None:
         self._node = node
         self._what = what = node.aggregation
         self._group = what.group
         self._context = context
         self._groups = StoredGroups(node, context.store, context.clock.size_limit, context.plan.layout)
-        committed = cast(KeyedStore, CommittedStore(context.store.view))  # results only read
+        committed = cast(KeyedStore, CommittedStore(context.store.view))  # queries only read
         self._queried = StoredGroups(node, committed, context.clock.size_limit, context.plan.layout)
         self._results = RowChanges(context, ChangeKind.DELETE if what.group.window is None else ChangeKind.RETRACT)
         self._by = {f"\0by{at}": to_polars(expr, what.of.schema) for at, expr in enumerate(what.group.by.values())}
@@ -76,11 +78,11 @@ class StoredAggregation(QueryableOperator):
         self._needs_initial_row = what.group.has_initial_row
         self._now_ms = 0
         self._is_idle = False
-        self._watermark = UNKNOWN  # of the last commit: a retraction may come with the one that passes it
+        self._watermark = UNKNOWN  # as of the last commit, as a retraction may arrive with a newer one
 
     @property
     def pending_rows(self) -> int:
-        """The records that the next commit aggregates."""
+        """The number of records that the next commit will aggregate."""
         return sum(frame.height for _, frame in self._new)
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
@@ -91,6 +93,7 @@ class StoredAggregation(QueryableOperator):
             return self._advance(progress, now_ms)
 
     def _advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Expire old groups, aggregate the buffered records, and emit results. Return their time progress."""
         self._now_ms, times, windows = now_ms, progress.combined, self._windows
         if windows is not None:
             times = windows.rules.input_time(times, now_ms, has_records=bool(self._new))
@@ -114,10 +117,11 @@ class StoredAggregation(QueryableOperator):
         return times
 
     def finish_replay(self) -> None:
-        """Give an empty total its row. A replay does not see the deleted rows that have created it."""
+        """Make sure that a total has a row after a replay, even if all of its input rows had been deleted."""
         self._needs_initial_row |= self._node.is_total and not self._what.reduces
 
     def _add_initial_row(self) -> None:
+        """Create the row of a total that has no records yet."""
         self._needs_initial_row = False
         total = GroupChange(group_id(0, TOTAL.encode()), 0, (TOTAL,), 0, UNKNOWN)
         if self._groups.get(total.group) is None:
@@ -146,21 +150,25 @@ class StoredAggregation(QueryableOperator):
     # Input.
 
     def _with_signs(self, progress: InputProgress) -> pl.DataFrame:
-        """The new rows, with SIGN and FINAL_AT."""
+        """Take the buffered rows, and add the columns SIGN and FINAL_AT.
+
+        SIGN is -1 for a retraction. FINAL_AT is the watermark after which the row can no longer be retracted.
+        """
         new, self._new = self._new, []
-        frame = concat_rows([each for _, each in new])
+        frame = concat_rows([rows for _, rows in new])
         signs = frame[CHANGE].sign().cast(pl.Int64) if CHANGE in frame.columns else pl.lit(1, pl.Int64)
         frame = frame.with_columns(signs.alias(SIGN))
         if not self._node.becomes_final:
             return frame.with_columns(pl.lit(NEVER if self._node.takes_retractions else None, pl.Int64).alias(FINAL_AT))
         shown = [progress.senders.get(sender, TimeProgress()).shown for sender, _ in new]
-        watermarks = pl.Series(np.repeat(shown, [each.height for _, each in new]))
+        watermarks = pl.Series(np.repeat(shown, [rows.height for _, rows in new]))
         time = pl.col(STREAM_TIME)
         # A retraction may arrive together with the watermark that has passed it.
         is_open = (time >= watermarks) | time.is_in(frame[STREAM_TIME].filter(frame[SIGN] < 0).unique().to_list())
         return frame.with_columns(pl.when(is_open).then(time).alias(FINAL_AT))
 
     def _take(self, frame: pl.DataFrame, times: TimeProgress, expires_ms: int | None) -> None:
+        """Assign rows to their windows, if the table has any, and aggregate them."""
         if self._group.window is not None and self._group.window.by_clock:
             frame = frame.with_columns(pl.lit(times.shown, pl.Int64).alias(STREAM_TIME))
         if self._windows is not None:
@@ -171,10 +179,10 @@ class StoredAggregation(QueryableOperator):
             self._apply(frame, expires_ms)
 
     def _in_windows(self, frame: pl.DataFrame, rules: WindowRules) -> pl.DataFrame:
-        """With the list of each row's windows. Rows without one are dropped."""
+        """Add a column with each row's window, or its list of hopping windows. Drop late and expired rows."""
         window = self._group.fixed_window
         times = frame[STREAM_TIME if window.by_clock else TIME].to_numpy()
-        # Lateness must not tell a retraction from the row that it takes back.
+        # A retraction must not be dropped as late when the row that it retracts was accepted.
         now = times if self._node.takes_retractions else frame[STREAM_TIME].to_numpy()
         panes, in_time = assign_panes(window, self._group.grace_ms, times, now)
         if not in_time.all():
@@ -194,6 +202,7 @@ class StoredAggregation(QueryableOperator):
         return frame.with_columns(column.gather(places).alias(_WINDOW))
 
     def _apply(self, frame: pl.DataFrame, expires_ms: int | None) -> None:
+        """Aggregate rows into their groups. If that raises, find and report the failing rows and apply the rest."""
         values = self._context.values(0, frame) if self._what.fields is None else ()
         try:
             groups, rows = self._grouped(frame, values)
@@ -214,11 +223,14 @@ class StoredAggregation(QueryableOperator):
     def _by_record(
         self, groups: list[GroupChange], rows: GroupedRows
     ) -> Iterator[tuple[int | None, list[GroupChange]]]:
-        """The changes of each record, if each gets its own results. Otherwise all changes together, with None."""
+        """Yield each record number with its group changes, if every record gets its own result.
+
+        Otherwise yield all changes together, with None as the number.
+        """
         if not self._group.emits_each:
             return iter([(None, groups)])
         records = rows.frame[_RECORD].to_list()
-        return ((record, list(own)) for record, own in groupby(groups, lambda change: records[change.number]))
+        return ((record, list(changes)) for record, changes in groupby(groups, lambda change: records[change.number]))
 
     def _bisect(self, frame: pl.DataFrame, expires_ms: int | None, error: Exception) -> None:
         """Find the row that fails, and apply the others."""
@@ -229,6 +241,7 @@ class StoredAggregation(QueryableOperator):
         self._apply(frame[frame.height // 2 :], expires_ms)
 
     def _update(self, batch: PreparedBatch, expires_ms: int | None) -> None:
+        """Write a prepared batch to the store, and remember the old and new results that have to be emitted."""
         places = self._emitting(batch.groups)
         olds = [self._groups.result(group, batch.old[at]) for at, group in places]
         self._groups.apply(batch, expires_ms)
@@ -240,6 +253,7 @@ class StoredAggregation(QueryableOperator):
         self._context.fail(0, {GROUP_KEY: key_of_group(group)}, error)
 
     def _grouped(self, frame: pl.DataFrame, rows: Sequence[Any]) -> tuple[list[GroupChange], GroupedRows]:
+        """Number the rows by group and window. Return a summary of each group's change, and the numbered rows."""
         batch = numbered_batch(frame, self._what.of, rows)
         frame = batch.with_fields(self._what.columns)
         if self._group.window is None:
@@ -260,7 +274,7 @@ class StoredAggregation(QueryableOperator):
     # Output.
 
     def _emitting(self, changes: Sequence[GroupChange]) -> list[tuple[int, bytes]]:
-        """Tell the windows about changes. Return the place and the group of those that are emitted at once."""
+        """Register changed groups with their windows. Return the index and id of each group to emit at once."""
         groups = [change.group for change in changes]
         if (windows := self._windows) is None:
             return list(enumerate(groups))
@@ -275,6 +289,7 @@ class StoredAggregation(QueryableOperator):
         return [(at, group) for at, group in enumerate(groups) if group[:8] in emitting]
 
     def _emit_changed(self) -> None:
+        """Emit and forget the remembered result changes, ordered by window and group."""
         skips_same = self._node.takes_retractions and not self._group.emits_each
         changed = [
             (group, old, new)
@@ -295,6 +310,7 @@ class StoredAggregation(QueryableOperator):
 
 
 def _record_numbers(frame: pl.DataFrame) -> pl.Series:
+    """Number the input records. An UPDATE_BEFORE and the new value that follows it share a number."""
     if CHANGE not in frame.columns:
         return row_numbers(_RECORD, frame.height)
     follows_old_value = (frame[CHANGE].shift(1) == ChangeKind.UPDATE_BEFORE) & frame[KEY].eq_missing(

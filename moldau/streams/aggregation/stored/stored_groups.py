@@ -1,6 +1,6 @@
-"""The groups of a stored aggregation in one partition, and how batches change them.
+"""Stores and updates the groups of one partition of an aggregation, under these keys:
 
-    "g" + group                                     msgpack [its values, its row count, when all are final, the states]
+    "g" + group                                     msgpack [group values, row count, highest FINAL_AT, the states]
     "m" + group + tally + element                   the element's count, in decimal digits
     "f" + time + size + group + tally + element     the part of that count that is final once the watermark passes time
 
@@ -29,14 +29,18 @@ from moldau.streams.state.size_limit import SizeLimit
 _GROUP, _MEMBER, _FINAL = b"g", b"m", b"f"
 _STATES = 3  # the place of the first state in a group's row
 
-OnFailure = Callable[[bytes, Exception], None]  # takes a group whose result has a null for a failed accumulator
+OnFailure = Callable[[bytes, Exception], None]  # called with a group whose accumulator has no result
 
 _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
 
 
 class GroupChange(NamedTuple):
-    """`number`: its GROUP in the batch. `cells`: its values. `rows`: the sum of its signs. `final_at`: the highest."""
+    """Summarizes the rows that a batch has for one group.
+
+    `number` is the group's number in the batch, and `cells` holds the values that it is grouped by. `rows` is the
+    number of inserts minus retractions. `final_at` is the highest FINAL_AT of the rows.
+    """
 
     group: bytes
     number: int
@@ -46,7 +50,11 @@ class GroupChange(NamedTuple):
 
 
 class PreparedBatch(NamedTuple):
-    """The stored row of each group before, and after the tallies without entries; and what each tally has to apply."""
+    """The changes of a batch, ready to be written to the store.
+
+    `old` holds each group's stored row. In `new`, only the tallies without store entries are updated so far. `changes`
+    holds each tally's changes by group number.
+    """
 
     groups: Sequence[GroupChange]
     old: list[list[Any] | None]
@@ -59,6 +67,8 @@ def group_id(window: int, key: bytes) -> bytes:
 
 
 class StoredGroups:
+    """Reads and updates the aggregate states of the groups in a keyed store."""
+
     def __init__(
         self, node: StoredAggregationNode, store: KeyedStore, limit: SizeLimit, layout: ColumnLayout = UNEDITED
     ) -> None:
@@ -73,7 +83,7 @@ class StoredGroups:
         self._kinds = list(what.group.kinds.values())
         self._are_exact = all(kind.is_exact for kind in self._kinds)
         self._decode_cells = msgspec.msgpack.Decoder(stored_row(self._kinds)).decode
-        self._tallies = [create_tally(each, node) for each in what.aggregates.values()]
+        self._tallies = [create_tally(aggregate, node) for aggregate in what.aggregates.values()]
         order = CellOrder(layout, list(what.aggregates), [None] * len(self._tallies), _STATES)
         self._numbered = [
             (_STATES + at, order.positions[at].to_bytes(2), tally) for at, tally in enumerate(self._tallies)
@@ -87,6 +97,7 @@ class StoredGroups:
         self._has_entries = layout.is_edited or any(tally.has_entries for tally in self._tallies)
 
     def changes(self, rows: GroupedRows) -> list[Mapping[int, Any]]:
+        """Return each tally's changes by group number. Raise if a value is too large for the changelog."""
         changes = [tally.changes(rows) for tally in self._tallies]
         for tally, by_group in zip(self._tallies, changes, strict=True):
             if tally.has_entries:
@@ -95,48 +106,52 @@ class StoredGroups:
         return changes
 
     def prepare_changes(self, groups: Sequence[GroupChange], changes: list[Mapping[int, Any]]) -> PreparedBatch:
-        """With `changes`, all that may raise because of a record. It changes nothing."""
-        stored = self._store.get_many([_GROUP + each.group for each in groups])
+        """Compute the new rows of the groups without changing the store.
+
+        This method and `changes` do all the work that a bad record can make fail, so that `apply` is safe.
+        """
+        stored = self._store.get_many([_GROUP + delta.group for delta in groups])
         old = [None if data is None else self._decode(data) for data in stored]
         empty = [None] * len(self._tallies)
         new: list[list[Any]] = [
-            [_encode(each.cells), each.rows, each.final_at, *empty]
+            [_encode(delta.cells), delta.rows, delta.final_at, *empty]
             if row is None
-            else [row[0], row[1] + each.rows, max(row[2], each.final_at), *row[_STATES:]]
-            for each, row in zip(groups, old, strict=True)
+            else [row[0], row[1] + delta.rows, max(row[2], delta.final_at), *row[_STATES:]]
+            for delta, row in zip(groups, old, strict=True)
         ]
         unused = Multiset(self._store, b"")
-        for (place, _, tally), found in zip(self._numbered, changes, strict=True):
+        for (place, _, tally), by_group in zip(self._numbered, changes, strict=True):
             if not tally.has_entries:
-                for each, row in zip(groups, new, strict=True):
-                    if row[1] > 0 and (change := found.get(each.number)) is not None:
+                for delta, row in zip(groups, new, strict=True):
+                    if row[1] > 0 and (change := by_group.get(delta.number)) is not None:
                         row[place] = tally.updated(row[place], change, unused)
         if self._reduces:
             self._limit.check(max((len(row[_STATES] or b"") for row in new), default=0), self._name)
         return PreparedBatch(groups, old, new, changes)
 
     def apply(self, batch: PreparedBatch, expires_ms: int | None) -> None:
-        """A group without rows is deleted, except for that of a total."""
-        for (place, number, tally), found in zip(self._numbered, batch.changes, strict=True):
+        """Write a prepared batch to the store. Delete groups that have no rows left, but keep an empty total."""
+        for (place, number, tally), by_group in zip(self._numbered, batch.changes, strict=True):
             if tally.has_entries:
-                for each, row in zip(batch.groups, batch.new, strict=True):
-                    if (change := found.get(each.number)) is not None:
+                for delta, row in zip(batch.groups, batch.new, strict=True):
+                    if (change := by_group.get(delta.number)) is not None:
                         row[place] = tally.updated(
-                            row[place], change, Multiset(self._store, _MEMBER + each.group + number)
+                            row[place], change, Multiset(self._store, _MEMBER + delta.group + number)
                         )
                         if isinstance(tally, RankingTally):
-                            self._schedule(each.group, number, change)
-        for each, old, row in zip(batch.groups, batch.old, batch.new, strict=True):
+                            self._schedule(delta.group, number, change)
+        for delta, old, row in zip(batch.groups, batch.old, batch.new, strict=True):
             if row[1] <= 0:
-                self._delete_entries(each.group)
+                self._delete_entries(delta.group)
             if row[1] <= 0 and self._keeps_empty:
                 row[1], row[_STATES:] = 0, [None] * len(self._tallies)
             if row[1] <= 0 and not self._keeps_empty:
-                self._store.delete(_GROUP + each.group)
+                self._store.delete(_GROUP + delta.group)
             elif row != old or expires_ms is not None:
-                self._store.put(_GROUP + each.group, self._encode(row), expires_ms)
+                self._store.put(_GROUP + delta.group, self._encode(row), expires_ms)
 
     def _schedule(self, group: bytes, number: bytes, change: Mapping[int | None, Mapping[bytes, int]]) -> None:
+        """Record at which watermark each added element becomes final, for `finalize`."""
         for time, counts in change.items():
             if time is not None and time != NEVER:
                 Multiset(self._store, _FINAL + time_key(time) + len(group).to_bytes(4) + group + number).add(counts)
@@ -145,9 +160,9 @@ class StoredGroups:
         return any(self._store.range(_FINAL, _FINAL + time_key(watermark)))
 
     def finalize(self, watermark: int, expires_ms: int | None, most: int | None = None) -> int:
-        """Keep only the best of the elements that can no longer be retracted. No result changes.
+        """Discard elements that can no longer be retracted and rank too low to matter.
 
-        Returns the number of elements that it has handled.
+        No result changes. Return the number of elements handled.
         """
         due: dict[tuple[bytes, bytes], dict[bytes, int]] = {}
         entries = list(islice(self._store.range(_FINAL, _FINAL + time_key(watermark)), most))
@@ -166,7 +181,10 @@ class StoredGroups:
         return len(entries)
 
     def result(self, group: bytes, row: list[Any] | None, failed: OnFailure | None = None) -> Any:
-        """The result for a stored row, or None. The multisets must be those of that row."""
+        """Return the result of a group's stored row, or None if the group is missing or was deleted.
+
+        The result also reads the group's multisets, so `row` must match the current state of the store.
+        """
         if row is None or (row[1] <= 0 and not self._keeps_empty):
             return None
         store, prefix = self._store, _MEMBER + group
@@ -195,7 +213,7 @@ class StoredGroups:
     def results(
         self, window: int, start: bytes = b"", stop: bytes | None = None, failed: OnFailure | None = None
     ) -> Iterator[tuple[bytes, Any]]:
-        """Each group of a window with `start <= key < stop`, with its result, in the order of their keys."""
+        """Yield the id and result of each group in a window with `start <= key < stop`, in key order."""
         after = time_key(window + 1) if stop is None else group_id(window, stop)
         for key, stored in self._store.range(_GROUP + group_id(window, start), _GROUP + after):
             yield key[1:], self.result(key[1:], self._decode(stored), failed)
@@ -205,15 +223,15 @@ class StoredGroups:
 
         A group lives on while one of its rows may be retracted.
         """
-        found = []
+        expired = []
         for key, stored in self._store.expire(now_ms):
             group, row = key[1:], self._decode(stored)
             if row[2] != UNKNOWN and row[2] >= watermark:
                 self._store.put(key, stored, renewed_ms)
             else:
-                found.append((group, self.result(group, row)))
+                expired.append((group, self.result(group, row)))
                 self._delete_entries(group)
-        return found
+        return expired
 
     def _delete_entries(self, group: bytes) -> None:
         if self._has_entries:
@@ -221,9 +239,10 @@ class StoredGroups:
 
 
 def window_prefixes(window: bytes) -> list[bytes]:
-    """The starts of the keys of a window, which is given as its `time_key`."""
+    """Return the prefixes of a window's store keys. `window` is the `time_key` of its start."""
     return [_GROUP + window, _MEMBER + window]
 
 
 def key_of_group(group: bytes) -> bytes:
+    """Extract the record key from a group id."""
     return group[8:-2].replace(b"\0\xff", b"\0")

@@ -1,4 +1,4 @@
-"""The `WindowStore` of a stored aggregation. Besides the keys of `StoredGroups`, its store has:
+"""Keeps track of the windows of a stored aggregation, under these keys beside those of `StoredGroups`:
 
     "w" + window    empty: the window has had records
     "c" + window    a `ClosedWindow`: it has a result that may be corrected
@@ -47,6 +47,8 @@ _decode_closing = msgspec.msgpack.Decoder(ClosedWindow).decode
 
 
 class StoredWindows:
+    """The `WindowStore` of an aggregation that keeps its groups in a keyed store."""
+
     def __init__(
         self,
         what: AggregationNode,
@@ -63,10 +65,11 @@ class StoredWindows:
         self._failed = failed
         self._saved_times = self._store.get(_TIMES) or _encode(_Times(UNKNOWN, []))
         self._closings = self._restored()
-        self._deleted = b""  # the last deleted key: a scan from the start would step over all earlier ones again
+        self._deleted = b""  # the last deleted key, so that the next scan need not skip the deleted ones
         self.rules = WindowRules(what, self._closings, self, context.in_pieces, once=context.clock.once)
 
     def _restored(self) -> ClosedWindows:
+        """Load from the store which windows are final, revisable or expired."""
         final_before, expired, cursor = _decode_times(self._saved_times)
         if isinstance(expired, int):
             expired = [] if expired == UNKNOWN else [(UNKNOWN, expired)]
@@ -77,6 +80,7 @@ class StoredWindows:
         return closings
 
     def open(self, window: int) -> None:
+        """Record that a window has received records."""
         if self._store.get(_KNOWN + time_key(window)) is None:
             self._store.put(_KNOWN + time_key(window), b"")
 
@@ -84,6 +88,7 @@ class StoredWindows:
         self._store.put(_CHANGED + group, b"")
 
     def advance(self, progress: TimeProgress, now_ms: int) -> TimeProgress:
+        """Close the windows that are due, save the new window state, and return the results' time progress."""
         progress, closings = self.rules.advance(progress, now_ms), self._closings
         times = _encode(_Times(closings.final_before, closings.expired, closings.cursor))
         if times != self._saved_times:
@@ -99,7 +104,7 @@ class StoredWindows:
     def is_committed(self, window: int) -> bool:
         return self._committed.get(_KNOWN + time_key(window)) is not None
 
-    # As the store of `WindowRules`.
+    # The methods of `WindowStore`, which `WindowRules` calls.
 
     def starts(self, since: int, before: int) -> list[int]:
         return [key_time(key[1:]) for key, _ in self._store.range(_KNOWN + time_key(since), _KNOWN + time_key(before))]
@@ -115,10 +120,11 @@ class StoredWindows:
         return pieces
 
     def _emit_window(self, window: int, after: bytes, most_rows: int) -> ClosedRows:
+        """Emit up to `most_rows` final results of a window, starting after the group `after`."""
         time, early_ms, rows = self.rules.result_time(window), self._group.early_ms, 0
         start = key_of_group(after) + b"\0" if after else b""
         for group, result in self._groups.results(window, start, failed=self._failed):
-            early = self._groups.get(group) if early_ms == 0 else None  # a function may change either
+            early = self._groups.get(group) if early_ms == 0 else None  # a copy, as functions may mutate it
             self._results.add(key_of_group(group), time, early, result)
             if early_ms:
                 self._store.delete(_CHANGED + group)
@@ -139,6 +145,7 @@ class StoredWindows:
         self._store.put_or_delete(_CLOSED + time_key(window), None if closing is None else _encode(closing))
 
     def retire(self, since: int, before: int) -> None:
+        """Hide the windows that start in `[since, before)`, and mark them for deletion."""
         for window in map(time_key, self.starts(since, before)):
             self._store.delete(_KNOWN + window)
             self._store.put(_RETIRED + window, b"")
@@ -148,6 +155,7 @@ class StoredWindows:
         return any(self._store.range(_RETIRED, prefix_end(_RETIRED)))
 
     def delete_retired(self, most_rows: int) -> int:
+        """Delete up to `most_rows` store entries of retired windows, and return the number deleted."""
         count = 0
         for marker, _ in self._store.range(_RETIRED, prefix_end(_RETIRED)):
             window = marker[1:]
