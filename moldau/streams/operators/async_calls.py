@@ -37,13 +37,16 @@ from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.row_queue import RowQueue
 
-_STARTED_MAX = 4096  # records of a partition, unless the concurrency needs more
+_STARTED_MAX = 4096  # started calls per partition; a high concurrency raises this limit
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.1, 10.0
 
 
 @dataclass(slots=True)
 class AsyncCall:
-    """The loop's thread sets `outcome`: the values to emit, or the error of the last attempt."""
+    """One call of a user's async function for a record.
+
+    The event loop's thread sets `outcome` to the values to emit, or to the error of the last attempt.
+    """
 
     key: bytes | None
     value: Any
@@ -54,6 +57,8 @@ class AsyncCall:
 
 
 class AsyncOperator(QueryableOperator):
+    """Queues records, runs an async function on them concurrently, and emits the results in input order."""
+
     def __init__(self, node: AsyncNode, context: OperatorContext) -> None:
         self._context = context
         self._loop = context.clock.user_loop
@@ -65,7 +70,7 @@ class AsyncOperator(QueryableOperator):
         self._most = max(_STARTED_MAX, 4 * node.concurrency)
         step = context.plan.step
         self._input, self._serde = step.inputs[0].step, ValueSerde(step.value)
-        # The versions for a lookup also retract earlier values than a row's latest.
+        # A stream of row versions for a lookup can also retract values other than a row's latest.
         reads_table = self._input.is_table and not computes_versions(step)
         self._results = (AsyncResults if reads_table else RowResults)(context.store, self._input)
         may_remove_rows = node.kind != "map" or context.is_tolerant(0)
@@ -78,6 +83,7 @@ class AsyncOperator(QueryableOperator):
             self._queue.append(frame)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:  # noqa: ARG002
+        """Emit the results of finished calls, start new calls, and return the time progress of the output."""
         self._context.in_pieces(self._emit)
         if len(self._calls) < min(len(self._queue), self._most):
             self._start(self._queue.peek(self._most)[len(self._calls) :])
@@ -89,7 +95,7 @@ class AsyncOperator(QueryableOperator):
         self._context.store.expire(time.shown)
         return time
 
-    # As a `QueryableOperator`, if it reads a table.
+    # Queries, which are supported if the input is a table.
 
     def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
         return AsyncResults(self._context.store, self._input).committed(self._serde, start, stop)
@@ -97,6 +103,7 @@ class AsyncOperator(QueryableOperator):
     # Calls.
 
     def _start(self, frame: pl.DataFrame) -> None:
+        """Start the async calls for the records in `frame`."""
         values, ids = self._context.values(0, frame), [b""] * frame.height
         if self._input.is_updating:
             batch = numbered_batch(frame, self._input.value, values)
@@ -104,14 +111,18 @@ class AsyncOperator(QueryableOperator):
         calls = list(map(AsyncCall, frame[GROUP_KEY], values, cells(frame, CHANGE, 1), ids, frame[STREAM_TIME]))
         if calls:
             self._calls += calls
-            # A retraction needs no call if its row's results will be stored when its turn comes.
+            # A retraction needs no call if it can reuse the stored results of its row.
             for index in self._results.known((call.row, call.change) for call in self._calls) if any(ids) else ():
                 self._calls[index].outcome = []
-            self._futures = [each for each in self._futures if not each.done()]
+            self._futures = [future for future in self._futures if not future.done()]
             needed = [call for call in calls if call.outcome is None]
             self._futures.append(self._loop.submit(self._caller.call_all(needed)))
 
     def _outcome(self, call: AsyncCall) -> list[Any] | Exception | None:
+        """Return the values to emit for a finished call, or its error.
+
+        If the input has updates, the results of an insert are stored, and a retraction returns the stored results.
+        """
         if not call.row:
             return call.outcome
         if call.change < 0:
@@ -125,7 +136,7 @@ class AsyncOperator(QueryableOperator):
         return call.outcome
 
     def _finished_rows(self, most: int) -> pl.DataFrame:
-        """The first rows whose calls have ended. An old value waits for the call with its new one."""
+        """Return the leading queued rows whose calls have finished, without splitting an update's two rows."""
         most = max(most, 2)
         count = sum(1 for _ in takewhile(lambda call: call.outcome is not None, islice(self._calls, most)))
         if not count:
@@ -135,6 +146,7 @@ class AsyncOperator(QueryableOperator):
         return frame[:whole] if whole or count < min(most, self._most, len(self._queue)) else frame
 
     def _emit(self, most: int) -> int:
+        """Emit the results of about `most` finished calls, report failures, and return the number of calls."""
         frame = self._finished_rows(most)
         if not frame.height:
             return 0
@@ -142,7 +154,7 @@ class AsyncOperator(QueryableOperator):
         for row in range(frame.height):
             call = self._calls.popleft()
             outcome = self._outcome(call)
-            # An old value that fails may have succeeded when it was new, so its lost retraction is reported too.
+            # Report failed retractions too: the insert may have succeeded, and its result is now never retracted.
             if isinstance(outcome, Exception):
                 self._context.fail(0, reported_row(frame, row), outcome)
             results.append(outcome if isinstance(outcome, list) else [])
@@ -164,9 +176,10 @@ class AsyncCaller:
         self._sleep = loop.sleep
         self._copies = copies
         self._slots = asyncio.Semaphore(node.concurrency)
-        self._latest: dict[bytes, asyncio.Task[None]] = {}  # of each key with unfinished calls
+        self._latest: dict[bytes, asyncio.Task[None]] = {}  # the latest unfinished task, by key
 
     async def call_all(self, calls: Sequence[AsyncCall]) -> None:
+        """Run calls concurrently. Calls with the same key run one after another."""
         async with asyncio.TaskGroup() as group:
             for call in calls:
                 if call.key is None:
@@ -180,10 +193,11 @@ class AsyncCaller:
             del self._latest[key]
 
     async def _call(self, call: AsyncCall, previous: asyncio.Task[None] | None) -> None:
+        """Wait for the key's previous call, then run this call with retries and set its outcome."""
         if previous is not None:
             await asyncio.wait([previous])
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
-        async with self._slots:  # also while it backs off: an outage must not use up the retries of every record
+        async with self._slots:  # held during backoff too, so that an outage cannot exhaust all records' retries
             while backoff.tries < self._node.retries:
                 outcome = await self._attempt(call.value, is_last=False)
                 if isinstance(outcome, list):
@@ -193,6 +207,7 @@ class AsyncCaller:
             call.outcome = await self._attempt(call.value, is_last=True)
 
     async def _attempt(self, value: Any, *, is_last: bool) -> list[Any] | Exception:
+        """Call the function once with a timeout, and return its results or the error that it raised."""
         node, task = self._node, asyncio.current_task()
         assert task is not None
         limit = asyncio.timeout(node.timeout_ms / 1000)
@@ -200,7 +215,7 @@ class AsyncCaller:
             async with limit:
                 # The function may change its argument.
                 return await self._results(value if is_last else self._copies([value])[0])
-        except BaseException as error:  # SystemExit would end the loop, and a stray CancelledError the call
+        except BaseException as error:  # SystemExit or a stray CancelledError must not escape
             if isinstance(error, GeneratorExit):
                 raise
             if task.cancelling():
@@ -210,9 +225,10 @@ class AsyncCaller:
             return error if isinstance(error, Exception) else RuntimeError(f"the function raised {error!r}")
 
     async def _results(self, value: Any) -> list[Any]:
+        """Call the user's function, and return the values that the step emits for this record."""
         kind, called = self._node.kind, self._node.function(value)
         if inspect.isasyncgen(called):
-            return [each async for each in called]
+            return [item async for item in called]
         result = await called
         if kind == "filter":
             return [value] if result else []

@@ -1,9 +1,9 @@
-"""What an async function has returned for each row of a table.
+"""Stores what an async function has returned for each row of a table.
 
     "v" + key     the encoded results, as a msgpack array; it is empty for a row that was filtered or has failed
 
-Such a function usually asks another system, so a second call with a row's old value could give another result than the
-one that has to be retracted. Only a row without an entry, from a release that stored none, needs that call.
+Such a function usually calls another system. Calling it again with a row's old value might not reproduce the result
+that has to be retracted. That second call is made only for rows from a release that stored no results.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class AsyncResults(RowResults):
         self._store.put_or_delete(row, next(iter(entry), None))
 
     def committed(self, serde: ValueSerde, start: bytes, stop: bytes | None) -> Iterator[tuple[bytes, Any]]:
-        """Each result with its key, as of the last commit."""
+        """Yield each key with its result as of the last commit, for `start <= key < stop`."""
         end = prefix_end(_RESULTS) if stop is None else _RESULTS + stop
         for key, entry in CommittedStore(self._store.view).range(_RESULTS + start, end):
             for result in decoded_results(serde, _decode(entry)):
@@ -47,5 +47,5 @@ def decoded_results(serde: ValueSerde, stored: Sequence[bytes]) -> list[Any]:
     """Decode the stored results of a user's function."""
     try:
         return serde.decode(stored)
-    except Broken:  # a topic accepts a result that lacks its declared type, and that row needs its retraction too
+    except Broken:  # results of the wrong type are emitted too, so they must be retractable
         return list(map(msgspec.json.decode, stored))

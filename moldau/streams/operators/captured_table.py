@@ -1,13 +1,4 @@
-"""A captured table keeps a large (TOAST) value that PostgreSQL omits from an update.
-
-It recognizes only the default `unavailable.value.placeholder`. The update is rejected if compaction or retention
-removed the event with the value before the program read it, or if an event was skipped since. `REPLICA IDENTITY FULL`
-on the source table avoids that.
-
-Implementation:
-
-The operator of a table that is read from change events. `CapturedRows` has its rules.
-"""
+"""The operator that builds a table from change data capture events. `CapturedRows` decides how they apply."""
 
 from __future__ import annotations
 
@@ -42,6 +33,8 @@ _INSERT, _UPDATE_BEFORE, _DELETE = map(int, (ChangeKind.INSERT, ChangeKind.UPDAT
 
 
 class CapturedTable(StoredTable):
+    """Applies database change events to a stored table, and emits the resulting row changes."""
+
     def __init__(self, node: CapturedRowsNode, context: OperatorContext) -> None:
         super().__init__(context, ROW_PREFIX)
         self._name = node.name
@@ -53,7 +46,7 @@ class CapturedTable(StoredTable):
         self._frames: list[pl.DataFrame] = []
         self._results: list[tuple[bytes, bytes, int, int, bytes | None, bool]] = []
         self._headers: bytes | None = None  # of the event that is being applied
-        self._is_initial = False  # likewise
+        self._is_initial = False  # also of that event
         self._waiting_since_ms: int | None = None
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
@@ -76,6 +69,10 @@ class CapturedTable(StoredTable):
         return TimeProgress(idle=True)
 
     def _release(self, most: int) -> int:
+        """Do the next step of deferred work, and return the number of rows handled.
+
+        Rows that a truncate or snapshot has removed are deleted first. Then waiting events are applied.
+        """
         if swept := self._sweep(most):
             return swept
         if (frame := self._alignment.take(most)) is None:
@@ -84,6 +81,7 @@ class CapturedTable(StoredTable):
         return frame.height
 
     def _apply(self, frame: pl.DataFrame) -> None:
+        """Apply a frame of change events to the rows, report the invalid events, and emit the changes."""
         cells = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
         parts = self._metadata.parts
         prefixes = metadata_prefixes(frame, parts) if parts else [b""] * frame.height
@@ -98,6 +96,7 @@ class CapturedTable(StoredTable):
         self._emit()
 
     def _complete_snapshots(self, progress: InputProgress, now_ms: int) -> None:
+        """Stop waiting for snapshot rows from partitions that have ended, or are idle after the wait time."""
         if not self._rows.lacks_rows or not progress.is_complete:
             self._waiting_since_ms = None
             return
@@ -113,11 +112,13 @@ class CapturedTable(StoredTable):
         )
 
     def _sweep(self, most: int) -> int:
+        """Delete a batch of rows that a truncate or snapshot has removed. Return the number of rows handled."""
         count = self._rows.sweep(most)
         self._emit()
         return count
 
     def _note_version(self, key: bytes, time: int, old: bytes | None, new: bytes | None) -> None:
+        """Buffer the output records for a row that changed from `old` to `new`."""
         if self._metadata.parts:
             self._metadata.add(old, new)
         if old is not None:

@@ -21,7 +21,10 @@ _BATCH_ROWS = 1 << 16
 
 
 class RowMetadata:
-    """Adds the stored metadata of a table's rows to its changes. `parts` is empty if no step reads any."""
+    """Adds the stored timestamps and headers of a table's rows to its changes.
+
+    `parts` names the metadata that later steps read. If it is empty, nothing is added.
+    """
 
     def __init__(self, context: OperatorContext) -> None:
         self.parts = stored_metadata(context.plan.step)
@@ -31,28 +34,31 @@ class RowMetadata:
         self._warnings = LogLimiter(logger)
 
     def add(self, old: bytes | None, new: bytes | None) -> None:
-        """Take the stored values of the next change."""
+        """Remember the old and new stored values of the next change."""
         present = [stored for stored in (old, new) if stored is not None]
         self._stored += present
         self._is_same += [old is not None and new is not None and plain_value(old) == plain_value(new)] * len(present)
 
     def added_to(self, frame: pl.DataFrame) -> pl.DataFrame:
-        """`frame` has the changes since the last call."""
+        """Add the metadata columns to `frame`, which must hold the changes passed to `add` since the last call."""
         if not self.parts:
             return frame
         stored, is_same, self._stored, self._is_same = self._stored, self._is_same, [], []
         frame = frame.with_columns(metadata_columns(stored))
         if frame[ROW_TIME].null_count() and not self._warnings.logged:
             self._warnings.warn(
-                "table %s has rows that were stored without their timestamps and headers. If later results depend on "
-                "those, such a row may not be retracted from them; a rebuild of the table corrects that",
+                "table %s has rows that were stored without their timestamps and headers. Results that depend on "
+                "that metadata may be wrong when such a row changes. Rebuild the table to correct this",
                 self._name,
             )
         return frame.with_columns(pl.Series(SAME_VALUE, is_same)) if any(is_same) else frame
 
 
 class RowChanges:
-    """`removal`: RETRACT where a key does not identify a row, as with windows."""
+    """Buffers the changes of a table's rows, and emits them in batches.
+
+    `removal` is the change kind of a removed row. Use RETRACT if a key does not identify a row, as with windows.
+    """
 
     def __init__(self, context: OperatorContext, removal: ChangeKind = ChangeKind.DELETE) -> None:
         self._removal = int(removal)
@@ -62,7 +68,7 @@ class RowChanges:
         self._values: list[Any] = []
 
     def add(self, key: bytes, time: int, old: Any, new: Any, headers: bytes | None = None) -> None:
-        """None stands for no row."""
+        """Buffer the change of a row. `old` is None for an insert, and `new` is None for a removal."""
         if old is not None:
             self._records.append((key, time, self._removal if new is None else _UPDATE_BEFORE, headers))
             self._values.append(old)

@@ -1,16 +1,9 @@
-"""If a stream looks up a captured table, a truncate waits for the earlier events of all partitions.
+"""Orders the events of a captured table around "cutoffs", which are truncates and the ends of snapshots.
 
-A replay therefore has the same versions of each row. With several partitions, only the current rows are exact in two
-cases. One is a global table, which does not wait. The other is a row that returns after a truncate from Debezium, which
-only one partition shows.
-
-Implementation:
-
-Orders the messages of a captured table around truncates and the ends of snapshots, if a lookup needs its versions.
-
-The current rows are right in any order. Their history is right only if a cutoff follows the earlier changes of all
-source partitions, and the earlier cutoffs. So a partition's messages wait from a cutoff on, until the topic was read to
-the end that it had then. They are in a `RowQueue` whose name is the partition (u32).
+The current rows are correct in any order. A lookup also needs their history. That is correct only if a cutoff is
+applied after the earlier cutoffs and the earlier changes of all source partitions. A cutoff, and the events after it in
+its partition, therefore wait until the topic has been read to the end that it had when the cutoff arrived. They wait in
+a `RowQueue` whose name is the partition number (u32).
 """
 
 from __future__ import annotations
@@ -25,6 +18,8 @@ from moldau.streams.state.row_queue import RowQueue
 
 
 class CutoffAlignment:
+    """Holds back truncates and snapshot ends until the other source partitions have caught up."""
+
     def __init__(self, context: OperatorContext, rows: CapturedRows) -> None:
         self._context = context
         self._rows = rows
@@ -37,7 +32,7 @@ class CutoffAlignment:
         return any(self._queues.values())
 
     def holds(self, partition: int, frame: pl.DataFrame) -> bool:
-        """Take the messages if they have to wait."""
+        """Queue the events if they contain or follow a waiting truncate or snapshot end. Return whether they do."""
         name = partition.to_bytes(4)
         has_cutoff = bool(self._topics) and self._first_cutoff(frame) is not None
         if has_cutoff:
@@ -50,7 +45,10 @@ class CutoffAlignment:
         return True
 
     def take(self, most: int) -> pl.DataFrame | None:
-        """The next messages to apply, if any. The previous cutoff must have been swept."""
+        """Remove and return the next queued events that may be applied, or None.
+
+        The caller must first finish deleting the rows that the previous truncate or snapshot removed.
+        """
         cutoffs = []
         for name, queue in self._queues.items():
             if len(queue):
@@ -68,7 +66,7 @@ class CutoffAlignment:
             queue.save()
 
     def _first_cutoff(self, frame: pl.DataFrame) -> tuple[int, int] | None:
-        """Its index and its time."""
+        """Return the index and time of the first new truncate or snapshot end in `frame`, or None."""
         for index in frame[GROUP_KEY].is_null().arg_true():
             if self._rows.is_new_cutoff(message := decode_message(frame[VALUE][index])):
                 return index, message.origin.snapshot or message.origin.order[0]

@@ -37,6 +37,7 @@ class DeduplicationOperator:
         return self._buffer.save(progress)
 
     def _work(self, progress: InputProgress, most: int) -> int:
+        """Forget expired ids, and deduplicate up to `most` records. Return 0 if there was nothing to do."""
         forgotten = self._forget(self._buffer.expired_before(progress) - self._within_ms)
         rows = self._buffer.peek(progress, most)
         if rows is None:
@@ -50,10 +51,10 @@ class DeduplicationOperator:
         return rows.frame.height
 
     def _remember(self, ids: list[bytes | None], times: list[int]) -> list[bool]:
-        """Whether each record is the first of its id."""
-        distinct = [each for each in dict.fromkeys(ids) if each is not None]
-        stored = self._store.get_many([_ID + each for each in distinct])
-        known = {each: key_time(data) for each, data in zip(distinct, stored, strict=True) if data is not None}
+        """Return for each record whether its id is new within the deduplication period, and store the new ids."""
+        distinct = [id_ for id_ in dict.fromkeys(ids) if id_ is not None]
+        stored = self._store.get_many([_ID + id_ for id_ in distinct])
+        known = {id_: key_time(data) for id_, data in zip(distinct, stored, strict=True) if data is not None}
         is_first, expiring, size = [], [], 0
         for id_, time in zip(ids, times, strict=True):
             is_new = id_ not in known or time - known[id_] > self._within_ms
@@ -71,16 +72,17 @@ class DeduplicationOperator:
         return is_first
 
     def _schedule(self, ids: list[bytes], time: int) -> None:
+        """Index ids under the time at which they were seen, so that they can be deleted when they expire."""
         self._store.put(_EXPIRY + time_key(time) + ids[-1], msgspec.msgpack.encode(ids))
 
     def _forget(self, before: int) -> int:
-        """Delete ids that were kept before a time, while the commit has time. Returns how many were looked at."""
+        """Delete the ids stored before a time, within the commit's time budget. Return the number examined."""
         count = 0
         for key, data in self._store.range(_EXPIRY, _EXPIRY + time_key(before)):
-            ids = [_ID + each for each in msgspec.msgpack.decode(data)]
-            for each, time in zip(ids, self._store.get_many(ids), strict=True):
+            ids = [_ID + id_ for id_ in msgspec.msgpack.decode(data)]
+            for id_key, time in zip(ids, self._store.get_many(ids), strict=True):
                 if time is not None and key_time(time) < before:
-                    self._store.delete(each)
+                    self._store.delete(id_key)
             self._store.delete(key)
             count += len(ids)
             if self._context.clock.budget.is_spent:

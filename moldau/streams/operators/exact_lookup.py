@@ -1,18 +1,13 @@
-"""With `as_of=`, a lookup in a topic's table gets exactly the row of that time, or counts a drop.
+"""The operator for lookups with `as_of=`, which get exactly the row of that time or count a drop.
 
-- Times are compared in microseconds. An int stands for the end of its millisecond.
-- A key has no row before its first one. A row whose `timestamp=` is null is never found.
-- With `grace`, a record waits until its stream has passed its time plus `grace`, also with `--once`.
-- A row or a tombstone is counted as `late` if its key was already looked up as of its time or later. Earlier results
-  are not corrected, but further records find it.
-- A record is dropped as `expired` if its row may have left the `history`.
+Its `RowTimelines` use microseconds. An integer time stands for the end of its millisecond. A table row is counted as
+`late` if its key was already looked up as of the row's time or later. Earlier results are not corrected. A stream
+record is dropped as `expired` if its row may have left the history.
 
-Implementation:
-
-The times of its `RowTimelines` are microseconds. Besides the keys of `TableLookupOperator`:
+The store has these keys, in addition to those of `TableLookupOperator`:
 
     "u" + key    the latest time as of which the key was looked up; it expires with the history
-    "U"          the latest of those times that has expired
+    "U"          the latest lookup time that has expired
 """
 
 from __future__ import annotations
@@ -44,6 +39,8 @@ _LAST_MS = FOREVER // MICROS_PER_MS - 1
 
 
 class ExactLookup(TableLookupOperator):
+    """Joins each stream record with the table row that was valid at the record's `as_of` time."""
+
     _ticks_per_ms = MICROS_PER_MS
 
     def __init__(self, node: ExactLookupNode, context: OperatorContext) -> None:
@@ -71,6 +68,7 @@ class ExactLookup(TableLookupOperator):
         return time
 
     def _has_passed(self, table: TimeProgress, offsets: Offsets, frame: pl.DataFrame) -> npt.NDArray[np.bool_]:
+        """Return a mask of the records that are ready to be joined. With a grace period, they also wait for that."""
         has_passed = super()._has_passed(table, offsets, frame)
         if self._grace_ms:
             times = np.minimum(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy())
@@ -78,6 +76,7 @@ class ExactLookup(TableLookupOperator):
         return has_passed
 
     def _assign(self, timelines: RowTimelines, frame: pl.DataFrame) -> None:
+        """Store row versions, and count as late those that an earlier lookup should have seen."""
         super()._assign(timelines, frame)
         versions = frame.unique([GROUP_KEY, TIME], maintain_order=True)
         used = self._store.get_many([_USED + key for key in versions[GROUP_KEY]])
@@ -86,6 +85,7 @@ class ExactLookup(TableLookupOperator):
             self._context.drop(LATE, versions.filter(pl.Series(is_late)))
 
     def _join(self, frame: pl.DataFrame) -> None:
+        """Look up each record's row at its `as_of` time, and emit the results. Drop records that are too old."""
         values = self._context.values(LEFT, frame)
         times = outcomes(lambda part: self._microseconds(frame[part], values[part]), frame.height)
         keys, expired = frame[GROUP_KEY].to_list(), []
@@ -107,6 +107,7 @@ class ExactLookup(TableLookupOperator):
             self._emit(frame[list(kept)], self._look_up(keys, kept_times))
 
     def _microseconds(self, frame: pl.DataFrame, values: list[Any]) -> list[int | None]:
+        """Return each record's `as_of` time in microseconds. An integer means the end of that millisecond."""
         batch = numbered_batch(frame, self._left, values)
         times = evaluated(batch.with_fields(self._fields), [self._as_of]).to_series()
         if times.dtype.is_integer():
@@ -114,12 +115,13 @@ class ExactLookup(TableLookupOperator):
         return times.dt.epoch("us").to_list()
 
     def _outlasts_pruning(self, key: bytes, time: int) -> bool:
-        """Whether the version of `time` is stored, and still holds where the history is complete."""
+        """Return whether the key's version at `time` is still known, although the history is pruned past `time`."""
         oldest_time, _ = next(self._rows.versions(key), (FOREVER, None))
         then, later = self._look_up([key, key], [time, self._rows.pruned_until])
         return oldest_time <= time and then == later
 
     def _note_lookups(self, keys: list[bytes | None], times: list[int]) -> None:
+        """Store the latest lookup time of each key, so that late table rows can be detected."""
         latest: dict[bytes, int] = {}
         for key, time in zip(keys, times, strict=True):
             if key is not None:

@@ -55,6 +55,8 @@ _decode_numbers = msgspec.msgpack.Decoder(list[int]).decode
 
 
 class FinalResults:
+    """Buffers window results, cancels the retracted ones, and emits the rest when their window has closed."""
+
     def __init__(self, node: FinalResultsNode, context: OperatorContext) -> None:
         self._reader = node.reader
         self._context = context
@@ -62,13 +64,14 @@ class FinalResults:
         self._next_number = key_time(self._store.get(_NEXT_NUMBER) or time_key(0))
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        """Hold new results, and remove retracted ones. The retraction of an already emitted result fails."""
         if HEADERS not in frame.columns:
             frame = frame.with_columns(pl.lit(None, pl.Binary).alias(HEADERS))
         changes = frame[CHANGE].to_list() if CHANGE in frame.columns else repeat(ChangeKind.INSERT)
         for result, change in zip(map(HeldResult._make, frame[list(_SCHEMA)].iter_rows()), changes, strict=False):
             if change > 0:
                 self._hold(sender, result)
-            # A retraction has the headers of the new result. Of equal results, it takes back an early one.
+            # A retraction carries the headers of the new result, so try both kinds, the early result first.
             elif not any(self._remove(sender, result._replace(headers=headers)) for headers in (EARLY, None)):
                 self._reject(result)
                 self._store.put(_RETRACTED + (result.key or b""), b"", self._context.clock.now_ms + _RETRACTED_MS)
@@ -81,6 +84,7 @@ class FinalResults:
         return progress.combined if waiting is None else held_back(progress.combined, waiting[0])
 
     def _hold(self, sender: Sender, result: HeldResult) -> None:
+        """Store a result until its window closes, and index it so that a retraction can find it."""
         index = _index_key(sender, result)
         equal = self._store.get(index)
         self._store.put(index, _encode([*(_decode_numbers(equal) if equal else ()), self._next_number]))
@@ -88,7 +92,7 @@ class FinalResults:
         self._next_number += 1
 
     def _remove(self, sender: Sender, result: HeldResult) -> bool:
-        """Remove the first held result that is equal to this one. Returns False if there is none."""
+        """Remove the first held result that equals `result`. Return whether there was one."""
         index = _index_key(sender, result)
         if (equal := self._store.get(index)) is None:
             return False
@@ -98,20 +102,23 @@ class FinalResults:
         return True
 
     def _closed(self, progress: InputProgress) -> Iterator[tuple[int, Sender, HeldResult]]:
-        """The held results that may be passed on, in the order of their stream times."""
+        """Yield the held results whose windows have closed, in the order of their stream times."""
         return iter(merge(*(self._closed_of(sender, progress) for sender in progress.senders)))
 
     def _closed_of(self, sender: Sender, progress: InputProgress) -> Iterator[tuple[int, Sender, HeldResult]]:
+        """Yield the held results of one sender whose windows have closed."""
         # The combined time disregards an idle sender, whose windows may still be open.
-        own = progress.senders[sender]
-        stop = _held_key(sender, min(own.closing, progress.combined.closing))
+        sent = progress.senders[sender]
+        stop = _held_key(sender, min(sent.closing, progress.combined.closing))
         for _, data in self._store.range(stop[:-8], stop):
             result = _decode_result(data)
-            if result.headers == EARLY and result.stream_time >= own.shown:  # so does a merge or join before this step
+            # An upstream merge or join also disregards idle inputs, so an early result may still change.
+            if result.headers == EARLY and result.stream_time >= sent.shown:
                 return
             yield result.stream_time, sender, result
 
     def _release(self, progress: InputProgress, most: int) -> int:
+        """Emit up to `most` results of closed windows, and return the number handled."""
         closed, results = list(islice(self._closed(progress), most)), []
         for _, sender, result in closed:
             self._remove(sender, result)
@@ -125,11 +132,15 @@ class FinalResults:
         return len(closed)
 
     def _replaces_released(self, result: HeldResult) -> bool:
-        """The header alone does not tell: the first result of a group in a revised window has it too."""
+        """Return whether a result revises one that has already been emitted.
+
+        The revision header is not enough, because the first result of a new group in a revised window also has it.
+        """
         is_revision = any(name == REVISION for name, _ in unpack_headers(result.headers))
         return is_revision and self._store.get(_RETRACTED + (result.key or b"")) is not None
 
     def _reject(self, result: HeldResult) -> None:
+        """Report a result that changed after it was emitted as final."""
         error = ResultRevised(
             f"the result for key {result.key!r} at {result.time} has changed, but {self._reader} has processed it and "
             "cannot take it back. Its window closed while the input was idle, and more records for it came later. "
@@ -140,6 +151,7 @@ class FinalResults:
 
 
 def _held_key(sender: Sender, stream_time: int) -> bytes:
+    """Return the prefix of the store keys for a sender's held results at a stream time."""
     return _HELD + sender.partition.to_bytes(4) + time_key(stream_time)
 
 

@@ -1,16 +1,9 @@
-"""The results of a window can look up a table too.
-
-If a later step groups or joins them, the join stores each result in `APP-NAME-results-changelog`. A correction can then
-retract it even if the row has changed. A result is kept until it is final, but at most for `history` or 24 hours,
-whichever is longer. A later retraction is counted as `expired`.
-
-Implementation:
-
-Makes a retraction take back what its record was joined with, although the table may have changed since.
+"""Stores the results of a table lookup, so that they can be retracted even after the table has changed.
 
     time + digest of the key and the left value     msgpack: the results that have not been retracted
 
-A join that this operator follows passes on every retraction, also one without a match, and adds the column LEFT.
+The join before this operator passes on every retraction, even without a match, and adds the column LEFT. A result is
+kept until it is final or older than the history. A later retraction is counted as `expired`.
 """
 
 from __future__ import annotations
@@ -35,25 +28,28 @@ LEFT = "\0left_value"
 
 
 class RetractionMarker:
-    """The part of a join that works for the operator. It does nothing if none follows."""
+    """Prepares a join's output for a following `JoinedRows` operator. It does nothing if none follows."""
 
     def __init__(self, join: Step) -> None:
-        operators = [each.what.operator.what for each in join.next if isinstance(each.what, InputNode)]
-        self._serde = next((ValueSerde(each.left) for each in operators if isinstance(each, JoinedRowsNode)), None)
+        operators = [step.what.operator.what for step in join.next if isinstance(step.what, InputNode)]
+        self._serde = next((ValueSerde(node.left) for node in operators if isinstance(node, JoinedRowsNode)), None)
 
     def retractions(self, frame: pl.DataFrame) -> list[bool]:
-        """Which rows must pass without a match."""
+        """Return for each row whether it is a retraction that the join must pass on even without a match."""
         if self._serde is None or CHANGE not in frame.columns:
             return [False] * frame.height
         return (frame[CHANGE] < 0).to_list()
 
     def marked(self, results: pl.DataFrame, left_values: Sequence[Any]) -> pl.DataFrame:
+        """Add the encoded left values to the results, if a `JoinedRows` operator follows."""
         if self._serde is None:
             return results
         return results.with_columns(pl.Series(LEFT, list(map(self._serde.encode, left_values)), pl.Binary))
 
 
 class JoinedRows:
+    """Remembers join results, and makes each retraction carry the result that was originally emitted."""
+
     def __init__(self, node: JoinedRowsNode, context: OperatorContext) -> None:
         self._node = node
         self._context = context
@@ -75,6 +71,7 @@ class JoinedRows:
         return time
 
     def _pass_on(self, frame: pl.DataFrame) -> None:
+        """Store and emit new join results. For a retraction, emit the stored result instead of its own."""
         store, values = self._context.store, []
         changes = frame[CHANGE].to_list() if CHANGE in frame.columns else [1] * frame.height
         for (time, key, left, value), change in zip(frame[TIME, KEY, LEFT, VALUE].iter_rows(), changes, strict=True):

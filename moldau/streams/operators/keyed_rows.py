@@ -1,7 +1,7 @@
-"""The operators that collect re-keyed rows by their new keys: as a table, and for an output topic.
+"""The operators that collect re-keyed rows under their new keys, either as a table or for an output topic.
 
-Their stores hold `key_claims`. The key there is followed by `time_key(timestamp)` for window results, and preceded by
-the topic and TOPIC_END for a route.
+Their stores use the format of `key_claims`. For window results, `time_key(timestamp)` is appended to the stored key.
+For routed output, the topic and TOPIC_END are prepended.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ _DEFAULTS = {ROW_KEY: b"", CHANGE: int(ChangeKind.INSERT), HEADERS: None}
 
 @dataclass(slots=True)
 class _KeyUpdate:
-    """What a commit does to one key. `claims` has the new value of each row key, or None."""
+    """The changes that one commit makes to a key.
+
+    `claims` maps the original key of each row to its new value, or to None if the row no longer has this key.
+    """
 
     key: bytes
     time: int = UNKNOWN
@@ -46,13 +49,14 @@ class _KeyUpdate:
 
 
 class _ClaimedKeys(StoredTable):
-    """Base class: collects the updates of a commit, and serves queries."""
+    """The base class of operators that track which rows have each key. It buffers updates and serves queries."""
 
     def __init__(self, context: OperatorContext) -> None:
         super().__init__(context, VISIBLE)
         self._updates: dict[bytes, _KeyUpdate] = {}  # by the stored key
 
     def _collect(self, stored_keys: Sequence[bytes], frame: pl.DataFrame) -> None:
+        """Add the inserts and retractions in `frame` to the pending update of each key."""
         frame = frame.with_columns(pl.lit(cell).alias(name) for name, cell in _DEFAULTS.items() if name not in frame)
         rows = frame.select(GROUP_KEY, pl.col(ROW_KEY).fill_null(b""), VALUE, CHANGE, TIME, STREAM_TIME, HEADERS)
         for stored_key, row in zip(stored_keys, rows.iter_rows(), strict=True):
@@ -76,7 +80,11 @@ class _ClaimedKeys(StoredTable):
 
 
 class KeyedRows(_ClaimedKeys):
-    """A shared key is reported, but is no error: a key's next row may be read before its previous row has left."""
+    """Builds a table from re-keyed rows.
+
+    Rows that share a key are reported but do not fail, because a key's new row may arrive before its old row is
+    removed.
+    """
 
     def __init__(self, node: KeyedRowsNode, context: OperatorContext) -> None:
         super().__init__(context)
@@ -91,6 +99,7 @@ class KeyedRows(_ClaimedKeys):
         self._collect(keys, with_metadata(frame, VALUE, self._results.metadata.parts))
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
+        """Apply the pending updates, emit the changed rows, and report keys that several rows share."""
         updates, self._updates = self._updates, {}
         store, changed, shared = self._context.store, [], []
         for stored_key, update in updates.items():
@@ -126,7 +135,10 @@ class KeyedRows(_ClaimedKeys):
 
 
 class OutputKeys(_ClaimedKeys):
-    """Passes on every new value. A key that a row has left gets one of its remaining rows, or else a tombstone."""
+    """Keeps an output topic correct when several rows can have the same key.
+
+    Every new value is passed on. When a row leaves a key, a remaining row is written for that key, or else a tombstone.
+    """
 
     def __init__(self, node: OutputKeysNode, context: OperatorContext) -> None:
         super().__init__(context)
@@ -158,4 +170,5 @@ class OutputKeys(_ClaimedKeys):
         return ((key.removeprefix(self._topic_prefix(key)), row) for key, row in super().rows(window, start, stop))
 
     def _topic_prefix(self, data: bytes) -> bytes:
+        """Return the topic name and separator at the start of `data`, or no bytes if the output is not routed."""
         return data[: data.index(TOPIC_END) + 1] if self._is_routed else b""

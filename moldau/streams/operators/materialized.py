@@ -38,6 +38,8 @@ def numbered_key(digest: bytes, number: int) -> bytes:
 
 
 class MaterializedRows(StoredTable):
+    """Applies results and retractions to a stored table, and emits the changes of its rows."""
+
     def __init__(self, node: MaterializedNode, context: OperatorContext) -> None:
         super().__init__(context, _ROW)
         self._is_keyed = node.is_keyed
@@ -65,7 +67,10 @@ class MaterializedRows(StoredTable):
         return progress.combined
 
     def _numbered(self) -> Iterator[tuple[bytes, list[_Change]]]:
-        """Give keys to the rows of each content. The row with the highest number leaves first."""
+        """Yield generated keys and changes for rows that have no key.
+
+        Equal rows are numbered. A retraction removes the row with the highest number.
+        """
         store = self._context.store
         for content, changes in self._changes.items():
             if not (added := sum(1 if is_insert else -1 for _, is_insert, _ in changes)):
@@ -85,7 +90,10 @@ class MaterializedRows(StoredTable):
 
 
 def _applied(before: Sequence[bytes], changes: Sequence[_Change]) -> list[bytes]:
-    """A retraction that matches no value, as after a function that is not deterministic, removes the oldest."""
+    """Return a key's values after applying inserts and retractions.
+
+    A retraction that matches no value removes the oldest value. A non-deterministic function can cause that.
+    """
     values = list(before)
     for value, is_insert, _ in changes:
         if is_insert:

@@ -18,7 +18,7 @@ class MergeOperator:
     def __init__(self, node: MergeNode, context: OperatorContext) -> None:
         self._context = context
         self._converts = any(
-            each.step.value.type != context.plan.step.value.type for each in context.plan.inputs.values()
+            source.step.value.type != context.plan.step.value.type for source in context.plan.inputs.values()
         )
         self._buffer = OrderedBuffer(context, waits=node.is_ordered)
 
@@ -30,6 +30,7 @@ class MergeOperator:
         return self._buffer.save(progress)
 
     def _release(self, progress: InputProgress, most: int) -> int:
+        """Emit about `most` rows that are next in timestamp order, and return their number."""
         rows = self._buffer.peek(progress, max(most, 2))
         if rows is None:
             return 0
@@ -41,16 +42,17 @@ class MergeOperator:
         return rows.frame.height
 
     def _values(self, rows: OrderedRows) -> list[Any]:
+        """Decode the values of the rows, and convert them to the output type if the input types differ."""
         values = input_values(self._context, rows)
         if not self._converts:
             return values
         value = self._context.plan.step.value
-        names = [each.name for each in value.fields]
-        return [value.type(*(getattr(each, name) for name in names)) for each in values]
+        names = [field.name for field in value.fields]
+        return [value.type(*(getattr(row, name) for name in names)) for row in values]
 
 
 def _with_row_keys(rows: OrderedRows) -> pl.DataFrame:
-    """Tell apart the rows that have the same key in different inputs."""
+    """Prefix each row's identity with its input number, so that equal keys from different inputs stay distinct."""
     keys = pl.lit(pl.Series(rows.inputs).cast(pl.String).str.zfill(4).cast(pl.Binary))
     keys += pl.coalesce(*(name for name in (ROW_KEY, KEY) if name in rows.frame.columns)).fill_null(b"")
     return rows.frame.with_columns(keys.alias(ROW_KEY))

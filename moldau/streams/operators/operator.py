@@ -1,4 +1,4 @@
-"""What an operator implements, and what it is given. An operator is pure: it has no cluster, clock or disk.
+"""Defines the interface between operators and the engine. An operator never accesses the cluster, clock or disk itself.
 
     for each chunk of its repartition topic     add(input, frame)
     at each commit                              advance(progress, now_ms) -> the progress of its output
@@ -10,11 +10,11 @@ An input frame has these columns, and those of its `OperatorInput.fields`, or el
 
     GROUP_KEY                   the key by which it was repartitioned, as `key_of` writes it
     KEY, TIME                   the record's key and timestamp
-    STREAM_TIME                 the time of its own partition when it was read: this alone may make it late
+    STREAM_TIME                 the time of its partition when it was read; lateness is judged only by this
     TOPIC, PARTITION, OFFSET    where it was read; the offset is -1 for the result of a table or an operator,
                                 and a stream join gets the results of a table without these columns
     HEADERS                     only if a record has some; see `columnar/headers.py`
-    CHANGE                      only in an updating stream, and there not in every frame
+    CHANGE                      only in an updating stream, where a frame of inserts may omit it
 
 Rows of one sender keep their order. Any other column whose name starts with NUL belongs to the record and should be
 passed on.
@@ -45,10 +45,11 @@ class Sender(NamedTuple):
 
 
 class InputProgress(NamedTuple):
-    """`combined.shown` never goes back. Until every sender has reported, `combined` has its earlier `shown` only.
+    """How far the time of an operator's inputs has advanced.
 
-    `senders` has every sender of each input that has been heard from, with unknown times for those that are silent.
-    `is_complete`: every input has been heard from.
+    `combined.shown` never decreases. Until every sender has reported, `combined` holds only its previous `shown`.
+    `senders` covers all senders of each input that has reported, with unknown times for the silent ones. `is_complete`
+    is true once every input has reported.
 
     A record may still arrive with a stream time before `combined.shown`, if its topic has gained a partition, or if it
     is a correction. If the state that it needs is gone, drop it as EXPIRED.
@@ -61,7 +62,10 @@ class InputProgress(NamedTuple):
 
 
 class OperatorContext(Protocol):
-    """Methods may raise TaskFailed, StateMismatch and WriteFailed. Operators let them pass."""
+    """The state store and services that the engine gives to an operator.
+
+    Its methods may raise TaskFailed, StateMismatch and WriteFailed, which operators must not catch.
+    """
 
     store: KeyedStore
     partition: int
@@ -70,39 +74,41 @@ class OperatorContext(Protocol):
     has_idleness: bool  # false if every input has `idle=None`
     plan: OperatorPlan
     input_offsets: InputOffsets
-    output_offsets: Offsets  # those of the input, unless `advance` replaces them because it defers work
-    source_ends: Offsets  # of the `awaited_topics`, looked up after the latest input was fetched; empty before that
+    output_offsets: Offsets  # the input offsets by default; `advance` replaces them if it defers work
+    source_ends: Offsets  # end offsets of the `awaited_topics`, looked up after the latest fetch; empty until then
 
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
-        """The decoded VALUE of each row."""
+        """Decode the VALUE column of an input frame."""
 
     def emit(self, frame: pl.DataFrame, values: Sequence[Any] | None = None) -> None:
-        """Run the following steps. `frame` has KEY and TIME; without `values` also a column for each field.
+        """Pass records to the following steps.
 
-        It may have CHANGE, STREAM_TIME (by default TIME, so that the record is not late), and TOPIC, PARTITION and
-        OFFSET for error messages.
+        `frame` needs KEY and TIME. Without `values`, it also needs a column for each field. CHANGE and STREAM_TIME are
+        optional; STREAM_TIME defaults to TIME, so that the record is not late. TOPIC, PARTITION and OFFSET, if present,
+        are used in error messages.
         """
 
     def in_pieces(self, work: Callable[[int], int]) -> bool:
-        """Call `work(most_rows)`, which returns how many rows it has handled, until it returns 0. Returns whether so.
+        """Call `work(most_rows)` until it has handled 0 rows or time runs out. Return whether it finished.
 
-        If the commit's time is up before that, `advance` is called again soon, and the input is paused meanwhile.
+        `work` returns the number of rows that it handled. If the commit's time runs out first, the input is paused and
+        `advance` is called again soon.
         """
 
     def await_calls(self, *, is_full: bool, cancel: Callable[[], None]) -> None:
-        """Have `advance` called again, for calls on `clock.user_loop`. `is_full` pauses the input.
+        """Request another call of `advance`, because async calls are still running on `clock.user_loop`.
 
-        `cancel` is called if the task is closed.
+        `is_full` pauses the input. `cancel` is called if the task is closed.
         """
 
     def is_tolerant(self, input: int) -> bool:
-        """Whether `fail` returns."""
+        """Return whether the input tolerates failed records, so that `fail` returns instead of raising."""
 
     def drop(self, reason: str, frame: pl.DataFrame) -> None:
         """Count the rows of an input frame as dropped."""
 
     def fail(self, input: int, row: Mapping[str, Any], error: Exception) -> None:
-        """Handle a row of an input frame, or a dict with at least its GROUP_KEY, as the input's `errors` says."""
+        """Report a failed row to the input's error policy. `row` must have at least a GROUP_KEY."""
 
 
 class Operator(Protocol):
@@ -111,7 +117,10 @@ class Operator(Protocol):
     def add(self, sender: Sender, frame: pl.DataFrame) -> None: ...
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
-        """The result promises that later output, except for corrections, has a stream time of at least its `shown`."""
+        """Do the work of one commit, and return the time progress of the output.
+
+        All later output, except for corrections, must have a stream time of at least the returned `shown`.
+        """
 
 
 def optional_values(context: OperatorContext, input: int, encoded: Sequence[bytes | None] | pl.Series) -> list[Any]:

@@ -1,21 +1,14 @@
-"""`process`, `merge` and `deduplicate` always take the oldest next record of all input partitions.
+"""Merges the rows of all senders of an operator into timestamp order, regardless of how they were batched.
 
-Each partition's own order is kept. Ties go to the earlier input, and then to the lower partition. So a record waits in
-the step's state until every other partition has passed its time or is idle. With `idle=None`, a quiet partition holds
-the others until its next record.
+The order is (stream time, input, sender's partition, arrival). For source partitions, this is the order of Kafka
+Streams, which always takes the oldest next record. A row is released when no active sender can send an earlier one.
+Idle and ended senders are not waited for.
 
-Implementation:
+A source's stream time never decreases, so its rows form one queue. A sender after a repartition topic interleaves
+several sources. Its chunks are sorted, and form as many ascending queues ("runs") as needed. An updating input is never
+sorted, because a retraction must follow its record.
 
-Takes the rows of all senders of an operator in timestamp order, whatever the batches in which they arrive.
-
-The order is (stream time, input, sender's partition, arrival). For source partitions this is Kafka Streams' choice of
-the smallest head of queue. A row is released when no sender that is neither idle nor ended can send an earlier one.
-
-A source's stream time never goes back, so its rows form one queue. A sender after a repartition topic interleaves
-several sources: its chunks are sorted, and form as many ascending queues ("runs") as needed. An updating input is
-never sorted, because a retraction must follow its record.
-
-Uses the store's keys that start with "q" or "Q".
+The queues use the store keys that start with "q" or "Q".
 """
 
 from __future__ import annotations
@@ -41,7 +34,7 @@ OrderKey = tuple[int, QueueId]
 
 
 class OrderedRows(NamedTuple):
-    """For each row of `frame`: its time in the order, which never decreases, and its input."""
+    """Rows in processing order, with each row's ordering time, which never decreases, and its input number."""
 
     frame: pl.DataFrame
     times: Timestamps
@@ -49,7 +42,10 @@ class OrderedRows(NamedTuple):
 
 
 class OrderedBuffer:
-    """In `advance`: `peek` and `consume` any number of times, then `save`."""
+    """Buffers an operator's input, and releases it in timestamp order.
+
+    In `advance`, call `peek` and `consume` any number of times, and then `save`.
+    """
 
     def __init__(self, context: OperatorContext, *, waits: bool = True) -> None:
         self._waits = waits
@@ -60,13 +56,14 @@ class OrderedBuffer:
         self._runs = {Sender(input, partition): run for input, partition, run in sorted(self._queues)}
         self._interleaved = {
             index
-            for index, each in context.plan.inputs.items()
-            if not isinstance(each.root.what, SourceNode) and not each.step.is_updating
+            for index, source in context.plan.inputs.items()
+            if not isinstance(source.root.what, SourceNode) and not source.step.is_updating
         }
         self._peeked: list[RowQueue] = []
         self._origins: Timestamps = np.empty(0, np.int64)  # of the peeked rows, as indexes into `_peeked`
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        """Append rows to the sender's queue. Start a new queue if interleaved rows go back in time."""
         run = self._runs.get(sender, 0)
         if sender.input in self._interleaved:
             if not frame[STREAM_TIME].is_sorted():
@@ -79,26 +76,26 @@ class OrderedBuffer:
         self._queues[*sender, run].append(frame)
 
     def peek(self, progress: InputProgress, rows: int) -> OrderedRows | None:
-        """Up to `rows` of the next rows, or None if none is released."""
+        """Return up to `rows` of the next rows without removing them, or None if no row can be released yet."""
         limit = self._limit(progress) if self._waits else (FUTURE, (0, 0, 0))
         heads = sorted((queue.first_time, name) for name, queue in self._queues.items() if queue)
         heads = [head for head in heads if head <= limit]
         if not heads:
             return None
-        found: dict[QueueId, tuple[pl.DataFrame, Timestamps]] = {}
+        peeked: dict[QueueId, tuple[pl.DataFrame, Timestamps]] = {}
         for head in heads:
             if head > limit:
                 break
             queue = self._queues[head[1]]
             frame = queue.peek(rows, PEEK_BYTES // len(heads))
             times = np.maximum(np.maximum.accumulate(frame[STREAM_TIME].to_numpy()), queue.first_time)
-            found[head[1]] = frame, times
+            peeked[head[1]] = frame, times
             if frame.height < len(queue):
                 limit = min(limit, (int(times[-1]), head[1]))
-        return self._merged(dict(sorted(found.items())), limit, rows)
+        return self._merged(dict(sorted(peeked.items())), limit, rows)
 
     def consume(self, rows: int) -> None:
-        """Remove the first of the rows that `peek` has just returned."""
+        """Remove the first `rows` rows that the last `peek` returned."""
         for queue, count in zip(self._peeked, np.bincount(self._origins[:rows]).tolist(), strict=False):
             if count:
                 queue.consume(count)
@@ -109,11 +106,14 @@ class OrderedBuffer:
         return min((queue.first_time for queue in self._queues.values() if queue), default=FUTURE)
 
     def expired_before(self, progress: InputProgress) -> int:
-        """State that only records before this time need may be deleted. An idle sender delays that, within a limit."""
+        """Return the time before which no more records are expected, so that their state may be deleted.
+
+        An idle sender holds this time back by at most REVISE_FOR.
+        """
         return min(self.next_time, max(progress.combined.shown, progress.combined.closing - _IDLE_KEEP_MS))
 
     def save(self, progress: InputProgress) -> TimeProgress:
-        """Store the waiting rows. Returns the progress of the consumed ones."""
+        """Store the waiting rows, and return the input's progress, limited to the earliest waiting row."""
         for queue in self._queues.values():
             queue.save()
         self._queues = {name: queue for name, queue in self._queues.items() if queue}
@@ -122,49 +122,55 @@ class OrderedBuffer:
         return held_back(progress.combined, min(queue.earliest for queue in self._queues.values()))
 
     def _limit(self, progress: InputProgress) -> OrderKey:
-        """No row that is still to come is before the result."""
+        """Return the earliest position in the order that a future row can have. Rows up to it can be released."""
         if not progress.is_complete:
             return UNKNOWN, (0, 0, 0)
         limit = FUTURE, (0, 0, 0)
-        for sender, each in progress.senders.items():
-            if not each.idle and not each.ended:
+        for sender, sent in progress.senders.items():
+            if not sent.idle and not sent.ended:
                 queue = None if sender.input in self._interleaved else self._queues.get((*sender, 0))
-                time = max(each.closing, queue.last_time) if queue else each.closing
+                time = max(sent.closing, queue.last_time) if queue else sent.closing
                 limit = min(limit, (time, (*sender, _LAST_RUN)))
         return limit
 
-    def _merged(self, found: dict[QueueId, tuple[pl.DataFrame, Timestamps]], limit: OrderKey, rows: int) -> OrderedRows:
-        frames, each_times = [], []
-        for name, (frame, times) in found.items():
+    def _merged(
+        self, peeked: dict[QueueId, tuple[pl.DataFrame, Timestamps]], limit: OrderKey, rows: int
+    ) -> OrderedRows:
+        """Merge the leading rows of several queues in order, up to the position `limit` and at most `rows` rows."""
+        frames, queue_times = [], []
+        for name, (frame, times) in peeked.items():
             count = int(np.searchsorted(times, limit[0], "right" if name <= limit[1] else "left"))
             frames.append(frame[:count])
-            each_times.append(times[:count])
-        self._peeked = [self._queues[name] for name in found]
-        self._origins = np.repeat(np.arange(len(found)), [len(times) for times in each_times])
-        frame, times = frames[0], each_times[0]
-        if len(found) > 1:
-            times = np.concatenate(each_times)
+            queue_times.append(times[:count])
+        self._peeked = [self._queues[name] for name in peeked]
+        self._origins = np.repeat(np.arange(len(peeked)), [len(times) for times in queue_times])
+        frame, times = frames[0], queue_times[0]
+        if len(peeked) > 1:
+            times = np.concatenate(queue_times)
             order = np.argsort(times, kind="stable")[:rows]
             frame, times, self._origins = concat_rows(frames)[order], times[order], self._origins[order]
-        return OrderedRows(frame, times, np.array([name[0] for name in found])[self._origins])
+        return OrderedRows(frame, times, np.array([name[0] for name in peeked])[self._origins])
 
 
 def held_back(progress: TimeProgress, time: int) -> TimeProgress:
-    """The progress of an operator that still has output for `time`."""
+    """Cap time progress at `time`, for an operator that still has output for that time."""
     return TimeProgress(min(progress.shown, time), min(progress.closing, time))
 
 
 def whole_updates(frame: pl.DataFrame) -> int:
-    """The number of rows before the old values at the end. Without its new value, an old one would remove its row."""
+    """Return the number of rows without any trailing UPDATE_BEFORE rows.
+
+    An UPDATE_BEFORE that is emitted without its new value would remove the row.
+    """
     if CHANGE not in frame.columns:
         return frame.height
     return int(np.flatnonzero(frame[CHANGE].to_numpy() != ChangeKind.UPDATE_BEFORE).max(initial=-1)) + 1
 
 
 def input_values(context: OperatorContext, rows: OrderedRows) -> list[Any]:
-    """The value of each row, in the type of its input."""
-    types = [each.step.value.type for each in context.plan.inputs.values()]
+    """Decode the value of each row with the type of its input."""
+    types = [source.step.value.type for source in context.plan.inputs.values()]
     if types.count(types[0]) == len(types):
         return context.values(0, rows.frame)
-    each_input = [iter(context.values(index, rows.frame.filter(rows.inputs == index))) for index in range(len(types))]
-    return [next(each_input[index]) for index in rows.inputs.tolist()]
+    by_input = [iter(context.values(index, rows.frame.filter(rows.inputs == index))) for index in range(len(types))]
+    return [next(by_input[index]) for index in rows.inputs.tolist()]

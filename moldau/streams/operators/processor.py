@@ -1,20 +1,11 @@
-"""A timer fires before the first record whose stream time has reached it, or when all partitions have passed it.
+"""Calls a user's functions for records and timers, in one sequence ordered by stream time.
 
-Idleness also fires timers. A fired timer stays fired, and older records are still processed. With `idle=None`, the
-calls depend only on the data. With `on_timer` or `ttl`, records more than `ahead` in the future are dropped.
+A timer for time T fires after all records with a stream time before T, and before all other records. The watermark only
+shows that no more such records will come, so the sequence does not depend on batching. Idleness does change it: a timer
+then fires early, and older records are still processed afterwards.
 
-A failed call leaves no state change, timer or output, and a failed timer does not fire again. To undo calls,
-`errors="skip"` and `dead_letters=` serialize the key's state at each call, which is slow for a large state.
-
-Processors work for about one second in each commit, and their input is paused until they have caught up.
-
-Implementation:
-
-Calls a user's functions for records and timers, in one sequence ordered by stream time.
-
-A timer for T comes before the records with a stream time of T or later, and after all others. The watermark only
-reveals that no such other record will come, so the sequence does not depend on batching. Idleness does change it: a
-timer then fires early, and stays fired.
+A failed call leaves no state change, timer or output, and a failed timer does not fire again. If failures are
+tolerated, the key's state is serialized after each call, so that the next call can be undone.
 """
 
 from __future__ import annotations
@@ -41,7 +32,7 @@ from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, 
 from moldau.worker.user_code import sync_result
 
 _LOADED_KEYS = 4096
-_DECODED_ROWS = 1024  # at a time, so that the objects are still in the cache when they are used and freed
+_DECODED_ROWS = 1024  # decoded at once; few enough to stay in the CPU cache until they are used
 
 
 def processor_states(plan: OperatorPlan, store: KeyedStore) -> ProcessorStates:
@@ -51,6 +42,8 @@ def processor_states(plan: OperatorPlan, store: KeyedStore) -> ProcessorStates:
 
 
 class ProcessOperator:
+    """Runs a user's `on_record` and `on_timer` functions, with state and timers for each key."""
+
     def __init__(self, node: ProcessNode, context: OperatorContext) -> None:
         self.states = processor_states(context.plan, context.store)
         self._node = node
@@ -60,8 +53,8 @@ class ProcessOperator:
         self._is_tolerant = any(map(context.is_tolerant, context.plan.inputs))
         self._rows: OrderedRows | None = None
         self._fence = (NEVER, b"")  # the timers after this were not loaded
-        self._most = self._fired = 0  # timers in this piece
-        # Few calls may emit, so the time of a piece says little about the functions that follow.
+        self._most = self._fired = 0  # the limit and the count of timers in the current call of `_work`
+        # Outputs have their own limit, because the cost of a call says little about the cost of later steps' functions.
         self._calls_functions = any(map(calls_functions, context.plan.step.next))
         self._most_outputs = 1 if self._calls_functions else NEVER
 
@@ -76,7 +69,7 @@ class ProcessOperator:
         return result if is_done else held_back(result, self.states.first(EVENT_TIMERS))
 
     def _work(self, progress: InputProgress, most: int) -> int:
-        """One piece. Returns the number of records and index entries that it has handled."""
+        """Process up to `most` records and the timers due among them. Return the number of items handled."""
         ctx = self._ctx
         self._most, self._fired = most, 0
         expired = self._expire(progress) if self._node.ttl_ms is not None else 0
@@ -113,13 +106,17 @@ class ProcessOperator:
         return frame.height
 
     def _values(self, rows: OrderedRows) -> Iterator[list[Any]]:
+        """Yield the decoded values of the rows in small chunks."""
         frame = pl.DataFrame([rows.frame[VALUE]])
         for start in range(0, frame.height, _DECODED_ROWS):
             at = slice(start, start + _DECODED_ROWS)
             yield input_values(self._context, OrderedRows(frame[at], rows.times[at], rows.inputs[at]))
 
     def _records(self, rows: OrderedRows) -> int:
-        """Process rows until the piece is full. Returns how many."""
+        """Call `on_record` for each row, firing due timers in between. Return the number of rows processed.
+
+        It stops early when the limit on time, timers or outputs is reached.
+        """
         ctx, states, budget = self._ctx, self.states.loaded, self._context.clock.budget
         keys = rows.frame[GROUP_KEY].to_list()
         self.states.load(keys)
@@ -136,7 +133,7 @@ class ProcessOperator:
             while time > stream_time and entry.timers and min(entry.timers.values())[0] <= time:
                 self._fire(key, entry, stream_time)
             ctx.row, ctx.time, ctx.stream_time = row, time, stream_time
-            if is_plain:  # `_call`, without the cost of calling it
+            if is_plain:  # `_call`, inlined for speed
                 ctx.group, ctx.entry, ctx.state = key, entry, entry.state
                 entry.expires = NEVER
                 try:
@@ -152,7 +149,7 @@ class ProcessOperator:
         return len(keys)
 
     def _fire_due(self, until: int) -> bool:
-        """Fire the event-time timers up to a time. Returns False if the piece is full before that."""
+        """Fire the event-time timers that are due by `until`. Return False if a work limit is reached first."""
         due, states = self._ctx.due, self.states.loaded
         while due and due[0][0] <= until:
             if due[0] > self._fence or self._is_full():
@@ -170,11 +167,13 @@ class ProcessOperator:
         return True
 
     def _fire(self, key: bytes, entry: KeyState[Any], stream_time: int) -> None:
+        """Remove the key's earliest event-time timer, and call `on_timer` for it."""
         (_, time), name = min((times, name) for name, times in entry.timers.items())
         del entry.timers[name]
         self._on_timer(key, entry, name, time, stream_time)
 
     def _fire_wall_timers(self, stream_time: int) -> None:
+        """Fire the earliest due wall-clock timer of each key, until a work limit is reached."""
         now = self._ctx.now
         for count, (_, key) in enumerate(self.states.due(WALL_TIMERS, now, self._most)):
             if count and self._is_full():
@@ -196,11 +195,15 @@ class ProcessOperator:
         ctx.timer = None
 
     def _is_full(self) -> bool:
+        """Return whether the current round of work has reached its limit on time, timers or outputs."""
         is_spent = self._fired > 0 and self._context.clock.budget.is_spent
         return is_spent or self._fired >= self._most or len(self._ctx.outputs) >= self._most_outputs
 
     def _call(self, key: bytes, entry: KeyState[Any], function: Callable[..., Any], arguments: tuple[Any, ...]) -> bool:
-        """Returns False if the function has raised and the error policy lets the program continue."""
+        """Call a user's function with the key's state, and renew the state's time to live.
+
+        Return False if the function raised and the error policy lets the program continue.
+        """
         ctx, ttl_ms = self._ctx, self._node.ttl_ms
         ctx.group, ctx.entry, ctx.state = key, entry, entry.state
         if ttl_ms is None:
@@ -223,6 +226,7 @@ class ProcessOperator:
     def _call_or_undo(
         self, key: bytes, entry: KeyState[Any], function: Callable[..., Any], arguments: tuple[Any, ...]
     ) -> bool:
+        """Call a user's function. If it fails, undo its changes to state, timers and outputs, and return False."""
         outputs = self._ctx.outputs
         had_state, count = entry.state is not None, len(outputs)
         times = entry.expires, entry.timers.copy(), entry.wall_timers.copy()
@@ -241,7 +245,7 @@ class ProcessOperator:
             self._context.fail(int(rows.inputs[ctx.row]), reported_row(rows.frame, ctx.row), error)
 
     def _expire(self, progress: InputProgress) -> int:
-        """Delete state that no later call would see."""
+        """Delete the states whose time to live has passed. Return the number of keys examined."""
         until = min(self._buffer.expired_before(progress), self.states.first(EVENT_TIMERS))
         due = self.states.due(EXPIRIES, until, self._most)
         for _, key in due:

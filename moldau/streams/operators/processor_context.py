@@ -26,7 +26,10 @@ _LAST_MS = 1 << 61
 
 @dataclass(slots=True, eq=False, repr=False)
 class CallContext:
-    """The operator sets `state`, `time` and the attributes from `group` to `stream_time` before each call."""
+    """The context that a processor's functions receive.
+
+    Before each call, the operator sets `state`, `time`, `group`, `entry`, `row` and `stream_time`.
+    """
 
     _node: ProcessNode
     value: InitVar[ValueType]
@@ -65,6 +68,7 @@ class CallContext:
         return unpack_headers(None if self.row is None or HEADERS not in self.frame else self.frame[HEADERS][self.row])
 
     def set_timer(self, time: int | datetime, name: str = "", *, wall_clock: bool = False) -> None:
+        """Set or replace the current key's timer called `name`, in event time or by the wall clock."""
         if type(time) is not int or not 0 <= time <= _LAST_MS:
             time = _milliseconds(time, "the time of a timer")
         if self._node.on_timer is None:
@@ -103,6 +107,7 @@ class CallContext:
         self.outputs.append((value, self.row, key, time, self.stream_time, cell))
 
     def _converted(self, value: Any) -> Any:
+        """Return a deep copy of an emitted value in the output type. Raise TypeError if it does not fit."""
         if not self._node.emits:
             raise TypeError("emit needs the type of the output: process(..., value=Type)")
         try:
@@ -111,31 +116,34 @@ class CallContext:
             raise TypeError(f"the emitted {type(value).__name__} does not fit value=: {error}") from None
 
     def take_outputs(self) -> tuple[pl.DataFrame, Sequence[Any]]:
-        """What a record has emitted keeps its other columns, such as its headers and its offset."""
+        """Return and clear the buffered outputs, as a frame of metadata and the values.
+
+        An output inherits other columns, such as headers and offset, from the input record that caused it.
+        """
         values, rows, keys, times, stream_times, headers = zip(*self.outputs, strict=True)
         self.outputs = []
-        own = {
+        columns = {
             KEY: pl.Series(keys, dtype=pl.Binary),
             TIME: pl.Series(times, dtype=pl.Int64),
             STREAM_TIME: pl.Series(stream_times, dtype=pl.Int64),
         }
         if headers.count(None) < len(headers):
-            own[HEADERS] = pl.Series(headers, dtype=pl.Binary)
-        frame = pl.DataFrame(own)
+            columns[HEADERS] = pl.Series(headers, dtype=pl.Binary)
+        frame = pl.DataFrame(columns)
         if self.frame.height:
             inherited = self.frame[pl.Series(rows, dtype=pl.UInt32)]
             inherited = inherited.with_columns(frame[KEY], frame[TIME], pl.coalesce(STREAM_TIME, frame[STREAM_TIME]))
-            if HEADERS in own:
+            if HEADERS in columns:
                 cells = pl.coalesce(frame[HEADERS], HEADERS) if HEADERS in inherited else frame[HEADERS]
                 inherited = inherited.with_columns(cells)
             frame = inherited
-        if HEADERS in own:  # an empty cell stands for headers that were removed
+        if HEADERS in columns:  # an empty cell stands for headers that were removed
             frame = frame.with_columns(pl.when(pl.col(HEADERS) != b"").then(pl.col(HEADERS)))
         return frame, values
 
 
 def key_decoder(kinds: Sequence[FieldType]) -> Callable[[bytes], Any]:
-    """The Python value of a group key."""
+    """Return a function that decodes a group key into its Python value, or a tuple for several fields."""
     if list(kinds) == [FieldType.STR]:
         return bytes.decode
     types = [kind.stored for kind in kinds]

@@ -45,6 +45,7 @@ class RecentResults(QueryableOperator):
         return progress.combined
 
     def _keep(self, results: pl.DataFrame) -> None:
+        """Store new results, and delete the frames that are older than the retention time."""
         store = self._store
         newest = max(key_time(store.get(_NEWEST) or _ZERO), _newest_time(results))
         oldest = newest - self._node.keep_ms
@@ -68,6 +69,7 @@ class RecentResults(QueryableOperator):
         return [key_time(key.removeprefix(_TIME)) + 1 - size_ms for key, _ in entries]
 
     def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        """Yield the committed results of a window with `start <= key < stop`, in key order."""
         if (results := self._committed(window)) is None:
             return
         keys = self._keys(results)
@@ -96,6 +98,7 @@ class RecentResults(QueryableOperator):
         return fields if fields.height else None
 
     def _keys(self, results: pl.DataFrame) -> pl.Series:
+        """Return the key of each result. Without key fields, it is a digest of the row plus a running number."""
         if self._node.key_fields:
             return group_keys(results.select(self._node.key_fields), nulls=True)
         contents = group_keys(results, nulls=True).alias("content")

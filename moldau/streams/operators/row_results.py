@@ -31,7 +31,7 @@ class RowResults:
         self._is_timed = step.has_event_time and not step.is_table
 
     def ids(self, batch: ColumnBatch) -> list[bytes]:
-        """Return the store's key for each record. It is empty for a lookup's past version, which is not stored."""
+        """Return the store key of each record. Past row versions for lookups are not stored, and get an empty key."""
         frame = batch.frame
         names = [KEY, *[TIME] * self._is_timed, *[OWNER] * (OWNER in frame)]
         ids = list(map(encode, frame[names].iter_rows()))
@@ -46,7 +46,10 @@ class RowResults:
         ]
 
     def known(self, changes: Iterable[tuple[bytes, int]]) -> set[int]:
-        """Return the indexes of the retractions for which `pop` will have a result. A change is an id and a sign."""
+        """Return the indexes of the retractions that will find a stored result when the changes are applied.
+
+        Each change is a row id and a sign.
+        """
         counts: dict[bytes, int] = {}
         indexes = set()
         for index, (row, change) in enumerate(changes):
@@ -63,7 +66,7 @@ class RowResults:
         self._save(row, entry, stream_time)
 
     def pop(self, row: bytes, stream_time: int) -> bytes | None:
-        """Remove and return the result of a retracted row. Return None if an earlier release has added the row."""
+        """Remove and return the result of a retracted row, or None if an older release stored no result for it."""
         entry = self._entry(row)
         if (result := next(iter(entry), None)) is not None:
             entry[result] -= 1

@@ -1,10 +1,11 @@
 """Aggregates records in timestamp order, and emits a group's row once for each time at which it changes.
 
-Its store has the keys of `OrderedBuffer` and of `StoredGroups`; for a `reduce` instead of the latter:
+Its store has the keys of `OrderedBuffer` and `StoredGroups`. A `reduce` uses this key instead of `StoredGroups`:
 
     "r" + key    the reduced value
 
-The table that it repeats gets the same records, and counts and reports those that are dropped.
+This operator repeats the aggregation of a table, for lookups by time. The table itself gets the same records, and
+counts and reports the dropped ones.
 """
 
 from __future__ import annotations
@@ -39,6 +40,8 @@ RowVersion = tuple[bytes, int, Any, Any]  # key, time, old row, new row
 
 
 class RowVersions:
+    """Computes every version of an aggregated table's rows, so that a stream can look them up by time."""
+
     def __init__(self, node: RowVersionsNode, context: OperatorContext) -> None:
         self._node = node.stored
         self._what = what = node.stored.aggregation
@@ -49,8 +52,8 @@ class RowVersions:
         self._results = RowChanges(context)
         # A lookup needs no retraction of a row that is replaced.
         self._retracts = not all(
-            isinstance(each.what, InputNode) and isinstance(each.what.operator.what, TableLookupNode)
-            for each in context.plan.step.next
+            isinstance(step.what, InputNode) and isinstance(step.what.operator.what, TableLookupNode)
+            for step in context.plan.step.next
         )
         self._aggregator = None if what.reduces else VersionAggregator(node.stored, context, retracts=self._retracts)
         self._groups = None if self._aggregator is None else self._aggregator.groups
@@ -74,6 +77,7 @@ class RowVersions:
         return self._reached
 
     def _expire(self, now_ms: int, renewed_ms: int) -> None:
+        """Delete the groups whose time to live has passed, and emit their removal."""
         if self._groups is None:
             rows = [(key[1:], self._serde.decode([data])[0]) for key, data in self._store.expire(now_ms)]
         else:
@@ -84,6 +88,7 @@ class RowVersions:
         self._results.flush()
 
     def _release(self, progress: InputProgress, most: int) -> int:
+        """Aggregate up to `most` rows that are next in timestamp order, and return their number."""
         rows = self._buffer.peek(progress, most)
         if rows is None:
             return 0
@@ -98,6 +103,7 @@ class RowVersions:
         return frame.height
 
     def _reduce(self, frame: pl.DataFrame) -> None:
+        """Reduce each record into its key's stored value, and emit every intermediate value."""
         function, decode = self._what.aggregates[REDUCED].function, self._serde.decode
         assert function is not None
         rows = zip(frame[GROUP_KEY].to_list(), frame[SINCE].to_list(), self._context.values(0, frame), strict=True)
@@ -115,7 +121,10 @@ class RowVersions:
 
 
 class VersionAggregator:
-    """`retracts`: whether the old row of an update is needed."""
+    """Aggregates records, and returns a version of a group's row for each time at which it changes.
+
+    With `retracts`, an update also includes the old row.
+    """
 
     def __init__(self, node: StoredAggregationNode, context: OperatorContext, *, retracts: bool) -> None:
         self.groups = StoredGroups(node, context.store, context.clock.size_limit)
@@ -127,14 +136,14 @@ class VersionAggregator:
         self._by = self._by or [pl.col(GROUP_KEY).cast(pl.String)]
 
     def apply(self, frame: pl.DataFrame, expires_ms: int | None = None) -> list[RowVersion]:
-        """Aggregate records that are in the order of SINCE."""
+        """Aggregate records that are sorted by the SINCE column, and return the resulting row versions."""
         signs = frame[CHANGE].sign().cast(pl.Int64) if CHANGE in frame.columns else pl.lit(1, pl.Int64)
         never = pl.lit(NEVER if self._node.takes_retractions else None, pl.Int64)
         final_at = pl.col(STREAM_TIME) if self._node.becomes_final else never
         return list(self._aggregate(frame.with_columns(signs.alias(SIGN), final_at.alias(FINAL_AT)), expires_ms))
 
     def _aggregate(self, frame: pl.DataFrame, expires_ms: int | None) -> Iterator[RowVersion]:
-        """The records of one group and time are one version. Their changes are computed for all versions at once."""
+        """Apply records to their groups, and yield one row version for each group and time."""
         groups, values = self.groups, self._context.values(0, frame) if VALUE in frame.columns else ()
         try:
             versions, rows = self._versions(frame, values)
@@ -154,6 +163,7 @@ class VersionAggregator:
             yield key, time, old, groups.result(version.group, batch.new[0])
 
     def _versions(self, frame: pl.DataFrame, values: Any) -> tuple[list[tuple[GroupChange, bytes, int]], GroupedRows]:
+        """Number the records by group and time. Return each version's change, key and time, and the numbered rows."""
         batch = numbered_batch(frame, self._what.of, values)
         frame = batch.with_fields(self._what.columns)
         frame = frame.with_row_index(GROUP).with_columns(pl.first(GROUP).over(GROUP_KEY, SINCE))
@@ -166,6 +176,7 @@ class VersionAggregator:
         return list(zip(changes, keys, times, strict=True)), GroupedRows(frame, batch)
 
     def _bisect(self, frame: pl.DataFrame, expires_ms: int | None, error: Exception) -> Iterator[RowVersion]:
+        """Retry each half of a failed frame, until the failing record is found."""
         if frame.height == 1:
             _skip(self._context, frame, error)
             return
@@ -174,5 +185,6 @@ class VersionAggregator:
 
 
 def _skip(context: OperatorContext, record: pl.DataFrame, error: Exception) -> None:
+    """Skip a failed record, or raise if failures are not tolerated. The table itself reports skipped records."""
     if not context.is_tolerant(0):
         context.fail(0, reported_row(record, 0), error)

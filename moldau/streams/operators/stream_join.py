@@ -1,18 +1,7 @@
-"""A join of two streams stores each record until every partner would be late.
+"""Joins two streams. Each commit's records are looked up in the stored rows of the other side, and then stored.
 
-Records that only idleness has closed are kept for `revise_for` (24 hours), up to `revise_bytes` (64 MiB) in each
-partition. A record whose partners may have been evicted is counted as `expired`.
-
-The join stores only the fields that later steps read, if all are numbers, booleans, strings or bytes. Otherwise it
-stores whole values. So it needs a rebuild if a later step starts to read another field. It also needs one if the sides
-are swapped, or the key, `how`, `where`, `timestamp` or the bound changes. `grace` may change.
-
-The state may exceed the memory budget. In addition, each partition caches up to 16 MiB of decoded rows. Large state is
-fastest with integer keys that grow with time. With random keys, each match may read 256 KiB.
-
-Implementation:
-
-The join of two streams. Each commit's records are looked up in the stored rows of the other side, and then stored.
+A record is stored until every possible partner would be late. Records that only idleness has closed are kept within the
+limits `revise_for` and `revise_bytes`. If later steps read only simple fields, only those are stored.
 
     "s"        a `StreamJoinState` in msgpack
     "0", "1"   the rows of the left and of the right side, by their key's code
@@ -20,8 +9,8 @@ The join of two streams. Each commit's records are looked up in the stored rows 
     "4", "5"   outer joins: rows that were emitted without a partner and may have to be retracted, by their key's code
                semi joins: the left rows that have no partner
 
-The prefixes are those of `SortedRows`. The code of an int key is the int, so that keys that grow with time stay
-together; that of any other key is its hash. Results that the next steps had no time for wait in a `RowQueue`.
+Each numbered prefix belongs to a `SortedRows`. An integer key is its own code, so that keys that grow with time stay
+together. The code of any other key is its hash. Results that the next steps had no time for wait in a `RowQueue`.
 """
 
 from __future__ import annotations
@@ -68,7 +57,7 @@ _OWN = {GROUP_KEY, KEY, TIME, STREAM_TIME, CHANGE, CODE, SEQUENCE, VALUE, *_PLAC
 _QUEUED_ROWS = 1 << 14
 _SIDES = (LEFT, RIGHT)
 _SLICED_ROWS = 64  # fewer rows search their whole interval at once
-_SLICE_SHIFTS = (12, 8, 4, 0)  # a slice ends at the interval's length, shifted by this
+_SLICE_SHIFTS = (12, 8, 4, 0)  # a slice covers the interval's length shifted right by this many bits
 
 PairFilter = Callable[[int, int], bool]  # takes the sequences of a row and of its partner
 TimeRange = tuple[Numbers, Numbers]
@@ -81,11 +70,13 @@ def every_pair(_own: int, _partner: int) -> bool:
 class StreamJoinState(msgspec.Struct):
     sequence: int = 0
     final: int = UNKNOWN  # the watermark up to which unmatched rows were emitted for good
-    evicted: list[int] = msgspec.field(default_factory=lambda: [UNKNOWN, UNKNOWN])  # each side's latest such time
+    evicted: list[int] = msgspec.field(default_factory=lambda: [UNKNOWN, UNKNOWN])  # latest evicted time, by side
     columns: list[dict[str, str]] = msgspec.field(default_factory=lambda: [{}, {}])  # their types, for each side
 
 
 class StreamJoinOperator:
+    """Joins the records of two streams that have equal keys and are close in time."""
+
     def __init__(self, node: StreamJoinNode, context: OperatorContext) -> None:
         self._node = node
         self._bound = node.bound
@@ -99,9 +90,10 @@ class StreamJoinOperator:
         self._kept = context.store.get(_STATE_KEY) or msgspec.msgpack.encode(StreamJoinState())
         self._state = msgspec.msgpack.decode(self._kept, type=prepared(StreamJoinState))
         self._fields = [node.stored_fields(side) for side in _SIDES]
-        self._columns = [{VALUE: "whole values"} if each is None else each for each in self._typed_fields()]
+        self._columns = [{VALUE: "whole values"} if typed is None else typed for typed in self._typed_fields()]
         self._check_columns()
-        # Whether any row that was emitted without a partner may get one, not only those that idleness closed.
+        # If true, any row that was emitted without a partner may still get one. Otherwise only rows closed by idleness
+        # may.
         self._always_revises = node.is_eager or any(side.is_updating for side in node.sides)
         self._keeps_stream_time = node.is_eager and not node.is_updating and node.time_side is None
         self._new: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])
@@ -119,6 +111,7 @@ class StreamJoinOperator:
             return self._advance(progress.combined, now_ms)
 
     def _advance(self, time: TimeProgress, now_ms: int) -> TimeProgress:
+        """Join the buffered records, emit the results, and evict old rows. Return the output's time progress."""
         new = [self._accepted(side) for side in _SIDES]
         for side, frame in enumerate(new):
             if frame is not None and CHANGE in frame.columns:
@@ -146,7 +139,7 @@ class StreamJoinOperator:
     # Input.
 
     def _accepted(self, side: int) -> pl.DataFrame | None:
-        """The new records of a side that take part in the join, with their codes."""
+        """Take a side's buffered records, drop the late and expired ones, and add the key code column."""
         if not self._new[side]:
             return None
         frame = concat_rows(self._new[side])
@@ -172,7 +165,7 @@ class StreamJoinOperator:
         return frame.hstack([codes])
 
     def _pass_without_key(self, side: int, frame: pl.DataFrame) -> None:
-        """A record of an outer side without a key can have no partner, so it need not wait."""
+        """Queue keyless records of an outer side as unmatched results at once, since they can have no partner."""
         result = self._alone(side, frame)
         if CHANGE in frame.columns:
             kinds = np.where(frame[CHANGE].to_numpy() < 0, ChangeKind.RETRACT, ChangeKind.INSERT)
@@ -180,7 +173,7 @@ class StreamJoinOperator:
         self._results.append(result)
 
     def _stored(self, side: int, frame: pl.DataFrame) -> pl.DataFrame:
-        """The columns that are needed later. Results have the join key, and the headers of their left record."""
+        """Select the columns that the join stores for a side. Only the left side keeps headers and other metadata."""
         names = [CODE, TIME, SEQUENCE, *self._columns[side]]
         names += [] if self._node.has_int_key else [GROUP_KEY]
         names += [STREAM_TIME] if self._keeps_stream_time else []
@@ -188,6 +181,10 @@ class StreamJoinOperator:
         return select_columns(frame, [*names, *(_passed_on(frame) if side == LEFT else ())])
 
     def _insert(self, side: int, frame: pl.DataFrame) -> None:
+        """Join new rows with the stored rows of the other side, and store them.
+
+        Results that were emitted without a partner are retracted if they now have one.
+        """
         order, other = row_order(frame), 1 - side
         stored = take_rows(self._stored(side, frame), order)
         reports = None if self._has_pairs else every_pair
@@ -209,7 +206,8 @@ class StreamJoinOperator:
     def _lacking_partners(self, frame: pl.DataFrame, reports: PairFilter) -> Numbers:
         """Return the indexes of the left rows without a partner.
 
-        It searches growing slices of their intervals, because all pairs of a frequent key would be quadratic.
+        The time interval is searched in growing slices, because listing all pairs of a frequent key would take
+        quadratic time.
         """
         times, indexes = frame[TIME].to_numpy(), np.arange(frame.height)
         first, last = self._bound.earliest(LEFT, times), self._bound.latest(LEFT, times)
@@ -231,9 +229,11 @@ class StreamJoinOperator:
         reports: PairFilter | None = None,
         between: TimeRange | None = None,
     ) -> tuple[Numbers, pl.DataFrame] | None:
-        """The rows that pair with a row of `frame`, which is `in_order`; and for each, the index of that row.
+        """Find the stored rows that match the sorted rows of `frame` by key, time and `where` condition.
 
-        `reports`: the pairs that have not been reported yet, if their condition fails. `between` replaces the bound.
+        Return the index into `frame` and the stored row of each pair, or None if there is no pair. If the condition
+        raises, the failure is reported only for the pairs that `reports` accepts. `between` overrides the join's time
+        bounds.
         """
         near = self._near(side, frame, rows, between)
         if near is None or self._test is None:
@@ -247,9 +247,9 @@ class StreamJoinOperator:
             outcomes = self._test.of_columns(pl.DataFrame(columns))
         for pair, outcome in enumerate(outcomes):
             if reports and isinstance(outcome, BaseException):
-                own = frame[int(indexes[pair])]
-                if reports(own[SEQUENCE][0], partners[SEQUENCE][pair]):
-                    row = {GROUP_KEY: self._keys(own)[0], **reported_row(own)}
+                record = frame[int(indexes[pair])]
+                if reports(record[SEQUENCE][0], partners[SEQUENCE][pair]):
+                    row = {GROUP_KEY: self._keys(record)[0], **reported_row(record)}
                     self._context.fail(side, row, outcome)  # type: ignore[arg-type]
         is_match = np.array([outcome is True for outcome in outcomes])
         return (indexes[is_match], partners.filter(is_match)) if is_match.any() else None
@@ -257,42 +257,43 @@ class StreamJoinOperator:
     def _near(
         self, side: int, frame: pl.DataFrame, rows: SortedRows, between: TimeRange | None
     ) -> tuple[Numbers, pl.DataFrame] | None:
-        """Like `_partners`, but by key and time alone."""
+        """Find the stored rows that match by key and time. Return indexes into `frame` and the rows, or None."""
         if not rows.chunks:
             return None
         times = frame[TIME].to_numpy()
         between = between or (self._bound.earliest(side, times), self._bound.latest(side, times))
-        found = rows.find(frame[CODE].to_numpy(), *between)
-        if found is None or self._node.has_int_key:
-            return found
-        at, partners = found
+        matches = rows.find(frame[CODE].to_numpy(), *between)
+        if matches is None or self._node.has_int_key:
+            return matches
+        at, partners = matches
         is_equal = (frame[GROUP_KEY][at] == partners[GROUP_KEY]).to_numpy()
         if is_equal.all():
-            return found
+            return matches
         return (at[is_equal], partners.filter(is_equal)) if is_equal.any() else None
 
     # Retractions in the input.
 
     def _retract(self, side: int, frame: pl.DataFrame) -> pl.DataFrame:
-        """Apply the retractions in `frame`. Returns its other records, without those that are retracted at once."""
+        """Apply the retractions in `frame`, and return the inserts that they have not cancelled."""
         is_retraction = pl.col(CHANGE) < 0
         retractions, added = frame.filter(is_retraction), frame.filter(~is_retraction)
         if not retractions.height:
             return added
         codes = np.unique(retractions[CODE].to_numpy())
-        found = self._rows[side].find(codes, np.full(len(codes), UNKNOWN), np.full(len(codes), -UNKNOWN))
-        known = added if found is None else pl.concat([found[1], self._stored(side, added)], how="diagonal")
+        stored = self._rows[side].find(codes, np.full(len(codes), UNKNOWN), np.full(len(codes), -UNKNOWN))
+        known = added if stored is None else pl.concat([stored[1], self._stored(side, added)], how="diagonal")
         sequences = np.fromiter(self._originals(side, retractions, known), np.int64, retractions.height)
         if (sequences < 0).any():
             self._context.drop(EXPIRED, retractions.filter(sequences < 0).drop(SEQUENCE, CODE))
-        if found is not None and (gone := found[1].filter(np.isin(found[1][SEQUENCE].to_numpy(), sequences))).height:
+        if stored is not None and (gone := stored[1].filter(np.isin(stored[1][SEQUENCE].to_numpy(), sequences))).height:
             self._remove(side, in_order(gone))
         return added.filter(~np.isin(added[SEQUENCE].to_numpy(), sequences))
 
     def _originals(self, side: int, retractions: pl.DataFrame, known: pl.DataFrame) -> Iterator[int]:
-        """The sequence of the row that each retraction takes back, or -1.
+        """Yield the sequence number of the row that each retraction refers to, or -1 if there is none.
 
-        That is the latest equal row that is not after it: a table without windows retracts a row at a later time.
+        A retraction refers to the latest equal row before it. The times need not be equal, because a table without
+        windows retracts a row at a later time.
         """
         names = [CODE, KEY, *self._columns[side]]
         numbered = retractions.select(names).unique().with_row_index(_ORDER[0])
@@ -306,12 +307,13 @@ class StreamJoinOperator:
             equal.setdefault(number, []).append((time, sequence))
         for number, time, sequence in identified(retractions):
             rows = equal.get(number, [])
-            original = max((each for each in rows if each[0] <= time and each[1] < sequence), default=None)
+            original = max((row for row in rows if row[0] <= time and row[1] < sequence), default=None)
             if original is not None:
                 rows.remove(original)
             yield -1 if original is None else original[1]
 
     def _remove(self, side: int, rows: pl.DataFrame) -> None:
+        """Delete retracted rows, and retract their results. Their partners may become unmatched."""
         other = 1 - side
         self._rows[side].remove(rows)
         if self._is_outer(side):
@@ -319,7 +321,7 @@ class StreamJoinOperator:
             if (emitted := self._unmatched[side].remove(rows)) is not None:
                 self._retracted.append(self._alone(side, emitted))
             candidates = self._candidates[side]
-            candidates[:] = [each.join(rows, on=SEQUENCE, how="anti") for each in candidates]
+            candidates[:] = [frame.join(rows, on=SEQUENCE, how="anti") for frame in candidates]
         if matches := self._partners(side, rows, self._rows[other]):
             if self._has_pairs:
                 self._retracted.append(self._pairs(side, rows[matches[0]], matches[1]))
@@ -331,12 +333,13 @@ class StreamJoinOperator:
     # Rows without a partner.
 
     def _by_closing(self, side: int, rows: pl.DataFrame) -> pl.DataFrame:
+        """Replace the sort code of rows by their closing time, and keep the key's code in another column."""
         closings = self._bound.closing(side, rows[TIME].to_numpy())
         return rows.rename({CODE: _KEY_CODE}).hstack([pl.Series(CODE, closings)])
 
     def _close(self, side: int, time: TimeProgress) -> None:
-        """Emit the rows that the time has passed and that have no partner."""
-        due, waiting = [each for each in self._candidates[side] if each.height], self._waiting[side]
+        """Emit the rows of an outer side that have no partner and need not wait for one any longer."""
+        due, waiting = [frame for frame in self._candidates[side] if frame.height], self._waiting[side]
         self._candidates[side].clear()
         if not self._node.is_eager:
             taken = waiting.take_before(time.closing)
@@ -344,7 +347,7 @@ class StreamJoinOperator:
                 rows = self._by_closing(side, pl.concat(due, how="diagonal"))
                 taken.append(rows.filter(pl.col(CODE) < time.closing))
                 waiting.add(in_order(rows.filter(pl.col(CODE) >= time.closing)))
-            due = [each.drop(CODE).rename({_KEY_CODE: CODE}) for each in taken if each.height]
+            due = [frame.drop(CODE).rename({_KEY_CODE: CODE}) for frame in taken if frame.height]
             self._state.final = time.shown
         if not due:
             return
@@ -361,7 +364,7 @@ class StreamJoinOperator:
     # Output.
 
     def _pairs(self, side: int, own: pl.DataFrame, others: pl.DataFrame) -> pl.DataFrame:
-        """The results of rows of `side` and their partners. A failure is attributed to the former."""
+        """Build the results for pairs of rows. `own` is from `side`, and its offsets are used to report failures."""
         left, right = (own, others) if side == LEFT else (others, own)
         sequences = own[SEQUENCE].to_numpy(), others[SEQUENCE].to_numpy()
         times = (TIME, STREAM_TIME) if self._keeps_stream_time else (TIME,)
@@ -383,6 +386,7 @@ class StreamJoinOperator:
         )
 
     def _alone(self, side: int, rows: pl.DataFrame) -> pl.DataFrame:
+        """Build the results for rows without a partner, with nulls for the other side."""
         other = self._node.sides[1 - side]
         nulls = {_VALUES[1 - side]: pl.Binary()}
         if (fields := self._fields[1 - side]) is not None:
@@ -408,12 +412,12 @@ class StreamJoinOperator:
         return [rows[name].alias(self._node.sides[side].prefix + name) for name in fields]
 
     def _queue_results(self) -> None:
-        """Retractions come first: they concern only the results of earlier commits."""
+        """Move the new results to the output queue. Retractions go first, as they refer to earlier commits."""
         retraction = pl.lit(int(ChangeKind.RETRACT), pl.Int8).alias(CHANGE)
         frames = [
-            _in_arrival_order(concat_rows(some))
-            for some in ([each.with_columns(retraction) for each in self._retracted], self._results)
-            if some
+            _in_arrival_order(concat_rows(results))
+            for results in ([rows.with_columns(retraction) for rows in self._retracted], self._results)
+            if results
         ]
         self._retracted, self._results = [], []
         if not frames:
@@ -436,6 +440,7 @@ class StreamJoinOperator:
         return frame.height
 
     def _emit_values(self, frame: pl.DataFrame) -> None:
+        """Decode and combine the two whole values of each result, and emit them. Report pairs that collide."""
         values, failed = [], []
         sides = [optional_values(self._context, side, frame[_VALUES[side]]) for side in _SIDES]
         for at, pair in enumerate(zip(*sides, strict=True)):
@@ -450,7 +455,7 @@ class StreamJoinOperator:
         self._context.emit(frame.drop(_VALUES), values)
 
     def _output_time(self, time: int) -> int:
-        """Later results are not before this. With a ttl and no retractions they carry their stream time instead."""
+        """Return a lower bound for the stream time of all later results, given that the input has reached `time`."""
         if time == UNKNOWN or self._keeps_stream_time or self._bound.grace_ms == FOREVER:
             return time
         first = self._bound.first_open(time)
@@ -458,14 +463,17 @@ class StreamJoinOperator:
         return min([first, *(int(self._bound.earliest(1 - side, first)) for side in stamping)])
 
     def _holds_results(self, closing: int) -> bool:
-        """Whether a stored row may still give a result with its own time. A later step must then wait for this one."""
+        """Return whether a stored row may still produce a result with its own, older timestamp.
+
+        In that case later steps must wait for this join, even if it is idle.
+        """
         side = self._node.time_side if self._has_pairs else LEFT
         if side is None or self._bound.grace_ms == FOREVER:
             return False
         return any(self._bound.closing(side, chunk.last_time) >= closing for chunk in self._rows[side].chunks.values())
 
     def _is_awaited(self, side: int) -> bool:
-        """Whether a row of the other side looks for its partners again, until it closes."""
+        """Return whether rows of `side` must be kept until the other side's rows close and look for them again."""
         return self._is_outer(1 - side) and not self._node.is_eager
 
     def _is_outer(self, side: int) -> bool:
@@ -474,7 +482,10 @@ class StreamJoinOperator:
     # State.
 
     def _evict(self, time: TimeProgress, now_ms: int) -> None:
-        """Remove the chunks that no record can need, and those that idleness closed, once they exceed a limit."""
+        """Delete the stored chunks that no record can need any more.
+
+        Chunks that only idleness has closed are deleted when they exceed the age or size limit.
+        """
         closed = []
         for side, rows in enumerate(self._rows):
             is_awaited = self._is_awaited(side)
@@ -505,6 +516,7 @@ class StreamJoinOperator:
             yield None if fields is None else {name: side.value.schema[name].value for name in fields}
 
     def _check_columns(self) -> None:
+        """Raise StateMismatch if the stored rows lack a field that the program now needs."""
         for side, stored, rows in zip(_SIDES, self._state.columns, self._rows, strict=True):
             needed = self._columns[side].items()
             lacking = [kind if name == VALUE else name for name, kind in needed if stored.get(name) != kind]
@@ -518,7 +530,7 @@ def _in_arrival_order(results: pl.DataFrame) -> pl.DataFrame:
 
 
 def _passed_on(frame: pl.DataFrame) -> list[str]:
-    """The columns of a record that the join does not use, such as its headers."""
+    """Return the metadata columns that the join only passes through, such as the headers."""
     return [name for name in internal_columns(frame) if name not in _OWN]
 
 

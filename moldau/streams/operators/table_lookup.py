@@ -1,30 +1,10 @@
-"""A stream can look up a table that was filtered, mapped, re-keyed, merged, joined or aggregated.
+"""Joins a stream with a computed table as of each record's time. Results are not corrected afterwards.
 
-A record gets the row that those steps give as of the record's time, and its result is not corrected afterwards.
+A record waits in a `RowQueue` for two conditions. The table must include everything that its topics held when the
+record was fetched. The streams that the table aggregates must have passed the record's time, be idle, or have ended.
 
-- A row of a topic counts from its own time, even if it is out of order. A record waits until the rows that were in the
-  topic have passed through the steps. Snapshot rows with `changes=` and without `timestamp=` count from the beginning.
-- A record of an aggregated stream counts from its time, or from its partition's stream time if that is later. A
-  window's result counts from its last millisecond. A lookup waits until that stream has passed its time, is idle, or
-  has ended with `--once`.
-
-A replay gives the same results, unless an input arrived after a record had stopped waiting for it. For a stream,
-`idle=None` prevents that.
-
-An aggregation includes a row only from that row's own time. Other steps also see a key's oldest row before its time, so
-a filter gives the same result before and after the join. With windows, filter after the join. Otherwise a record finds
-the last window that passed the filter.
-
-Two kinds of tables have no event time, so a record gets their current row: an aggregation of an outer join with
-`ttl=None`, and a join of a table with the results of a window.
-
-Implementation:
-
-Joins a stream with a computed table as of each record's time.
-
-A record waits in a `RowQueue` until the table includes what its topics had when the record was fetched, and until the
-streams that it aggregates have passed the record's time. The table's rows are `RowTimelines` if they come as spans, and
-else a `RowHistory`. Besides those:
+The table's rows are stored in `RowTimelines` if they arrive as spans of time, and otherwise in a `RowHistory`. The
+store has one more key:
 
     "t"    for a table without event time: the time of the latest version from each sender's partition, in msgpack
 """
@@ -58,6 +38,8 @@ _TIMES_KEY = b"t"
 
 
 class TableLookupOperator:
+    """Holds stream records until a table has caught up, and then joins them with its rows as of their times."""
+
     _ticks_per_ms = 1  # the unit of the versions' times
 
     def __init__(self, node: TableLookupNode, context: OperatorContext) -> None:
@@ -73,9 +55,10 @@ class TableLookupOperator:
         stored = context.store.get(_TIMES_KEY)
         self._times: dict[int, int] = msgspec.msgpack.decode(stored) if stored else {}
         self._updates: dict[Sender, list[pl.DataFrame]] = {}
-        # For the waiting records in their order: how many wait for which ends of the sources. Empty ends are unknown.
+        # For each run of waiting records: their count, and the source end offsets that they wait for (empty if not
+        # known yet).
         self._awaited: deque[tuple[int, Offsets]] = deque([(len(self._waiting), {})] if len(self._waiting) else [])
-        # A row that was removed may be on its way from another sender, until all have reached these ends.
+        # Keys whose row was removed. Another sender may still deliver the row until all have reached these end offsets.
         self._removed: deque[tuple[Offsets, set[bytes]]] = deque()
         self._unsorted = 0  # how many of the first waiting records may overtake each other
 
@@ -92,6 +75,7 @@ class TableLookupOperator:
             self._updates.setdefault(sender, []).append(frame)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:  # noqa: ARG002
+        """Apply table updates, join the records that are ready, and prune the history. Return the time progress."""
         updates, self._updates, added = self._updates, {}, 0
         for sender, frames in updates.items():
             frame = concat_rows(frames)
@@ -119,6 +103,7 @@ class TableLookupOperator:
         return time
 
     def _assign(self, timelines: RowTimelines, frame: pl.DataFrame) -> None:
+        """Store row versions in their timelines, and remember the keys whose rows were removed."""
         by_key: dict[bytes, list[Span]] = defaultdict(list)
         for key, span in zip(frame[GROUP_KEY], spans_of(frame), strict=True):
             by_key[key].append(span)
@@ -130,13 +115,14 @@ class TableLookupOperator:
             self._removed.append((dict(self._context.source_ends), removed))
 
     def _stamped(self, frame: pl.DataFrame, partition: int, sender: TimeProgress) -> pl.DataFrame:
-        """Results without times of their own hold from the event time that their table's input had reached."""
+        """Stamp table rows that have no event time with the time that their sender's input has reached."""
         time = max(self._times.get(partition, UNKNOWN), sender.shown if sender.idle else sender.closing)
         self._times[partition] = time
         self._context.store.put(_TIMES_KEY, msgspec.msgpack.encode(self._times))
         return frame.with_columns(pl.lit(time, pl.Int64).alias(TIME))
 
     def _update(self, frame: pl.DataFrame) -> None:
+        """Apply the inserts and retractions of table rows to the row history."""
         changes = frame[CHANGE].to_list() if CHANGE in frame.columns else [ChangeKind.INSERT] * frame.height
         for (key, time, value), change in zip(frame.select(GROUP_KEY, TIME, VALUE).iter_rows(), changes, strict=True):
             is_insert = change == ChangeKind.INSERT
@@ -148,6 +134,7 @@ class TableLookupOperator:
                 self._rows.forget(key, time)
 
     def _release(self, table: TimeProgress, offsets: Offsets, most: int) -> int:
+        """Join up to `most` waiting records in order, stopping at the first that is not ready. Return the count."""
         if self._unsorted:
             return self._release_unsorted(table, offsets, most)
         if not (count := self._count_reached(offsets, self._table.table_topics)):
@@ -169,7 +156,7 @@ class TableLookupOperator:
         return count
 
     def _release_unsorted(self, table: TimeProgress, offsets: Offsets, most: int) -> int:
-        """Records that must still wait move to the end of the queue."""
+        """Join the ready records among the next `most`, and requeue the others. Return the number examined."""
         frame = self._waiting.peek(min(self._unsorted, most))
         is_ready = pl.Series(self._has_passed(table, offsets, frame))
         if is_ready.any():
@@ -182,18 +169,21 @@ class TableLookupOperator:
         return frame.height
 
     def _has_passed(self, table: TimeProgress, offsets: Offsets, frame: pl.DataFrame) -> npt.NDArray[np.bool_]:
-        """For each of the first waiting records: whether the table's streams can no longer change its row."""
+        """Return a mask of the records whose table row can no longer be changed by the table's input streams.
+
+        `frame` holds the first records of the waiting queue.
+        """
         times = np.minimum(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy())
         # In a long replay with an idle partition, waiting for the ends would overflow the history.
         is_full = not table.idle and 2 * self._rows.prunable > self._node.history_rows
         has_passed: npt.NDArray[np.bool_] = times < (table.closing if is_full else table.shown)
-        # Idleness counts only once the ends are reached, because a record that ends it may be on its way.
+        # Trust idleness only after the end offsets are reached. Before that, more records may be on their way.
         count = self._count_reached(offsets, self._table.tracked_topics)
         has_passed[:count] |= table.idle or table.ended or times[:count] < table.closing
         return has_passed
 
     def _count_reached(self, offsets: Offsets, topics: Collection[str]) -> int:
-        """How many of the first waiting records no longer wait for these topics."""
+        """Return the number of leading waiting records whose awaited offsets in `topics` have been reached."""
         reached = takewhile(lambda awaited: has_reached(offsets, awaited[1], topics), self._awaited)
         return sum(rows for rows, _ in reached)
 
@@ -207,14 +197,15 @@ class TableLookupOperator:
         self._emit(frame, partners)
 
     def _emit(self, frame: pl.DataFrame, partners: list[bytes | None]) -> None:
-        context, found = self._context, pl.Series(VALUE, partners, pl.Binary)
-        if found.null_count() and not self._node.keeps_unmatched:
-            is_kept = found.is_not_null() | pl.Series(self._marker.retractions(frame))
+        """Combine stream records with their table rows, and emit them. An inner join drops unmatched records."""
+        context, matches = self._context, pl.Series(VALUE, partners, pl.Binary)
+        if matches.null_count() and not self._node.keeps_unmatched:
+            is_kept = matches.is_not_null() | pl.Series(self._marker.retractions(frame))
             context.drop(UNMATCHED, frame.filter(~is_kept))
-            frame, found = frame.filter(is_kept), found.filter(is_kept)
-        rows = iter(context.values(_TABLE, found.drop_nulls().to_frame()))
+            frame, matches = frame.filter(is_kept), matches.filter(is_kept)
+        rows = iter(context.values(_TABLE, matches.drop_nulls().to_frame()))
         left_values, values, places = context.values(_STREAM, frame), [], []
-        for at, (value, is_null) in enumerate(zip(left_values, found.is_null(), strict=True)):
+        for at, (value, is_null) in enumerate(zip(left_values, matches.is_null(), strict=True)):
             try:
                 values.append(self._node.combine(value, None if is_null else next(rows)))
                 places.append(at)

@@ -1,4 +1,4 @@
-"""What an operator that holds a table offers to queries. They come from other threads, and see the last commit."""
+"""The query interface of operators that hold a table. Queries run in other threads and see the last commit."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ _PAGE_ENTRIES = 10_000
 
 
 class QueryableOperator(ABC):
-    """`key` is a record key. A table without windows has the one window 0. Rows are values of the step's type."""
+    """An operator whose committed rows can be queried by record key. A table without windows uses window 0."""
 
     def windows(self) -> list[int]:
         return []
 
     def closed_before(self) -> int | None:
-        """Return the start before which windows have a result. None if the input is idle and has never had a time."""
+        """Return the start before which all windows have a result, or None if the input has always been idle."""
         return None
 
     def get(self, key: bytes, window: int, /) -> Any:
@@ -53,7 +53,7 @@ class StoredTable(QueryableOperator):
 
 
 class CommittedStore:
-    """A `KeyedView` with the `get` and `range` of a `KeyedStore`."""
+    """Reads the committed state of a store, with the same `get` and `range` methods as a `KeyedStore`."""
 
     def __init__(self, view: KeyedView) -> None:
         self._view = view

@@ -42,7 +42,11 @@ Pair = tuple[bytes | None, bytes | None]
 
 
 class ForeignKeyRow(msgspec.Struct, array_like=True):
-    """`matches` has more than `foreign_key` while a change is on its way. `result`: the pair that was emitted last."""
+    """The state of one left row in a foreign key join.
+
+    `matches` holds right rows by foreign key, and may have several while the foreign key changes. `result` is the pair
+    that was emitted last.
+    """
 
     left: bytes | None = None
     foreign_key: bytes | None = None
@@ -60,7 +64,7 @@ def _is_insert(frame: pl.DataFrame) -> Iterator[bool]:
 
 
 def _latest(frame: pl.DataFrame) -> dict[bytes, bytes | None]:
-    """The value of each key after the rows of one sender."""
+    """Return the last value of each key in `frame`, which is None after a retraction."""
     rows = zip(frame[GROUP_KEY].to_list(), frame[VALUE].to_list(), _is_insert(frame), strict=True)
     return {key: value if is_insert else None for key, value, is_insert in rows}
 
@@ -77,7 +81,7 @@ class _StoredValues:
 
 
 class _KeyedTable(StoredTable):
-    """Base class: one stored value for each key, from which its row follows. `_row` is None if it has no row."""
+    """The base class of tables with one store entry per key. `_row` returns None if an entry has no row."""
 
     def __init__(self, context: OperatorContext) -> None:
         super().__init__(context)
@@ -89,7 +93,7 @@ class _KeyedTable(StoredTable):
 
 
 class LatestRows(_KeyedTable):
-    """A result has the timestamp and the headers of the record that caused it."""
+    """Keeps the latest value of each key. A change has the timestamp and headers of the record that caused it."""
 
     def __init__(self, node: LatestRowsNode, context: OperatorContext) -> None:
         super().__init__(context)
@@ -122,40 +126,46 @@ class LatestRows(_KeyedTable):
 
 
 class _Join(_KeyedTable):
+    """The base class of table joins. It turns pairs of stored values into results and emits their changes."""
+
     def __init__(self, node: TableJoinNode, context: OperatorContext) -> None:
         super().__init__(context)
         self._node = node
-        self._sides = [_StoredValues(node.name, each) for each in node.sides]
+        self._sides = [_StoredValues(node.name, side) for side in node.sides]
         self._no_left, self._no_right = node.optional
 
     def _shown(self, pair: Pair) -> Pair:
-        """The pair, or two Nones if it is no result."""
+        """Return the pair if this kind of join has a result for it, and otherwise (None, None)."""
         is_result = (pair[0] is not None or self._no_left) and (pair[1] is not None or self._no_right)
         return pair if is_result else (None, None)
 
     def _combined(self, pairs: Sequence[Pair]) -> list[Any]:
-        """A result, None, or the error: the fields of two dicts may collide."""
-        found = []
+        """Decode and combine each pair. An empty pair gives None, and two dicts that share a key give a TypeError."""
+        results = []
         for left, right in zip(
             *(side.decode([pair[at] for pair in pairs]) for at, side in enumerate(self._sides)), strict=True
         ):
             try:
-                found.append(None if left is None and right is None else self._node.combine(left, right))
+                results.append(None if left is None and right is None else self._node.combine(left, right))
             except TypeError as error:
-                found.append(error)
-        return found
+                results.append(error)
+        return results
 
     def _result(self, pair: Pair) -> Any:
-        (found,) = self._combined([pair])
-        return None if isinstance(found, TypeError) else found
+        (result,) = self._combined([pair])
+        return None if isinstance(result, TypeError) else result
 
     def _emit(self, changes: Sequence[tuple[bytes, Pair, Pair]], now_ms: int) -> TimeProgress:
-        changes = [each for each in changes if each[1] != each[2]]
-        olds, news = self._combined([each[1] for each in changes]), self._combined([each[2] for each in changes])
+        """Emit the joined rows that changed, given each key's old and new pair of values."""
+        changes = [change for change in changes if change[1] != change[2]]
+        olds, news = (
+            self._combined([change[1] for change in changes]),
+            self._combined([change[2] for change in changes]),
+        )
         for (key, _, pair), old, new in zip(changes, olds, news, strict=True):
             if isinstance(new, TypeError):
                 self._context.fail(0, {GROUP_KEY: key, VALUE: pair[0]}, new)
-            self._results.add(key, now_ms, *(None if isinstance(each, TypeError) else each for each in (old, new)))
+            self._results.add(key, now_ms, *(None if isinstance(row, TypeError) else row for row in (old, new)))
         self._results.flush()
         return TimeProgress(idle=True)
 
@@ -183,9 +193,10 @@ class TableJoin(_Join):
 
 
 class MatchFinder:
-    """Emits a match for each left key when it starts to refer to a key here or that row changes; deletes it at the end.
+    """The first half of a foreign key join: it sends each right row to the left keys that refer to it.
 
-    A match replaces the one before it with the same two keys, so it needs no UPDATE_BEFORE.
+    A match is emitted when a reference is added or the right row changes, and is deleted when the reference is removed.
+    It replaces the earlier match with the same two keys, so it needs no UPDATE_BEFORE.
     """
 
     def __init__(self, _node: MatchNode, context: OperatorContext) -> None:
@@ -203,6 +214,7 @@ class MatchFinder:
         self._referrers.update(zip(keys, _is_insert(frame), strict=True))
 
     def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Apply the buffered changes of right rows and references, and emit the affected matches."""
         referrers, rights, self._referrers, self._rights = self._referrers, self._rights, {}, {}
         store = self._store
         for key, value in rights.items():
@@ -225,7 +237,10 @@ class MatchFinder:
 
 
 class ForeignKeyJoin(_Join):
-    """The left row decides which match counts, so matches may come in any order. Until it has one, its result stays."""
+    """The second half of a foreign key join: it combines each left row with the match for its foreign key.
+
+    Matches may arrive in any order. A row keeps its previous result until the match for its current key arrives.
+    """
 
     def __init__(self, node: ForeignKeyJoinNode, context: OperatorContext) -> None:
         super().__init__(node, context)
@@ -243,7 +258,7 @@ class ForeignKeyJoin(_Join):
         values, rows = frame[VALUE].to_list(), self._context.values(0, frame)
         foreign_keys = outcomes(lambda part: self._foreign_keys(frame[part], rows[part]), frame.height)
         for key, value, outcome, is_insert in zip(keys, values, foreign_keys, inserts, strict=True):
-            # A row that fails here has also failed, and was reported, on its way to the matches.
+            # `MatchFinder`'s input has already reported a row that fails here.
             foreign_key = None if isinstance(outcome, BaseException) else outcome
             self._lefts[key] = (value, foreign_key) if is_insert else (None, None)
 
@@ -252,6 +267,7 @@ class ForeignKeyJoin(_Join):
         return group_keys(evaluated(fields, self._on)).to_list()
 
     def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Apply the buffered left rows and matches, and emit the joined rows that changed."""
         lefts, matches, self._lefts, self._matches = self._lefts, self._matches, {}, defaultdict(list)
         keys, changes = list({**lefts, **matches}), []
         for key, stored in zip(keys, self._store.get_many(keys), strict=True):

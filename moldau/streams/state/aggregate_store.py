@@ -1,7 +1,7 @@
-"""The state store of one aggregation in one partition: parts by group, one layered frame per window.
+"""Stores the partial aggregates of one table partition, in one `LayeredFrame` per window.
 
-The state depends only on the rows put in and deleted, so a changelog of them rebuilds it. A change replaces a window's
-layered frame, so queries keep the committed ones without a lock.
+The state depends only on the rows that were put and deleted, so a changelog of those rows rebuilds it. A change
+replaces a window's frame with a copy, so that queries can read the committed frames without a lock.
 """
 
 from __future__ import annotations
@@ -27,20 +27,20 @@ from moldau.streams.state.spilled_rows import SpilledRows, is_sortable, spilled_
 
 
 class AggregateView:
-    """Reads the rows of an aggregation. They are parts, which `Aggregator.finish` turns into results."""
+    """Reads the stored partial aggregates of a table. `Aggregator.finish` turns them into results."""
 
     def __init__(self, aggregator: Aggregator, empty: pl.DataFrame, windows: dict[int, LayeredFrame]) -> None:
         self._aggregator = aggregator
         self._empty = empty
         self._windows = windows
         self.retired: dict[int, None] = {}  # the windows that are stored, but not listed; oldest first
-        self._sorted: tuple[dict[int, LayeredFrame], list[int]] | None = None  # of that very dict
+        self._sorted: tuple[dict[int, LayeredFrame], list[int]] | None = None  # a `_windows` dict and its sorted starts
 
     def __contains__(self, window: int) -> bool:
         return window in self._windows and window not in self.retired
 
     def windows(self) -> list[int]:
-        """The start times of the stored windows. Do not modify the list: closing asks for it once per window."""
+        """Return the sorted starts of the stored windows. The list is cached, so do not modify it."""
         windows, known = self._windows, self._sorted
         if known is None or known[0] is not windows:
             known = self._sorted = windows, sorted(window for window in windows if window not in self.retired)
@@ -54,32 +54,32 @@ class AggregateView:
         return layers is not None and layers.spilled is not None
 
     def window(self, start: int) -> pl.DataFrame:
-        """All rows of a window at once. `slices` needs less memory."""
+        """Return all rows of a window in one frame. `slices` needs less memory."""
         layers = self._windows.get(start)
         return layers.all() if layers else self._empty
 
     def slices(self, start: int) -> Iterator[pl.DataFrame]:
-        """The rows of a window, in at least one frame and in any order."""
+        """Yield the rows of a window in one or more frames, in any order."""
         layers = self._windows.get(start)
         return layers.slices() if layers else iter([self._empty])
 
     def group_pages(self, windows: Sequence[int], after: bytes = b"") -> Iterator[tuple[pl.DataFrame, bytes]]:
-        """The rows of several windows in the order of their groups; see `ordered_groups`."""
+        """Yield the rows of several windows in pages ordered by group, each page with its last group."""
         return group_pages([self._windows[window] for window in windows], self._aggregator, after)
 
     def pane_pages(self, window: int) -> Iterator[pl.DataFrame]:
-        """Like `slices`, but they are small, and the iterator may be kept across commits."""
+        """Yield the rows of a window in small frames. The iterator stays valid across commits."""
         if self.is_spilled(window):
             return (rows for rows, _ in self.group_pages([window]))
         return chain.from_iterable(rows.iter_slices() for rows in self.slices(window))
 
     def get(self, keys: pl.DataFrame) -> pl.DataFrame:
-        """The stored rows of some groups and windows. `keys` may have duplicates and further columns."""
-        found = [layers.get(rows) for window, rows in _by_window(keys) if (layers := self._windows.get(window))]
-        return pl.concat([self._empty, *found])
+        """Return the stored rows for the groups and windows in `keys`, which may have duplicates and other columns."""
+        frames = [layers.get(rows) for window, rows in _by_window(keys) if (layers := self._windows.get(window))]
+        return pl.concat([self._empty, *frames])
 
     def find(self, window: int, group: Sequence[Any]) -> pl.DataFrame:
-        """The row of one group in a window, if any. Raises ValueError for the wrong number of values."""
+        """Return a group's row in a window, or an empty frame. Raise ValueError if `group` has the wrong length."""
         if len(group) != len(self._aggregator.group):
             raise ValueError(f"a key needs a value for each of {', '.join(self._aggregator.group)}")
         layers = self._windows.get(window)
@@ -88,9 +88,9 @@ class AggregateView:
         return layers.get(key)
 
     def range(self, window: int, start: Sequence[Any] = (), stop: Sequence[Any] = (), most: int = 100) -> pl.DataFrame:
-        """The first rows of a window with `start <= group < stop`, in the order of the groups.
+        """Return the first `most` rows of a window with `start <= group < stop`, sorted by group.
 
-        A bound has values for the first columns of the group, and is open if it has none. Raises ValueError.
+        A bound holds values for the leading group columns. An empty bound is open. An invalid bound raises ValueError.
         """
         names = self._aggregator.group
         low, high = self._key(start), self._key(stop)
@@ -104,19 +104,19 @@ class AggregateView:
         # Unlike `sort`, `bottom_k` puts nulls last.
         nulls_first = [part for name in names for part in (pl.col(name).is_not_null(), pl.col(name))]
         order = nulls_first if self._aggregator.has_nulls else names
-        found = self._empty
+        rows = self._empty
         for frame in layers.copy(spilled=not is_sorted).slices(wanted):
-            found = pl.concat([found, frame]).bottom_k(most, by=order)
+            rows = pl.concat([rows, frame]).bottom_k(most, by=order)
         taken = 0
         for stored, current in layers.spilled_from(low if start else None) if is_sorted else ():
-            found = pl.concat([found, current.filter(wanted)])
+            rows = pl.concat([rows, current.filter(wanted)])
             taken += current.height
             if taken >= most or not stored.tail(1).filter(below).height:
                 break
-        return found.sort(names).head(most)
+        return rows.sort(names).head(most)
 
     def _key(self, values: Sequence[Any]) -> pl.DataFrame | None:
-        """A row of the first key columns, or None if they cannot hold the values."""
+        """Return the values as one row of the leading key columns, or None if they do not fit those types."""
         columns = zip(self._aggregator.keys, self._aggregator.kinds, values, strict=False)
         try:
             key = pl.DataFrame(
@@ -129,7 +129,10 @@ class AggregateView:
 
 
 class AggregateStore(AggregateView):
-    """Its own reads see uncommitted changes. `view` is the state as of the last commit, for other threads."""
+    """The writable store of a table's partial aggregates.
+
+    Its own reads see uncommitted changes. Other threads read `view`, which is the state as of the last commit.
+    """
 
     def __init__(self, aggregator: Aggregator, budget: MemoryBudget | None = None) -> None:
         super().__init__(aggregator, pl.DataFrame(schema=aggregator.schema), {})
@@ -143,11 +146,11 @@ class AggregateStore(AggregateView):
             budget.add(self)
 
     def merge(self, parts: pl.DataFrame, limit: SizeLimit | None = None) -> pl.DataFrame:
-        """Merge the parts of a batch and return the new state of their groups. If it raises, nothing has changed."""
+        """Merge partial aggregates, and return the new rows of their groups. An exception changes nothing."""
         changed = []
         begun = []
         updated = {}
-        if parts.height >= ROWS_MIN:  # splitting the rows of new windows would copy them in vain
+        if parts.height >= ROWS_MIN:  # avoids needlessly splitting the rows of new windows
             is_later = parts[WINDOW].to_numpy() > max(self._windows, default=UNKNOWN)
             if is_later.any():
                 begun.append(take_rows(parts, np.flatnonzero(is_later)))
@@ -159,7 +162,7 @@ class AggregateStore(AggregateView):
             else:
                 begun.append(rows)
         if begun:
-            # In one call: after a pause of the program, thousands of windows may begin and end in a batch.
+            # Merge them in one call, because after a pause a batch may contain thousands of new windows.
             changed.append(self._aggregator.merge([self._empty, *begun]))
         if limit is not None:
             for rows in changed:
@@ -191,6 +194,7 @@ class AggregateStore(AggregateView):
         self._is_changed = True
 
     def _changing(self, window: int) -> LayeredFrame:
+        """Return a window's frame for writing. It is copied first, so that queries keep the committed version."""
         known = self._windows.get(window)
         if known is None:
             self._sorted = None
@@ -218,7 +222,7 @@ class AggregateStore(AggregateView):
             self._budget.enforce()
 
     def restore_spilled(self, directory: str) -> None:
-        """Start from the directory of a snapshot."""
+        """Restore the windows from the on-disk database of a snapshot."""
         disk = self._open_disk(directory)
         for window in spilled_windows(disk):
             self._changing(window).spilled = SpilledRows(disk, self._aggregator, window)
@@ -235,12 +239,14 @@ class AggregateStore(AggregateView):
             layers.prepare_queries()
 
     def _publish(self) -> None:
+        """Make the current state visible to queries, and update the memory usage."""
         self._is_changed = False
         visible = {window: layers for window, layers in self._windows.items() if window not in self.retired}
         self.view._windows, self.view._sorted = visible, None
         self.memory_bytes = sum(layers.memory_bytes() for layers in self._windows.values())
 
     def spill(self) -> None:
+        """Move all rows from memory to disk. Do nothing while there are uncommitted changes."""
         if self._is_changed or not (self.memory_bytes or self._dropped):
             return
         disk = self._open_disk()
@@ -256,7 +262,11 @@ class AggregateStore(AggregateView):
         self._publish()
 
     def contents(self) -> tuple[Callable[[], Iterable[pl.DataFrame]], DiskStore | None]:
-        """For a snapshot right after a commit: the rows, for another thread, or else the disk store that has them."""
+        """Return the state for a snapshot, directly after a commit.
+
+        The first result is a function that yields the rows and may run in another thread. If the store has spilled, it
+        yields nothing, and the second result is the disk store that has all rows.
+        """
         self.committed()
         if self._disk is not None:
             self.spill()
@@ -276,11 +286,11 @@ class AggregateStore(AggregateView):
 
 
 def _less(bound: pl.DataFrame) -> pl.Expr:
-    """Whether the first columns of a row sort before the one row of `bound`. Null sorts first."""
+    """Return an expression for whether a row sorts before the single row of `bound`. Null sorts first."""
     less = pl.lit(False)
     for column in reversed(bound.get_columns()):
-        own, value = pl.col(column.name), pl.lit(column).first()
-        less = (own < value).fill_null(not column.null_count()) | (own.eq_missing(value) & less)
+        cell, value = pl.col(column.name), pl.lit(column).first()
+        less = (cell < value).fill_null(not column.null_count()) | (cell.eq_missing(value) & less)
     return less
 
 

@@ -1,24 +1,10 @@
-"""A truncate removes a captured table's earlier rows in all partitions, also in a replay.
+"""Stores the rows of a captured table, and applies database change events to them.
 
-Rows of other tables and connectors in the same topic stay, if the events name their source. While capture reads a table
-again, its rows stay. Those that were not found are removed at the end. If compaction or retention has removed records
-of that snapshot, it ends when each partition has a later record. Idle partitions get `snapshot_wait`, by default 30
-seconds.
+A truncate or the end of a snapshot is a "cutoff": it removes the rows from before it. A cutoff arrives in one source
+partition, while the others may be ahead or behind. Each row therefore keeps its origin, so that exactly the earlier
+rows are removed, whenever they arrive. Rows of other tables and connectors in the same topic are kept.
 
-Rows that are gone from the database stay in the table in these cases:
-
-- Debezium writes truncates only with `skipped.operations=none`, and `ExtractNewRecordState` drops them. Debezium also
-  does not mark a second snapshot. Moldau's capture needs no setting for either.
-- `delete.tombstone.handling.mode=drop` drops deletes. With that mode or `rewrite`, a truncate or a new snapshot only
-  causes a warning.
-- A topic to which a program has copied the events may lack rows, so capture's marks in it only cause a warning.
-
-Implementation:
-
-The rows of a captured table, and the rules by which change events replace and remove them.
-
-A truncate, or the end of a snapshot, is in one source partition, and the others may be ahead or behind. So each row
-keeps its origin, and a cutoff removes exactly the rows from before it, whether they arrive earlier or later.
+An update may omit large unchanged values (PostgreSQL's TOAST). They are filled in from the stored row.
 """
 
 from __future__ import annotations
@@ -55,7 +41,10 @@ class IncompleteRow(ValueError):
 
 
 class CapturedRows:
-    """`check` raises for a row that is not valid once its unchanged values are filled in."""
+    """Applies change events to stored rows, and calls `on_version` for each changed row.
+
+    `check` validates a row after its unchanged values have been filled in, and raises if it is invalid.
+    """
 
     def __init__(self, store: KeyedStore, on_version: VersionListener, check: Callable[[bytes], object]) -> None:
         self._store = store
@@ -65,9 +54,9 @@ class CapturedRows:
         self._removals: Removals = Removals() if stored is None else captured_format.decode_removals(stored)
 
     def apply(self, key: bytes, message: ChangeMessage, metadata: bytes = b"") -> None:
-        """`metadata` is stored before the row; see `metadata_format`.
+        """Apply one change event. `metadata` is stored in front of the row; see `metadata_format`.
 
-        Raises IncompleteRow and what `check` does; then the event counts as skipped.
+        If IncompleteRow or an error of `check` is raised, the event counts as skipped.
         """
         if isinstance(message, RowChange):
             self._change(key, message, metadata)
@@ -79,12 +68,13 @@ class CapturedRows:
             self._count(message)
 
     def is_new_cutoff(self, message: ChangeMessage) -> bool:
-        """Whether it tells of a truncate or the end of a snapshot that has not removed its rows yet."""
+        """Return whether the message is a truncate, or the end of a snapshot that has not been applied yet."""
         if isinstance(message, SnapshotProgress):
             return message.total is not None and not self._is_cut_off(message.origin)
         return isinstance(message, Truncate)
 
     def _is_cut_off(self, origin: EventOrigin) -> bool:
+        """Return whether the event's snapshot, or a later snapshot of its connector, has been completed."""
         return any(cut.writer == origin.writer and cut.snapshot >= origin.snapshot for cut in self._removals.cutoffs)
 
     @property
@@ -92,7 +82,10 @@ class CapturedRows:
         return self._removals.cursor is not None
 
     def sweep(self, most: int) -> int:
-        """Delete the rows that are gone among the next `most`. Returns how many it has looked at."""
+        """Check the next `most` rows, and delete those that a truncate or snapshot has removed.
+
+        Return the number of rows checked.
+        """
         if self._removals.cursor is None:
             return 0
         entries = list(islice(self._store.range(self._removals.cursor, REMOVALS_KEY), most))
@@ -104,23 +97,25 @@ class CapturedRows:
 
     @property
     def lacks_rows(self) -> bool:
-        """Whether a snapshot has ended of which not all rows have arrived."""
+        """Whether a snapshot has ended while some of its rows have not arrived yet."""
         return any(snapshot.end is not None for snapshot in self._removals.snapshots.values())
 
     def stop_waiting(self, unread: Collection[int]) -> None:
-        """Complete the snapshots whose missing rows cannot be in these source partitions, which have more records.
+        """Complete the snapshots whose missing rows can no longer arrive.
 
-        Compaction, retention or a transform has then removed those rows.
+        `unread` lists the source partitions that still have records. If they have all passed a snapshot's end, its
+        missing rows were removed by compaction, retention or a transform.
         """
         for snapshot in list(self._removals.snapshots.values()):
             if snapshot.end is not None and set(unread) <= set(snapshot.passed):
                 self._cut_off(snapshot.end.origin)
 
     def _change(self, key: bytes, change: RowChange, metadata: bytes) -> None:
+        """Apply an insert, update or delete. Values that an update omits are taken from the stored row."""
         origin, row, stored = change.origin, change.row, self._store.get(ROW_PREFIX + key)
         old = None if stored is None else self._unless_gone(key, captured_format.decode_row(stored))
         if old is not None and old.origin.partition != origin.partition and old.origin.order > origin.order:
-            return  # partitions were added to the topic, and the key's earlier one lags
+            return  # a stale event from the partition that the key had before partitions were added
         if row is not None and change.unchanged:
             if old is None and self._cutoff_after(origin) is not None:
                 return
@@ -137,15 +132,17 @@ class CapturedRows:
         if row != old_row:
             self._on_version(key, origin.timestamp, old_row, row)
         if new is not None:
-            self._unless_gone(key, new)  # a lookup of an earlier time must still find it
+            self._unless_gone(key, new)  # removed only now, so that lookups of earlier times find the row
 
     def _skip(self, key: bytes, unchanged: list[str]) -> None:
+        """Note that an event was skipped, so that only the row's `unchanged` fields are still known to be current."""
         if (stored := self._store.get(ROW_PREFIX + key)) is not None:
             row = captured_format.decode_row(stored)
             row.current = [name for name in unchanged if row.current is None or name in row.current]
             self._store.put(ROW_PREFIX + key, captured_format.encode(row))
 
     def _unless_gone(self, key: bytes, stored: StoredRow) -> StoredRow | None:
+        """Return the stored row. If a truncate or snapshot has removed it, delete it and return None."""
         if not self._removals.cutoffs or (cutoff := self._cutoff_after(stored.origin)) is None:
             return stored
         self._store.delete(ROW_PREFIX + key)
@@ -156,6 +153,7 @@ class CapturedRows:
         return next((cutoff for cutoff in self._removals.cutoffs if _precedes(origin, cutoff)), None)
 
     def _count(self, progress: SnapshotProgress) -> None:
+        """Count the rows that a snapshot has delivered, and complete the snapshot once all have arrived."""
         origin = progress.origin
         if self._is_cut_off(origin):
             return
@@ -169,6 +167,7 @@ class CapturedRows:
         self._save()
 
     def _cut_off(self, origin: EventOrigin) -> None:
+        """Record a truncate or a completed snapshot, and schedule the deletion of the rows from before it."""
         removals = self._removals
         same = [cutoff for cutoff in removals.cutoffs if _scope(cutoff) == _scope(origin)]
         if not any(_precedes(origin, cutoff) for cutoff in same):
@@ -188,7 +187,11 @@ def _scope(cutoff: EventOrigin) -> tuple[int, int]:
 
 
 def _precedes(row: EventOrigin, cutoff: EventOrigin) -> bool:
-    """Other connectors and tables may write to the same topic. The cutoff of a snapshot names no table."""
+    """Return whether a row comes before a truncate or snapshot end, and is therefore removed by it.
+
+    Rows of other connectors and tables in the same topic are not affected. A snapshot covers all its connector's
+    tables.
+    """
     if any(own and other and own != other for own, other in zip(_scope(row), _scope(cutoff), strict=True)):
         return False
     if cutoff.snapshot:
@@ -198,6 +201,7 @@ def _precedes(row: EventOrigin, cutoff: EventOrigin) -> bool:
 
 
 def _completed(row: bytes, unchanged: list[str], old: StoredRow | None) -> bytes:
+    """Fill a row's omitted `unchanged` values from the stored row. Raise IncompleteRow if one is unknown."""
     known = {} if old is None else _decode_columns(plain_value(old.row))
     if old is not None and old.current is not None:
         known = {name: value for name, value in known.items() if name in old.current}

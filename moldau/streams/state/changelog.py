@@ -1,4 +1,4 @@
-"""What a store is restored from: a snapshot, if there is one, and then the records of a changelog partition."""
+"""Describes the data from which a store is restored: an optional snapshot, followed by changelog records."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ TimedPairs = tuple[Sequence[Pair], Sequence[int]]
 
 
 class Changelog(NamedTuple):
-    """`batches` fetches the records after the snapshot `saved` and before the offset `end`, anew at each call.
+    """A snapshot and the changelog records after it.
 
-    The records may not fit into memory. The iterator raises when a rebalance or a stop interrupts the restore.
+    Each call of `batches` fetches the records between the snapshot `saved` and the offset `end` again. They may not all
+    fit into memory. The iterator raises if a rebalance or a stop interrupts the restore.
     """
 
     batches: Callable[[], Iterable[Sequence[Pair]]] = tuple

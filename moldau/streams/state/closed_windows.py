@@ -21,7 +21,7 @@ class ClosedWindow(NamedTuple):
 
 
 class ClosingCursor(NamedTuple):
-    """A window whose results are emitted over several commits: so far `rows`, up to and including `last_group`."""
+    """The progress of a window that closes over several commits: the last group emitted, and the row count."""
 
     window: int
     last_group: bytes
@@ -29,7 +29,10 @@ class ClosingCursor(NamedTuple):
 
 
 class ClosedWindows:
-    """Windows are identified by their start. Every source partition has passed those before `final_before`."""
+    """Tracks which windows are final, revisable or expired.
+
+    A window is identified by its start. Every source partition has passed the windows before `final_before`.
+    """
 
     def __init__(self, group: Grouping) -> None:
         self._group = group
@@ -56,18 +59,18 @@ class ClosedWindows:
         self.revisable[window] = closing
 
     def is_kept(self, window: int) -> bool:
-        """Whether a window's state is still needed, for results or for queries."""
+        """Return whether a window's state is still needed, for results or for queries."""
         is_recent = window >= self.final_before - self._group.keep_ms
         return is_recent and (window in self.revisable or not self._is_expired(window))
 
     def _is_expired(self, window: int) -> bool:
-        at = bisect_right(self.expired, window, key=lambda each: each[0])
+        at = bisect_right(self.expired, window, key=lambda bounds: bounds[0])
         return at > 0 and window < self.expired[at - 1][1]
 
     def finalize(self, before: int) -> list[int]:
-        """Returns the windows that can no longer be corrected."""
+        """Make the windows before `before` final, and return those that were revisable until now."""
         self.final_before = before
-        self.expired = [each for each in self.expired if each[1] > before - self._group.keep_ms]
+        self.expired = [bounds for bounds in self.expired if bounds[1] > before - self._group.keep_ms]
         final = [window for window in self.revisable if window < before]
         for window in final:
             self._size -= self.revisable.pop(window).size

@@ -1,4 +1,4 @@
-"""The part of a store that did not fit into memory: a RocksDB database that gets whole sorted files.
+"""Keeps the state that does not fit into memory in a RocksDB database, which is written as whole sorted files.
 
 It holds committed state only and is never recovered after a crash: a snapshot or the changelog replaces it.
 """
@@ -23,7 +23,7 @@ _TABLE_SUFFIX = ".sst"
 
 @cache
 def _rocksdb() -> tuple[Any, Any]:
-    """The module and the options."""
+    """Import rocksdict, and return it with the database options. Raise MissingExtra if it is not installed."""
     try:
         import rocksdict
     except ImportError:
@@ -48,7 +48,10 @@ def _rocksdb() -> tuple[Any, Any]:
 
 
 class DiskStore:
-    """`failed` gets RocksDB's untyped errors and returns the error to raise. `copied`: a directory from `link`.
+    """A temporary RocksDB database for spilled state.
+
+    `failed` converts RocksDB's untyped errors into the error to raise. `copied` is an optional directory, created by
+    `link`, with the initial contents.
 
     `get_many` and `scan` may be called by any thread. After `close` they raise StoreClosed.
     """
@@ -83,13 +86,16 @@ class DiskStore:
                 raise self._failed(error) from error
 
     def seek(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """Like `scan`, but cheaper, for the owning thread, and valid only until the next call."""
+        """Iterate over a key range with a shared cursor, which is cheaper than `scan`.
+
+        Only the owning thread may call this, and the next call invalidates the iterator.
+        """
         if self._cursor is None:
             self._cursor = self._db.iter()
         return self._entries(self._cursor, start, stop, reverse)
 
     def scan(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """The entries with `start <= key < stop`, as they are now."""
+        """Iterate over a snapshot of the entries with `start <= key < stop`."""
         with self._closing:
             if self._db is None:
                 raise StoreClosed
@@ -112,7 +118,7 @@ class DiskStore:
             raise self._failed(error) from error
 
     def write(self, entries: Iterable[tuple[bytes, bytes | None]]) -> None:
-        """Apply at least one entry, in ascending order of the keys. None deletes."""
+        """Write entries as one sorted file. They must be sorted by key and not empty. A value of None deletes."""
         self._cursor = None
         path = f"{self._path}{_TABLE_SUFFIX}"
         try:
@@ -138,14 +144,14 @@ class DiskStore:
             raise self._failed(error) from error
 
     def link(self, path: str) -> None:
-        """Create a directory with the current contents, made of hard links. Raises OSError."""
+        """Create a directory of hard links to the current contents. Raise OSError if that fails."""
         try:
             self._module.Checkpoint(self._db).create_checkpoint(path)
         except Exception as error:
             raise OSError(str(error)) from error
 
     def close(self) -> None:
-        """Also deletes the files."""
+        """Close the database and delete its files."""
         with self._closing:
             db, self._db, self._cursor = self._db, None, None
         if db is not None:
@@ -155,7 +161,7 @@ class DiskStore:
 
 
 def _share(source: str, target: str) -> None:
-    """Table files never change, so they can be linked."""
+    """Copy a RocksDB file. Table files never change, so they are hard-linked if possible."""
     if source.endswith(_TABLE_SUFFIX):
         with suppress(OSError):
             os.link(source, target)

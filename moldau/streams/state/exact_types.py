@@ -1,32 +1,13 @@
-"""A processor's state is read back with the types that it had, even where `state=` does not declare them.
+"""Preserves the Python types that msgpack loses, such as a nested tuple, a `Counter` or a datetime's zone.
 
-- Numbers, strings, bytes, `Decimal`, `UUID`, and the types of the module `datetime` are restored.
-- So are lists, tuples, sets, dicts, `deque`, `Counter`, `OrderedDict`, and `defaultdict` with a class as its factory.
-- So are Structs, dataclasses, pydantic models, named tuples and enums. Such a class must be defined at the top of a
-  module, or be part of `state=`, `value=` or the input's type.
-
-Any other undeclared class fails the call, or is read back as plain data with a warning. An object that occurs twice
-comes back as two objects. State that has exactly its declared types is smaller and faster to store.
-
-If you change `state=`, stored state is read as the new type. The program stops with `StateMismatch` if that fails, if
-a class has lost a field with a stored value other than None, or if you rename a stored class that `state=` does not
-declare. To find out, the first start after an edit of the processor or its earlier steps reads its whole changelog.
-
-The functions of `migrate=` run in their order, whenever a state with their lost field is read. If the new type cannot
-read a state at all, every field of that state counts as lost. A function gets declared classes as dicts, and a
-declared `Decimal`, `UUID` or `date` as a string. Its result is converted to the types that `state=` declares.
-
-Implementation:
-
-Restores what msgpack loses of a Python value: a tuple in an untyped list, a `Counter`, the zone of a datetime.
-
-A value is stored in msgpack and read as its declared type, so that this type may change. Where that does not give the
-original back, a patch is stored with it:
+A processor's state is stored in msgpack and read as its declared type, so that this type may change. If reading does
+not reproduce the original value, a patch is stored with it:
 
     patch      {field name, string key or index: patch}, or [the name of the type that is read, a tagged value]
-    tagged     None, a bool, int, float, str or bytes; or [the name of its class, what that is built from]
+    tagged     None, a bool, int, float, str or bytes; or [the name of its class, its contents]
 
-Reading imports nothing, and builds only the classes named here, enums and record classes.
+Reading never imports a module. It builds only the classes listed here, enums and record classes. Object identity is not
+preserved: an object that occurs twice is read back as two objects.
 """
 
 from __future__ import annotations
@@ -68,7 +49,7 @@ def _from_zoned(cls: Any, text: str, fold: int, zone: str | None) -> Any:
     return value.replace(fold=fold, tzinfo=ZoneInfo(zone) if zone else value.tzinfo)
 
 
-# How to write and to read each.
+# The functions that encode and decode each type.
 _SCALARS: dict[type, tuple[Callable[[Any], Any], Callable[[Any], Any]]] = {
     datetime: (_with_zone, lambda data: _from_zoned(datetime, *data)),
     time: (_with_zone, lambda data: _from_zoned(time, *data)),
@@ -82,9 +63,11 @@ _BUILT_IN: dict[str, type] = {cls.__name__: cls for cls in (*_PLAIN, *_COLLECTIO
 
 
 class ExactTypes:
-    """`owner` names the step in messages. The classes in the `declared` types need not be at the top of a module.
+    """Creates and applies the patches that restore the exact types of a decoded value.
 
-    `is_for_migration`: values are read without their types, and a record that has lost a field is restored as a dict.
+    `owner` names the step in messages. Classes within the `declared` types are found even if they are not defined at
+    module level. With `is_for_migration`, values are read without their declared types, and a record whose class has
+    lost a field is restored as a dict.
     """
 
     def __init__(self, owner: str, declared: Iterable[Any], *, is_for_migration: bool = False) -> None:
@@ -97,7 +80,7 @@ class ExactTypes:
         self.declared_fields = {name for cls in self._classes.values() for name in _field_names(cls) or ()}
 
     def patch(self, original: Any, read: Any) -> Any:
-        """What `patched` needs to turn `read` into `original`; None if they are the same."""
+        """Return the patch that turns the decoded value `read` into `original`, or None if they are the same."""
         cls = type(original)
         if cls is type(read):
             if cls in _PLAIN and original == read:
@@ -112,7 +95,10 @@ class ExactTypes:
         return [type(read).__name__, self._tagged(original)]
 
     def patched(self, read: Any, patch: Any) -> Any:
-        """Where the declared type has changed since, that type applies. Raises TypeError for a class that is gone."""
+        """Apply a patch to a decoded value. Raise TypeError if it names a class that no longer exists.
+
+        Parts whose declared type has changed since the patch was made keep the new type.
+        """
         if isinstance(patch, list):
             applies = self._is_for_migration or type(read).__name__ == patch[0]
             return self._untagged(patch[1]) if applies else read
@@ -129,6 +115,7 @@ class ExactTypes:
         return read
 
     def _tagged(self, value: Any) -> Any:
+        """Encode a value as its class name and contents. Plain values stay as they are."""
         cls = type(value)
         if cls in _PLAIN:
             return value
@@ -138,6 +125,7 @@ class ExactTypes:
         return [name, self._contents(value)]
 
     def _contents(self, value: Any) -> Any:
+        """Return the plain data from which a value can be rebuilt, given its class."""
         cls = type(value)
         if cls in _SCALARS:
             return _SCALARS[cls][0](value)
@@ -153,6 +141,7 @@ class ExactTypes:
         return {name: self._tagged(getattr(value, name)) for name in names}
 
     def _untagged(self, tagged: Any) -> Any:
+        """Rebuild a value from the class name and contents that `_tagged` returned."""
         if not isinstance(tagged, list):
             return tagged
         cls, contents = self._class(tagged[0]), tagged[1]
@@ -170,6 +159,7 @@ class ExactTypes:
         return fields if self._is_for_migration and fields.keys() - (_field_names(cls) or ()) else _record(cls, fields)
 
     def _declare(self, annotation: Any) -> None:
+        """Register the record classes and enums within a type annotation, so that they can be found by name."""
         cls, inner = get_origin(annotation) or annotation, list(get_args(annotation))
         if _is_user_class(cls) and cls.__qualname__ not in self._classes:
             self._classes[cls.__qualname__] = cls
@@ -179,7 +169,7 @@ class ExactTypes:
             self._declare(argument)
 
     def _name(self, cls: Any) -> str | None:
-        """The name by which another process finds a class. Warns if it has none."""
+        """Return the name by which another process can find a class. Warn and return None if there is none."""
         name = getattr(cls, "__qualname__", type(cls).__qualname__)
         if _BUILT_IN.get(name) is cls:
             return name
@@ -197,6 +187,7 @@ class ExactTypes:
         return None
 
     def _class(self, name: str) -> Any:
+        """Find a class by its stored name, without importing anything. Raise TypeError if it no longer exists."""
         if name not in self._classes:
             module, _, path = name.partition(":")
             cls: Any = sys.modules.get(module)
@@ -209,7 +200,10 @@ class ExactTypes:
 
 
 def _paired_children(original: Any, read: Any) -> Iterable[tuple[Any, Any, Any]] | None:
-    """Place and both values of the items or fields that may differ. None if they cannot be compared one by one."""
+    """Pair up the items or fields of two values as (key, original item, read item).
+
+    Return nothing to compare if all items are known to be the same, and None if the values cannot be paired up.
+    """
     if type(original) is dict:
         if not _are_same(list(original), list(read)):
             return None
@@ -224,12 +218,18 @@ def _paired_children(original: Any, read: Any) -> Iterable[tuple[Any, Any, Any]]
 
 
 def _places(mapping: dict[Any, Any]) -> list[str | int]:
-    """A TypedDict may lose a field, so an index would not do for its keys."""
+    """Return how a patch addresses each dict entry: by its key if that is a string, and otherwise by index.
+
+    An index is not safe for string keys, because a TypedDict may lose a field.
+    """
     return [key if type(key) is str else index for index, key in enumerate(mapping)]
 
 
 def _are_same(original: Any, read: Any) -> bool:
-    """Equality alone overlooks 1 and 1.0, or two time zones. Comparing texts is faster than walking both values."""
+    """Return whether two values are equal and also have the same types and time zones.
+
+    Comparing their reprs is faster than walking through both values.
+    """
     if original != read:
         return False
     if isinstance(original, _COLLECTIONS):
@@ -251,7 +251,7 @@ def _is_user_class(cls: Any) -> bool:
 
 
 def _field_names(cls: Any) -> Iterable[str] | None:
-    """Of a Struct, dataclass, pydantic model or named tuple."""
+    """Return the field names of a Struct, dataclass, pydantic model or named tuple, or None for other classes."""
     if issubclass(cls, msgspec.Struct):
         return tuple(cls.__struct_fields__)
     if issubclass(cls, tuple):
@@ -262,7 +262,7 @@ def _field_names(cls: Any) -> Iterable[str] | None:
 
 
 def _record(cls: Any, stored: dict[str, Any]) -> Any:
-    """Fields that the class has lost are left out, and those that it has gained get their defaults."""
+    """Build a record from stored fields. Removed fields are ignored, and new fields get their defaults."""
     if is_model(cls):
         return restored_model(cls, stored)
     values = {name: stored[name] for name in _field_names(cls) or () if name in stored}

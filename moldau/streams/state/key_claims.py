@@ -1,4 +1,4 @@
-"""Stores the rows that claim each key of a re-keyed table. A row is identified by its row key: the key that it had.
+"""Stores the rows that share each key of a re-keyed table. A row is identified by its original key, the "row key".
 
     "r" + key                            msgpack [row key, value, whether hidden rows exist]
     "h" + key_prefix(key) + row key      the value of a hidden row
@@ -22,7 +22,7 @@ _decode = msgspec.msgpack.Decoder(tuple[bytes, bytes, bool]).decode
 
 
 class ClaimChange(NamedTuple):
-    """The visible value of a key before and after an update. `is_shared`: the key now has several rows."""
+    """The visible value of a key before and after an update, and whether several rows now share the key."""
 
     old: bytes | None
     new: bytes | None
@@ -36,7 +36,10 @@ def visible_value(entry: bytes) -> bytes:
 def update_claims(
     store: KeyedStore, key: bytes, changes: Mapping[bytes, bytes | None], expires_ms: int | None = None
 ) -> ClaimChange:
-    """Apply the new value of each row key. None means that the row has left the key; it need not be known."""
+    """Update the rows that have `key`, and return how its visible value changed.
+
+    `changes` maps original row keys to new values. None removes a row, and is ignored for an unknown row.
+    """
     entry = store.get(VISIBLE + key)
     visible, old, has_hidden = (b"", None, False) if entry is None else _decode(entry)
     claims = {visible: old, **changes}

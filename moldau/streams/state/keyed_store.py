@@ -30,7 +30,7 @@ _SNAPSHOT_BYTES = 8 << 20
 
 
 class KeyedView:
-    """A store as of its last commit, for any thread."""
+    """A read-only view of a store as of its last commit. Any thread may use it."""
 
     def __init__(self, entries: OrderedMap) -> None:
         self._map = entries
@@ -45,17 +45,18 @@ class KeyedView:
     def range(
         self, start: bytes, stop: bytes | None = None, *, reverse: bool = False, most: int = 100
     ) -> list[tuple[bytes, bytes]]:
-        """The first `most` entries with `start <= key < stop`. The first call sorts the keys in memory."""
+        """Return the first `most` entries with `start <= key < stop`. The first call sorts the keys in memory."""
         self.prepare_ranges()
         with self._map.lock:
-            found = self._map.committed_items(*_bounds(start, stop), reverse, most)
-            return [(key[1:], _whole(self._map.committed_get, key[1:], value)) for key, value in found]
+            entries = self._map.committed_items(*_bounds(start, stop), reverse, most)
+            return [(key[1:], _whole(self._map.committed_get, key[1:], value)) for key, value in entries]
 
 
 class KeyedStore:
-    """Reads see uncommitted writes. After an aborted transaction the store is discarded and restored again.
+    """An ordered key-value store for an operator's state, with optional expiry and values of any size.
 
-    Without a `budget` it never spills. If it is not `logged`, nobody takes its changes: another topic restores it.
+    Reads see uncommitted writes. After an aborted transaction, the store is discarded and restored again. Without a
+    `budget`, it never spills. Set `logged` to False if it has no changelog and is restored from another topic.
     """
 
     def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True) -> None:
@@ -73,7 +74,7 @@ class KeyedStore:
         return list(map(self.get, keys))
 
     def put(self, key: bytes, value: bytes, expires_ms: int | None = None) -> None:
-        """The value may have any size. `expires_ms` replaces the key's expiry; None means never."""
+        """Store a value of any size. `expires_ms` replaces the key's expiry, and None means that it never expires."""
         if self._is_plain:
             if expires_ms is None and len(value) < PIECE_BYTES:
                 self._map.put(_VALUE + key, value)
@@ -99,9 +100,9 @@ class KeyedStore:
             self.put(key, value, expires_ms)
 
     def range(self, start: bytes, stop: bytes | None = None, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """The entries with `start <= key < stop`. Do not keep the iterator beyond the commit.
+        """Yield the entries with `start <= key < stop`. The iterator must not be kept beyond the commit.
 
-        Changes meanwhile are allowed; new keys may be missed.
+        The store may be changed during the iteration, but new keys may be missed.
         """
         for key, value in self._map.items(*_bounds(start, stop), reverse):
             yield key[1:], value if self._is_plain else _whole(self._map.get, key[1:], value)
@@ -127,11 +128,14 @@ class KeyedStore:
         return expired
 
     def take_changes(self) -> list[tuple[bytes, bytes | None]]:
-        """The changelog records for what has changed since the last call."""
+        """Return the changelog records for the changes since the last call."""
         return self._map.take_changes()
 
     def committed(self) -> None:
-        """Show the changes to `view`, and allow them to spill. The budget does this after each transaction."""
+        """Make the changes visible to `view`, and allow them to spill.
+
+        `MemoryBudget` triggers this after each commit.
+        """
         self._map.committed()
 
     def restore(self, records: Iterable[tuple[bytes | None, bytes | None]]) -> None:
@@ -148,7 +152,7 @@ class KeyedStore:
                 self.restore(zip(rows["key"].to_list(), rows["value"].to_list(), strict=True))
 
     def snapshot(self, offset: int, shape: str, times: bytes = b"") -> PendingSnapshot:
-        """As of the last commit. `times` is the owner's, and comes back in the `LoadedSnapshot`."""
+        """Return a snapshot as of the last commit. `times` is opaque data that is saved and loaded with it."""
         values, disk = self._map.contents()
         return PendingSnapshot(offset, shape, times, lambda: _frames(values), disk)
 
@@ -156,6 +160,7 @@ class KeyedStore:
         self._map.close()
 
     def _delete_pieces(self, key: bytes) -> None:
+        """Delete the additional pieces of a large value."""
         if len(self._map.get(_VALUE + key) or b"") == PIECE_BYTES:
             for number in count(1):
                 if self._map.get(_piece_key(key, number)) is None:
@@ -163,7 +168,11 @@ class KeyedStore:
                 self._map.delete(_piece_key(key, number))
 
     def _set_expiry(self, key: bytes, expires_ms: int | None) -> None:
-        """A later expiry keeps its place in the index until `expire` gets there: most are extended again before."""
+        """Set or remove a key's expiry.
+
+        If the expiry moves later, its index entry is left for `expire` to move, because most keys are extended many
+        times.
+        """
         known = self._map.get(_EXPIRY + key)
         expiry = None if expires_ms is None else time_key(expires_ms)
         if known is not None:
@@ -182,6 +191,7 @@ def _bounds(start: bytes, stop: bytes | None) -> tuple[bytes, bytes]:
 
 
 def _whole(get: Callable[[bytes], bytes | None], key: bytes, first: bytes) -> bytes:
+    """Reassemble a value that may be stored in several pieces, given its first piece."""
     if len(first) != PIECE_BYTES:
         return first
     pieces = [first]
@@ -191,6 +201,7 @@ def _whole(get: Callable[[bytes], bytes | None], key: bytes, first: bytes) -> by
 
 
 def _frames(values: dict[bytes, bytes | None]) -> Iterator[pl.DataFrame]:
+    """Yield store entries as key-value frames of bounded size, for a snapshot."""
     entries = iter(values.items())
     while True:
         rows, size = [], 0
@@ -209,20 +220,21 @@ def _piece_key(key: bytes, number: int) -> bytes:
 
 
 def time_key(time: int) -> bytes:
-    """Eight bytes that sort as the signed number does."""
+    """Encode a signed integer as eight bytes that sort in numeric order."""
     return (time + (1 << 63)).to_bytes(8, "big")
 
 
 def key_time(data: bytes) -> int:
+    """Decode the integer that `time_key` wrote at the start of `data`."""
     return int.from_bytes(data[:8], "big") - (1 << 63)
 
 
 def key_prefix(key: bytes) -> bytes:
-    """`key` as the start of a longer key: no key's prefix starts with another's, and their order is kept."""
+    """Escape and terminate a key, so that more bytes can follow it without ambiguity. Key order is preserved."""
     return key.replace(b"\0", b"\0\xff") + b"\0\0"
 
 
 def prefix_end(prefix: bytes) -> bytes | None:
-    """The `stop` of the range of all keys that start with `prefix`."""
+    """Return the exclusive upper bound of the keys that start with `prefix`, or None if there is none."""
     kept = prefix.rstrip(b"\xff")
     return kept[:-1] + bytes([kept[-1] + 1]) if kept else None

@@ -1,4 +1,4 @@
-"""The rows of one window of an aggregation, by key.
+"""Stores the rows of one window of an aggregation, by key.
 
 A layered frame is like an LSM tree: a small frame of recent changes, older frames that are each several times larger
 than the next, and perhaps rows on disk. An update rewrites the small frame and only looks up keys in the others, so its
@@ -18,9 +18,9 @@ import polars as pl
 from moldau.streams.state.spilled_rows import DELETED, SpilledRows
 
 _MIN_LAYER_ROWS = 4096  # rows; a separate layer is not worthwhile for fewer
-_GROWTH_FACTOR = 4  # than the next newer frame
+_GROWTH_FACTOR = 4  # how many times larger a layer is than the next newer one
 _INDEX_THRESHOLD = 8  # use the index if a frame has this many times the rows wanted; otherwise a scan is faster
-_INDEXED_ROWS = 1 << 18  # a query would wait too long for the index of more rows
+_INDEXED_ROWS = 1 << 18  # layers of this size are indexed in advance, so that no query waits for it
 _ROW_BYTES = 12  # in the index
 _VIEW_BYTES = 16  # of a string, which `estimated_size` leaves out
 _FRAME_BYTES = 2048
@@ -30,6 +30,8 @@ Hashes = npt.NDArray[np.uint64]
 
 
 class _Layer:
+    """An immutable frame of rows, with a hash index that is built on demand."""
+
     __slots__ = ("_index", "_keys", "rows")
 
     def __init__(self, rows: pl.DataFrame, keys: Sequence[str]) -> None:
@@ -38,25 +40,25 @@ class _Layer:
         self._index: tuple[Hashes, npt.NDArray[Any]] | None = None
 
     def index(self) -> tuple[Hashes, npt.NDArray[Any]]:
-        """Sorted key hashes and their row numbers."""
+        """Return the sorted key hashes and their row numbers, computing them on first use."""
         if self._index is None:
-            own = _hashes(self.rows, self._keys)
-            order = own.arg_sort().to_numpy()
-            self._index = own.to_numpy()[order], order
+            hashes = _hashes(self.rows, self._keys)
+            order = hashes.arg_sort().to_numpy()
+            self._index = hashes.to_numpy()[order], order
         return self._index
 
     def having(self, by: pl.DataFrame, hashes: Hashes) -> pl.DataFrame:
-        """The rows with the keys of `by`. `hashes` are the hashes of those keys, sorted and unique."""
+        """Return the rows with the keys in `by`. `hashes` holds the hashes of those keys, sorted and unique."""
         rows = self.rows
         if rows.height > _INDEX_THRESHOLD * len(hashes):
             known, order = self.index()
             first, after = (np.searchsorted(known, hashes, side) for side in ("left", "right"))
-            there = after > first
-            if not there.any():
+            is_hit = after > first
+            if not is_hit.any():
                 return rows.clear()
-            places = [first[there]]
-            while (there := after > first + len(places)).any():  # other keys with the same hash
-                places.append(first[there] + len(places))
+            places = [first[is_hit]]
+            while (is_hit := after > first + len(places)).any():  # other keys with the same hash
+                places.append(first[is_hit] + len(places))
             rows = rows[order[np.concatenate(places)]]
         return rows.join(by, on=self._keys, how="semi", nulls_equal=True)
 
@@ -69,7 +71,10 @@ def _hashes(rows: pl.DataFrame, keys: Sequence[str]) -> pl.Series:
 
 
 class LayeredFrame:
-    """Rows by key; a later row replaces an earlier one. Any thread may read one that is no longer changed."""
+    """Holds rows by key in layers, where a newer row replaces an older one.
+
+    Any thread may read an instance that is no longer being changed.
+    """
 
     __slots__ = ("_keys", "_memory_bytes", "_older", "_recent", "spilled")
 
@@ -83,7 +88,8 @@ class LayeredFrame:
     def change(self, by: pl.DataFrame, merge: Callable[[Sequence[pl.DataFrame]], pl.DataFrame]) -> pl.DataFrame:
         """Merge rows into those with the same keys, and return the merged rows.
 
-        A polars call costs as much as a thousand rows, and usually the same few keys change repeatedly.
+        Usually the same few keys change repeatedly. That case skips polars calls, each of which costs as much as a
+        thousand rows.
         """
         recent = self._recent_rows(by)
         merged = merge([self._with_older(recent, by), by])
@@ -97,27 +103,28 @@ class LayeredFrame:
         return merged
 
     def get(self, by: pl.DataFrame) -> pl.DataFrame:
-        """The rows with the keys of `by`."""
+        """Return the rows with the keys in `by`."""
         return self._with_older(self._recent_rows(by), by)
 
     def _recent_rows(self, by: pl.DataFrame) -> pl.DataFrame:
         recent = self._recent
         return recent.join(by, on=self._keys, how="semi", nulls_equal=True) if recent.height else recent
 
-    def _with_older(self, found: pl.DataFrame, by: pl.DataFrame) -> pl.DataFrame:
-        if self._older and found.height < by.height:
+    def _with_older(self, rows: pl.DataFrame, by: pl.DataFrame) -> pl.DataFrame:
+        """Complete `rows` from the older layers and the disk, so that it covers all stored keys of `by`."""
+        if self._older and rows.height < by.height:
             hashes = np.unique(_hashes(by, self._keys).to_numpy())
-            frames = [found, *(each.having(by, hashes) for each in reversed(self._older))]
+            frames = [rows, *(layer.having(by, hashes) for layer in reversed(self._older))]
             frames = [frame for frame in frames if frame.height]
             if len(frames) > 1:
-                found = _concat(frames).unique(self._keys, keep="first", maintain_order=True)
+                rows = _concat(frames).unique(self._keys, keep="first", maintain_order=True)
             elif frames:
-                (found,) = frames
-        if self.spilled is not None and found.height < by.height:
-            missing = by.join(found, on=self._keys, how="anti", nulls_equal=True) if found.height else by
+                (rows,) = frames
+        if self.spilled is not None and rows.height < by.height:
+            missing = by.join(rows, on=self._keys, how="anti", nulls_equal=True) if rows.height else by
             if (stored := self.spilled.get(missing)) is not None:
-                found = _concat([found, stored]) if found.height else stored
-        return live_rows(found)
+                rows = _concat([rows, stored]) if rows.height else stored
+        return live_rows(rows)
 
     def put(self, rows: pl.DataFrame) -> None:
         """Add rows, or replace those with the same keys."""
@@ -125,7 +132,7 @@ class LayeredFrame:
         self._fold()
 
     def delete(self, keys: pl.DataFrame) -> None:
-        """`keys` has the key columns only, and no duplicates."""
+        """Delete rows. `keys` must have only the key columns, and no duplicates."""
         if self._older or self.spilled is not None:
             self.put(_concat([self._recent.clear(), keys.with_columns(pl.lit(True).alias(DELETED))]))
         else:
@@ -133,6 +140,7 @@ class LayeredFrame:
             self._memory_bytes = None
 
     def _fold(self) -> None:
+        """Turn the recent rows into a layer once there are enough, merging older layers of similar size into it."""
         self._memory_bytes = None
         if self._recent.height <= _MIN_LAYER_ROWS:
             return
@@ -145,14 +153,14 @@ class LayeredFrame:
         self._recent = live_rows(self._recent.clear())
 
     def in_memory(self) -> pl.DataFrame:
-        """The rows that are not on disk, with those that mark deletions."""
+        """Return the rows that are held in memory, including deletion markers."""
         return reduce(lambda newer, older: _replaced(older, newer, self._keys), self._frames())
 
     def all(self) -> pl.DataFrame:
         return live_rows(self.in_memory()) if self.spilled is None else pl.concat(self.slices())
 
     def slices(self, where: pl.Expr | None = None) -> Iterator[pl.DataFrame]:
-        """All rows, in at least one frame, without loading all that are on disk. `where` reads key columns only."""
+        """Yield all rows in one or more frames, reading the disk gradually. `where` may filter on key columns."""
         newer: list[pl.DataFrame] = []
         for frame in self._frames():
             rows = frame if where is None else frame.filter(where)
@@ -162,13 +170,17 @@ class LayeredFrame:
             yield self._unchanged(frame if where is None else frame.filter(where))
 
     def spilled_from(self, start: pl.DataFrame | None) -> Iterator[tuple[pl.DataFrame, pl.DataFrame]]:
-        """The slices on disk from a key on, in order: each as it is there, and without the rows that have changed."""
+        """Yield the rows on disk from a key on, in sorted slices.
+
+        Each slice is yielded as a pair: all its rows, and only the rows that have not changed in memory since.
+        """
         for frame in () if self.spilled is None else self.spilled.slices(start):
             yield frame, self._unchanged(frame)
 
     def _unchanged(self, spilled: pl.DataFrame) -> pl.DataFrame:
+        """Return the rows from disk that no row in memory replaces."""
         hashes = np.unique(_hashes(spilled, self._keys).to_numpy())
-        return self._without(spilled, [self._recent, *(each.having(spilled, hashes) for each in self._older)])
+        return self._without(spilled, [self._recent, *(layer.having(spilled, hashes) for layer in self._older)])
 
     def _without(self, rows: pl.DataFrame, newer: Sequence[pl.DataFrame]) -> pl.DataFrame:
         for frame in newer:
@@ -177,17 +189,17 @@ class LayeredFrame:
         return rows
 
     def _frames(self) -> list[pl.DataFrame]:
-        """The newest first."""
-        return [self._recent, *(each.rows for each in reversed(self._older))]
+        """Return the frames of all layers in memory, newest first."""
+        return [self._recent, *(layer.rows for layer in reversed(self._older))]
 
     def is_empty(self) -> bool:
         deleted = [frame[DELETED].count() if DELETED in frame.columns else 0 for frame in self._frames()]
-        if any(frame.height - own > sum(deleted) for frame, own in zip(self._frames(), deleted, strict=True)):
+        if any(frame.height - markers > sum(deleted) for frame, markers in zip(self._frames(), deleted, strict=True)):
             return False
         return not any(frame.height for frame in self.slices())
 
     def memory_rows(self) -> int:
-        """A row may count more than once."""
+        """Return the number of rows in memory. A key that is in several layers counts several times."""
         return sum(frame.height for frame in self._frames())
 
     def memory_bytes(self) -> int:
@@ -205,10 +217,10 @@ class LayeredFrame:
                 layer.index()
 
     def copy(self, *, spilled: bool = True) -> LayeredFrame:
-        """An independent copy, perhaps without the rows on disk. It is cheap because frames are immutable."""
-        found = LayeredFrame(self._recent, self._keys, self.spilled if spilled else None)
-        found._older = self._older
-        return found
+        """Return an independent copy, optionally without the rows on disk. The immutable frames are shared."""
+        clone = LayeredFrame(self._recent, self._keys, self.spilled if spilled else None)
+        clone._older = self._older
+        return clone
 
 
 def _concat(frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
@@ -216,10 +228,12 @@ def _concat(frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
 
 
 def live_rows(rows: pl.DataFrame) -> pl.DataFrame:
+    """Return the rows that are not deletion markers."""
     return rows.filter(rows[DELETED].is_null()).drop(DELETED) if DELETED in rows.columns else rows
 
 
 def _replaced(older: pl.DataFrame, newer: pl.DataFrame, keys: Sequence[str]) -> pl.DataFrame:
+    """Combine two frames, so that rows of `newer` replace rows of `older` with the same keys."""
     if not older.height or not newer.height:
         return older if older.height else newer
     return _concat([older.join(newer, on=keys, how="anti", nulls_equal=True), newer])

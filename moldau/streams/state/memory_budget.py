@@ -1,21 +1,7 @@
-"""When the stores exceed `moldau.state.memory.bytes`, the largest ones spill to RocksDB under `state.dir`.
+"""Enforces the memory budget that all stores of a process share, by spilling the largest ones to RocksDB.
 
-Results do not depend on the budget. The default holds about 3.5 million groups with a short key and two aggregates.
-Processing pauses while a store spills, for about 4 seconds per million keys.
-
-The budget covers the stores with their indexes and temporary copies, and reserves up to 128 MiB for one transaction and
-for RocksDB. Near the budget, a program commits after about 16,000 records, and its steps handle about 32,000 rows per
-commit. With a budget below 256 MiB, it also fetches less at a time.
-
-With a budget of at least 128 MB, each process needs about 300 MB more. Half of that is library code, which processes
-share. RocksDB also keeps about 2 bytes in memory for each spilled key.
-
-Implementation:
-
-The memory budget that all stores of a process share, and the directory into which they spill.
-
-Stores spill only between transactions and while they are restored. So the disk never holds uncommitted state. A
-part of the budget is reserved for the changes of one transaction and for RocksDB.
+Stores spill only between transactions and while they are restored, so the disk never holds uncommitted state. Part of
+the budget is reserved for the changes of one transaction and for RocksDB.
 """
 
 from __future__ import annotations
@@ -42,23 +28,26 @@ _TRANSACTION_BYTES = 128 << 20  # what the changes of a whole commit interval ma
 class Spillable(Protocol):
     @property
     def memory_bytes(self) -> int:
-        """What `spill` would free, estimated."""
+        """An estimate of the bytes that `spill` would free."""
 
     def committed(self) -> None:
-        """The transaction with its changes was committed. Must not use the disk."""
+        """Note that the store's changes were committed. This method must not use the disk."""
 
     def spill(self) -> None:
-        """Move its contents to disk, unless it has uncommitted changes."""
+        """Move the store's contents to disk, unless it has uncommitted changes."""
 
 
 class MemoryBudget:
-    """`directory`: the program's state directory; by default a temporary one. It is created by the first spill."""
+    """Tracks the memory use of stores, and spills them to disk when it exceeds the limit.
+
+    `directory` is the program's state directory, which the first spill creates. The default is the temporary directory.
+    """
 
     def __init__(self, limit_bytes: int = MEMORY_BYTES, directory: str = "") -> None:
         self.limit_bytes = limit_bytes
         self._room = limit_bytes - min(_RESERVED_BYTES, limit_bytes * 3 // 4)
         self._directory = directory
-        self._own = ""  # this budget's directory in it
+        self._own = ""  # this budget's subdirectory
         self._numbers = count()
         self._stores: dict[Spillable, None] = {}
         self._disks: dict[Spillable, DiskStore] = {}
@@ -74,7 +63,7 @@ class MemoryBudget:
         self._stores[store] = None
 
     def remove(self, store: Spillable) -> None:
-        """Its files are deleted by the next `enforce`, because this runs in rebalance callbacks."""
+        """Stop tracking a store. This runs in rebalance callbacks, so the next `enforce` deletes the files."""
         self._stores.pop(store, None)
 
     def committed(self) -> None:
@@ -82,24 +71,27 @@ class MemoryBudget:
             store.committed()
 
     def check(self) -> None:
-        """Raise an earlier disk error again: it may have been taken for the failure of a record."""
+        """Raise an earlier disk error again, in case it was mistaken for the failure of a record."""
         if self._failure is not None:
             raise self._failure
 
     def enforce(self) -> None:
-        """Spill the largest stores until the others fit. Raises SpillFailed, SpillCorrupt and MissingExtra."""
+        """Spill the largest stores until the rest fit into the budget.
+
+        This may raise SpillFailed, SpillCorrupt or MissingExtra.
+        """
         for gone in self._disks.keys() - self._stores.keys():
             self._disks.pop(gone).close()
         used = self.used_bytes
         self.is_tight = bool(self._disks) or used + _TRANSACTION_BYTES > self.limit_bytes
         if used > self._room:
-            for store in sorted(self._stores, key=lambda each: each.memory_bytes, reverse=True):
+            for store in sorted(self._stores, key=lambda store: store.memory_bytes, reverse=True):
                 store.spill()
                 if self.used_bytes <= self._room:
                     return
 
     def open_disk(self, store: Spillable, copied: str = "") -> DiskStore:
-        """The disk part of a store: empty, or a copy of the directory of a snapshot."""
+        """Create the on-disk database of a store. It starts empty, or from the snapshot directory `copied`."""
         if not self._own:
             try:
                 self._own, lock = state_dir.claim_spill_directory(self._directory or tempfile.gettempdir())
@@ -130,6 +122,7 @@ class MemoryBudget:
         self._own = ""
 
     def _failed(self, error: Exception) -> Exception:
+        """Convert a disk error into SpillCorrupt or SpillFailed, and remember it for `check`."""
         if str(error).startswith("Corruption"):
             if self._directory:  # snapshots share the corrupt file
                 state_dir.remove_snapshot_directories(self._directory)

@@ -1,4 +1,4 @@
-"""Reads the rows of several panes a page at a time, in an order of groups that a restart or a spill does not change."""
+"""Reads the rows of several panes in pages, sorted by group. Restarts and spills do not change the order."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from moldau.streams.state.layered_frame import LayeredFrame, live_rows
 from moldau.streams.state.spilled_rows import ORDER, group_order
 
 _PAGE_ROWS = 1 << 14
-_PAGE_PANES = 16  # with more panes, a page has more rows: fewer rows for each would not be worth a polars call
+_PAGE_PANES = 16  # beyond this many panes, pages grow, so that each pane's share stays worth a polars call
 
 
 def group_pages(
     panes: Sequence[LayeredFrame], aggregator: Aggregator, after: bytes = b""
 ) -> Iterator[tuple[pl.DataFrame, bytes]]:
-    """Yield pages, each with the `group_order` of its last group. A page has all rows of its groups, pane by pane.
+    """Yield the rows of the panes in pages, each with the sort key of its last group. No group is split.
 
     The iterator may be kept across commits and spills, as long as the panes get no new rows.
     """
@@ -36,7 +36,7 @@ def group_pages(
 
 
 class _Run:
-    """The next rows of frames that are sorted by ORDER."""
+    """A read buffer over a sequence of frames that are sorted by the ORDER column."""
 
     def __init__(self, frames: Iterator[pl.DataFrame], size: int) -> None:
         self._frames = frames
@@ -45,7 +45,7 @@ class _Run:
         self.is_read = False
 
     def fill(self) -> bool:
-        """Return whether any rows are left."""
+        """Read the next frame if the buffer is low, and return whether any rows are left."""
         if self._rows.height < self._size:
             if (more := next(self._frames, None)) is None:
                 self.is_read = True
@@ -64,6 +64,7 @@ class _Run:
 
 
 def _sorted_slices(rows: pl.DataFrame, aggregator: Aggregator, after: bytes, size: int) -> Iterator[pl.DataFrame]:
+    """Yield the rows whose groups sort after `after`, in sorted slices with the ORDER column."""
     if rows.height:
         order = pl.concat(pl.Series(ORDER, group_order(part, aggregator), pl.Binary) for part in rows.iter_slices())
         yield from rows.with_columns(order).filter(pl.col(ORDER) > after).sort(ORDER).iter_slices(size)

@@ -36,7 +36,11 @@ _Stored = bytes | None | _Absent
 
 
 class OrderedMap:
-    """For one thread, except for `committed_*` and `prepare_ranges`. `logged`: its owner calls `take_changes`."""
+    """An ordered map of bytes with transactional reads for queries.
+
+    Only `committed_get`, `committed_items` and `prepare_ranges` may be called from other threads. If `logged` is true,
+    the owner must call `take_changes` in each transaction.
+    """
 
     def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True) -> None:
         self.memory_bytes = 0
@@ -82,7 +86,7 @@ class OrderedMap:
             self._sorted.remove(key)
 
     def items(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[Entry]:
-        """The entries of a range. The iterator must not outlive the transaction."""
+        """Yield the entries with `start <= key < stop` in order. The iterator must not outlive the transaction."""
         if self._sorted is None:
             self._sorted = SortedKeys(key for key, value in self._values.items() if value is not None)
         read, get = self._sorted.last if reverse else self._sorted.first, self._values.get
@@ -105,28 +109,29 @@ class OrderedMap:
             most = min(4 * most, _LARGEST_READ)
 
     def _spilled(self, disk: DiskStore, start: bytes, stop: bytes, reverse: bool, most: int) -> dict[bytes, bytes]:
-        """The first entries on disk that are not hidden.
+        """Return the first `most` entries of a range on disk that no entry in memory overrides.
 
-        A time index is read from its start at each commit, and must not step over the same deleted entries each time.
+        Leading overridden entries are remembered and skipped next time, because time indexes are read from their start
+        at every commit.
         """
         begin = start if reverse else self._skips.get(start, start)
-        found: dict[bytes, bytes] = {}
+        entries: dict[bytes, bytes] = {}
         hidden = None
         for key, value in disk.seek(begin, stop, reverse) if begin < stop else ():
             if key not in self._values:
-                found[key] = value
-                if len(found) == most:
+                entries[key] = value
+                if len(entries) == most:
                     break
-            elif not found:
+            elif not entries:
                 hidden = key
         if hidden is not None and not reverse:
             if len(self._skips) >= _SKIPS_MAX:
                 self._skips.clear()
             self._skips[start] = hidden + b"\0"
-        return found
+        return entries
 
     def take_changes(self) -> list[tuple[bytes, bytes | None]]:
-        """What has changed since the last call."""
+        """Return the entries that changed since the last call, with None for deletions, and update `memory_bytes`."""
         with self.lock:
             self._publish()
             self._taken, self._before = self._before, {}
@@ -176,7 +181,7 @@ class OrderedMap:
             return None if self._disk is None else self._disk.get_many([key])[0]
 
     def committed_items(self, start: bytes, stop: bytes, reverse: bool, most: int) -> list[Entry]:
-        """Holds the lock for the entries that it returns, and for the deleted ones on disk between them."""
+        """Return the first `most` committed entries of a range. The lock is held while they are read."""
         while True:
             with self.lock:
                 if self._queried is not None:
@@ -185,16 +190,20 @@ class OrderedMap:
             self.prepare_ranges()
 
     def _committed_entries(self, keys: list[bytes], start: bytes, stop: bytes, reverse: bool, most: int) -> list[Entry]:
-        found = [(key, value) for key in keys if isinstance(value := self._committed(key), bytes)]
+        """Merge the committed entries for the in-memory `keys` with those on disk, and return the first `most`."""
+        entries = [(key, value) for key in keys if isinstance(value := self._committed(key), bytes)]
         if self._disk is None:
-            return found
+            return entries
         if keys and len(keys) == most:
             start, stop = (keys[-1], stop) if reverse else (start, keys[-1])
-        spilled = (each for each in self._disk.scan(start, stop, reverse) if self._committed(each[0]) is _ABSENT)
-        return sorted([*found, *islice(spilled, most)], reverse=reverse)[:most]
+        spilled = (entry for entry in self._disk.scan(start, stop, reverse) if self._committed(entry[0]) is _ABSENT)
+        return sorted([*entries, *islice(spilled, most)], reverse=reverse)[:most]
 
     def prepare_ranges(self) -> None:
-        """Build `_queried`, while commits continue. `_sorted` belongs to their thread and has uncommitted keys."""
+        """Build the sorted index of committed keys for range queries, without blocking commits while it sorts.
+
+        Queries cannot use `_sorted`, which belongs to the writing thread and includes uncommitted keys.
+        """
         if self._queried is not None:
             return
         query = object()
@@ -222,6 +231,7 @@ class OrderedMap:
             self._missed.clear()
 
     def _committed(self, key: bytes) -> _Stored:
+        """Return a key's in-memory value as of the last commit: bytes, None if deleted, or _ABSENT."""
         value = self._values.get(key, _ABSENT)  # first, because `put` changes it last
         return self._taken.get(key, self._before.get(key, value))
 
@@ -263,7 +273,7 @@ class OrderedMap:
             self._clear()
 
     def contents(self) -> tuple[dict[bytes, bytes | None], DiskStore | None]:
-        """A copy of the committed entries in memory, and the disk store under them."""
+        """Return a copy of the committed entries in memory, and the disk store if there is one."""
         if self._disk is not None:
             self.spill()  # a copy would stay in memory while the next entries fill the budget
         values = self._values.copy()
@@ -294,4 +304,4 @@ class OrderedMap:
 def _update(index: SortedKeys, changes: Iterable[_KeyChange]) -> None:
     for key, is_added in changes:
         (index.add if is_added else index.remove)(key)
-    index.first(b"", b"", 1)  # sorts the added keys in, so that no query has to do it for many commits
+    index.first(b"", b"", 1)  # sorts the new keys now, so that they do not pile up for a query

@@ -5,11 +5,11 @@
     "w" + time + key    the same for wall-clock timers
     "x" + time + key    the same for the expiry of its state
 
-An index entry stays while timers only move to later times, which is what most records do. It is corrected when its
-time has come. Each key is decoded and encoded once between two calls of `save`.
+Most records only move timers to later times. An index entry is therefore left in place, and corrected when its time has
+come. Each key is decoded and encoded once between two calls of `save`.
 
-A stored value is lost if it is missing after its state is decoded and encoded again. That needs no record of the
-earlier classes. A migrated state is only stored when its key is next used.
+A field counts as "lost" if it disappears when its state is decoded with the current type and encoded again. This test
+needs no record of earlier classes. A migrated state is stored only when its key is next used.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _PATCHED = b"\xc1"  # no msgpack value starts with it
 
 
 class KeyState(msgspec.Struct, Generic[S], array_like=True, gc=False):
-    """Nothing in it refers back to it, so the garbage collector need not track it."""
+    """The user's state and the timers of one key. It is never part of a cycle, so GC tracking is disabled."""
 
     state: S | None = None
     timers: dict[str, tuple[int, int]] = {}  # the stream time at which it fires, and the time that was asked for
@@ -63,13 +63,14 @@ _decode_plain = msgspec.msgpack.Decoder(KeyState[Any]).decode
 
 
 class InvalidState(Exception):
-    """A function has left a state that cannot be stored, or not be read again."""
+    """A processor's state cannot be stored or cannot be read back."""
 
 
 class ProcessorStates:
-    """`kind`: the type of the user's state. `loaded` has the keys in use. Methods raise StateMismatch.
+    """Loads, migrates and saves the state and timers of a processor's keys.
 
-    `value_types`: those of the processor's records, which its state may hold too.
+    `kind` is the type of the user's state. `value_types` are the types of the processor's records, which the state may
+    contain. `loaded` holds the keys in use. Reading a state of another type raises StateMismatch.
     """
 
     def __init__(
@@ -87,7 +88,7 @@ class ProcessorStates:
         self._types = ExactTypes(name, [kind, *value_types])
         self._plain_types = ExactTypes(name, [kind, *value_types], is_for_migration=True)
         self._migrations = migrate or {}
-        # A search for these bytes spares most states the comparison.
+        # A state that contains none of these field names skips the costly migration check.
         self._migrated_names = [re.split(r"[.*?\]]", path)[-1].encode() for path in self._migrations]
         self._encode = msgspec.msgpack.Encoder(enc_hook=_write_custom).encode
         kind = decodable(kind)
@@ -95,24 +96,24 @@ class ProcessorStates:
         self.loaded: dict[bytes, KeyState[Any]] = {}
         self._stored: dict[bytes, tuple[bytes | None, int, int, int]] = {}
         self._accepted: dict[bytes, bytes] = {}
-        for _, data in islice(store.range(_STATE, _AFTER_STATES), 1):  # most changes of the type show at the start
+        for _, data in islice(store.range(_STATE, _AFTER_STATES), 1):  # detect most type changes at startup
             self.decoded(data)
 
     def get(self, key: bytes) -> Any:
-        """The stored state of a key, or None."""
+        """Return the stored state of a key, or None."""
         data = self._store.get(_STATE + key)
         return None if data is None else self.decoded(data).state
 
     def items(self, start: bytes, stop: bytes | None) -> Iterator[tuple[bytes, Any]]:
-        """The stored states of the keys with `start <= key < stop`."""
+        """Yield the keys with `start <= key < stop` and their stored states."""
         entries = self._store.range(_STATE + start, _AFTER_STATES if stop is None else _STATE + stop)
         return ((key[1:], state) for key, data in entries if (state := self.decoded(data).state) is not None)
 
     def reading(self, store: KeyedStore) -> ProcessorStates:
-        """A copy for `get` and `items` from another store."""
-        found = copy(self)
-        found._store = store
-        return found
+        """Return a copy whose `get` and `items` read from another store."""
+        clone = copy(self)
+        clone._store = store
+        return clone
 
     def load(self, keys: Iterable[bytes]) -> None:
         new = [key for key in dict.fromkeys(keys) if key not in self.loaded]
@@ -121,27 +122,27 @@ class ProcessorStates:
             self._stored[key] = data, entry.timers_at, entry.wall_timers_at, entry.expires_at
 
     def first(self, index: bytes) -> int:
-        """The first time in an index, or NEVER."""
+        """Return the earliest time in a timer or expiry index, or NEVER."""
         return next((key_time(key[1:]) for key, _ in self._store.range(index, index + time_key(NEVER))), NEVER)
 
     def due(self, index: bytes, time: int, most: int) -> list[tuple[int, bytes]]:
-        """The first entries of an index up to `time`, as (time, key). Their keys are loaded."""
+        """Return up to `most` (time, key) entries of an index that are due by `time`, and load their keys."""
         entries = islice(self._store.range(index, index + time_key(time + 1)), most)
-        found = [(key_time(each[1:]), each[9:]) for each, _ in entries]
-        self.load(key for _, key in found)
-        return found
+        due = [(key_time(entry[1:]), entry[9:]) for entry, _ in entries]
+        self.load(key for _, key in due)
+        return due
 
     def accept(self, key: bytes) -> None:
-        """Make the present state of a loaded key the one that `accepted_state` returns. Raises InvalidState."""
+        """Remember a key's current state as the point to roll back to. Raise InvalidState if it cannot be stored."""
         self._accepted[key] = self._checked(self.loaded[key])
 
     def accepted_state(self, key: bytes) -> Any:
-        """A copy of a loaded key's state as it was last accepted or stored."""
+        """Return a copy of a loaded key's state as of the last `accept`, or else as it is stored."""
         data = self._accepted.get(key) or self._stored[key][0]
         return None if data is None else self.decoded(data).state
 
     def _checked(self, entry: KeyState[Any]) -> bytes:
-        """The entry, encoded. Raises InvalidState."""
+        """Encode an entry, and check that it can be read back. Raise InvalidState if it cannot."""
         try:
             data = self._encode(entry)
             if entry.state is not None and type(entry.state) is not self._scalar:
@@ -153,7 +154,7 @@ class ProcessorStates:
         return data
 
     def decoded(self, data: bytes) -> KeyState[Any]:
-        """Decode a stored entry, and migrate it if it has a lost field."""
+        """Decode a stored entry, applying migrations if it has a field that the type no longer has."""
         try:
             if self._migrations and any(name in data for name in self._migrated_names):
                 return self._migrated(data)[0]
@@ -179,7 +180,7 @@ class ProcessorStates:
         return paths
 
     def _migrated(self, data: bytes) -> tuple[KeyState[Any], _Paths]:
-        """Return an entry after the migrations that it needs, and the stored values that it then lacks."""
+        """Decode an entry and apply the migrations that it needs. Also return the field paths that are still lost."""
         read = partial(_patched, data, self._decode, self._types)
         with suppress(Exception):  # a migration may repair it
             if self._encode(entry := read()) == _split(data)[0]:
@@ -202,10 +203,11 @@ class ProcessorStates:
         return replace(plain, state=msgspec.convert(plain.state, decodable(self._kind), dec_hook=_read_custom))
 
     def _paths(self, entry: KeyState[Any]) -> _Paths:
+        """Count the field paths that occur in the encoded form of an entry's state."""
         return Counter(_walk(msgspec.msgpack.decode(self._encode(entry.state)), ()))
 
     def save(self) -> list[tuple[bytes, InvalidState]]:
-        """Store and unload the loaded keys. Returns those that keep their earlier state, and why."""
+        """Store and unload all loaded keys. Return the keys that could not be stored, each with its error."""
         invalid = []
         for key, entry in self.loaded.items():
             try:
@@ -218,6 +220,7 @@ class ProcessorStates:
         return invalid
 
     def _save(self, key: bytes, entry: KeyState[Any]) -> None:
+        """Write one key's entry if it has changed, and update the timer and expiry indexes."""
         if not entry.timers:
             entry.timers_at = NEVER
         wall_timers = entry.wall_timers
@@ -249,6 +252,7 @@ def _split(data: bytes) -> Sequence[Any]:
 
 
 def _patched(data: bytes, decode: Callable[[bytes], KeyState[Any]], types: ExactTypes) -> KeyState[Any]:
+    """Decode a stored entry, and apply its type patch if it has one."""
     data, patch = _split(data)
     entry = decode(data)
     if patch is not None:
@@ -257,7 +261,10 @@ def _patched(data: bytes, decode: Callable[[bytes], KeyState[Any]], types: Exact
 
 
 def _walk(value: Any, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], bool]]:
-    """Yield the keys of `_Paths`. The items of a list share one path, because a set has no fixed order."""
+    """Yield the path of each nested value, and whether that value is None.
+
+    All items of a list share the path "*", because the list may be a set, which has no fixed order.
+    """
     items = value.items() if isinstance(value, dict) else zip(repeat("*"), value if isinstance(value, list) else ())
     for name, item in items:
         yield (inner := (*path, str(name))), item is None

@@ -1,27 +1,15 @@
-"""A lookup gives a record the table's row as of the record's time, so a replay gives the same results.
+"""Stores the rows of a joined table with their earlier versions, so that they can be looked up as of a time.
 
-If the key has no row that old, its oldest known row counts. A tombstone deletes the row from its timestamp on.
-Tombstones, and rows whose `timestamp=` cannot be read, use the record timestamp. Of two rows, the one with the later
-time is the newer. Between the newest row and a tombstone, their order in the topic decides. Stored rows without a time
-count as older than all others.
-
-Beyond `history_rows`, the oldest replaced rows are deleted, with a warning if the stream may still need them. Within
-that limit, deleted keys are remembered for longer than `history`.
-
-Implementation:
-
-The rows of a joined table with their earlier versions, in a `KeyedStore`.
-
-    "l" + key                       its latest version: time + flag + value
+    "l" + key                       the key's latest version: time + flag + value
     "h" + key prefix + time         an earlier version: when it was replaced + flag + value
     "x" + replaced + time + key     empty; the order in which versions are pruned
     "n"                             the number of "x" entries, as of the last `prune`
-    "d" + time + key                empty; a deletion that outlives the history, instead of its "x" entry
+    "d" + time + key                empty; replaces the "x" entry of a deletion that outlives the history
     "e"                             the number of "d" entries, as of the last `prune`
     "p"                             the latest time at which a pruned version was replaced
 
-The flag is 1, or 0 for a deletion, which has no value. A deletion that is the latest version counts as replaced at its
-own time. Times are as `time_key` writes them.
+The flag is 1 for a row, and 0 for a deletion, which has no value. A deletion that is the latest version counts as
+replaced at its own time. Times are encoded with `time_key`.
 """
 
 from __future__ import annotations
@@ -39,9 +27,10 @@ _DELETED, _PRESENT = b"\0", b"\1"
 
 
 class RowHistory:
-    """`prefix` precedes its keys in the store. `is_backdated`: a key's oldest row also counts before its time.
+    """The versions of each key's row over time, stored under `prefix`.
 
-    Then a deleted key is remembered for as long as there is room, so that its next row is not taken for its first.
+    With `is_backdated`, a key's oldest row is also valid before its own time. Deleted keys are then remembered for as
+    long as there is room, so that a re-created row is not mistaken for the key's first.
     """
 
     def __init__(self, store: KeyedStore, prefix: bytes = b"", *, is_backdated: bool = True) -> None:
@@ -71,9 +60,9 @@ class RowHistory:
         self._put_latest(key, at, data)
 
     def put_in_log_order(self, key: bytes, time: int, value: bytes | None) -> None:
-        """`put`, where rows have their time from a field and deletions from their record.
+        """Add a version for a table whose rows take their time from a field, while deletions use the record's.
 
-        Those clocks cannot be compared, so the order of the calls decides between a deletion and the newest row.
+        The two times cannot be compared, so the order of the calls decides between a deletion and the newest row.
         """
         latest = self._store.get(self._latest + key)
         if latest is not None and key_time(latest) > time:
@@ -87,13 +76,16 @@ class RowHistory:
         self.put(key, time, value)
 
     def put_as_newest(self, key: bytes, time: int, value: bytes | None) -> None:
-        """`put`, for change events, whose order is certain. An earlier one may have only the time of its sending."""
+        """Add a version as the key's newest, and remove any versions with a later time.
+
+        This suits change events: their order is certain, but an earlier event may carry only the time when it was sent.
+        """
         while (latest := self.latest_time(key)) is not None and latest > time:
             self.forget(key, latest)
         self.put(key, time, value)
 
     def versions_from(self, key: bytes, time: int) -> list[Version]:
-        """The version that holds at `time`, if there is one, and all later ones."""
+        """Return the version that is valid at `time`, if any, and all later versions."""
         latest = self._store.get(self._latest + key)
         if latest is None:
             return []
@@ -107,7 +99,7 @@ class RowHistory:
         return versions[::-1]
 
     def versions(self, key: bytes) -> Iterator[Version]:
-        """All versions, the oldest first."""
+        """Yield all versions of a key, oldest first."""
         if (latest := self._store.get(self._latest + key)) is not None:
             prefix = self._earlier + key_prefix(key)
             for entry, version in self._store.range(prefix, prefix + _AFTER_TIMES):
@@ -119,7 +111,7 @@ class RowHistory:
         return (entry[len(self._latest) :] for entry, _ in self._store.range(start, prefix_end(start)))
 
     def clear(self, most: int) -> bool:
-        """Delete up to `most` entries of the store. Returns whether none is left."""
+        """Delete up to `most` store entries of the history. Return whether it is now empty."""
         kinds = (self._latest, self._earlier, self._order, self._count, self._pruned)
         entries = list(
             islice((entry for kind in kinds for entry, _ in self._store.range(kind, prefix_end(kind))), most)
@@ -142,25 +134,25 @@ class RowHistory:
         if latest[8:] == _DELETED:
             self._unlist(key, at, at)
         prefix = self._earlier + key_prefix(key)
-        for found, version in islice(self._store.range(prefix, prefix + _AFTER_TIMES, reverse=True), 1):
-            self._forget_earlier(key, found[-8:])
-            self._put_latest(key, found[-8:], version[8:])
+        for entry, version in islice(self._store.range(prefix, prefix + _AFTER_TIMES, reverse=True), 1):
+            self._forget_earlier(key, entry[-8:])
+            self._put_latest(key, entry[-8:], version[8:])
 
     def get_many(self, keys: Sequence[bytes | None], times: Sequence[int]) -> Iterator[bytes | None]:
-        """The value of each key as of its time. The oldest known version stands for those that were pruned."""
+        """Yield the value of each key as of its time. The oldest known version stands in for pruned versions."""
         distinct = [key for key in set(keys) if key is not None]
         stored = self._store.get_many([self._latest + key for key in distinct])
         latest: dict[bytes | None, tuple[int, bytes | None]] = {
-            key: (key_time(each), _value(each)) for key, each in zip(distinct, stored, strict=True) if each
+            key: (key_time(data), _value(data)) for key, data in zip(distinct, stored, strict=True) if data
         }
         for key, time in zip(keys, times, strict=True):
             since, value = latest.get(key, (time, None))
             yield value if since <= time else self._get_earlier(key or b"", time)
 
     def prune(self, before: int, kept: int, most: int) -> list[tuple[bytes, int, int]]:
-        """Remove up to `most` versions: those replaced before a time, and the oldest of more than `kept`.
+        """Remove up to `most` versions that were replaced before a time, or that exceed the limit `kept`.
 
-        Returns the key and the time of each, and when it was replaced.
+        Return the key, time and replacement time of each removed version.
         """
         pruned, pruned_until = (
             self._prune_deletions(min(most, self.prunable + self._deletions - kept)),
@@ -171,7 +163,8 @@ class RowHistory:
             replaced, time, key = key_time(entry), key_time(entry[8:]), entry[16:]
             if replaced >= before and self.prunable <= kept:
                 break
-            # If a deletion went alone, an earlier version that is listed after it would become the row again.
+            # Remove a deletion together with the key's earlier versions, or one of them would become the current row
+            # again.
             versions = [at for at, _ in self.versions(key)] if replaced == time else [time]
             if replaced == time and self._is_backdated and self.prunable <= kept:
                 at = time_key(versions.pop())
@@ -191,6 +184,7 @@ class RowHistory:
         return pruned
 
     def _prune_deletions(self, most: int) -> list[tuple[bytes, int, int]]:
+        """Forget up to `most` deleted keys that were remembered beyond the history, oldest first."""
         if most <= 0:
             return []
         pruned = []
@@ -202,6 +196,7 @@ class RowHistory:
         return pruned
 
     def _get_earlier(self, key: bytes, time: int) -> bytes | None:
+        """Return a key's value at a time before its latest version."""
         prefix = self._earlier + key_prefix(key)
         after = prefix + time_key(time + 1)
         for _, version in self._store.range(prefix, after, reverse=True):
@@ -227,10 +222,12 @@ class RowHistory:
             self._unlist(key, at, version[:8])
 
     def _list(self, key: bytes, at: bytes, replaced: bytes) -> None:
+        """Add a version to the pruning index."""
         self._store.put(self._order + replaced + at + key, b"")
         self.prunable += 1
 
     def _unlist(self, key: bytes, at: bytes, replaced: bytes) -> None:
+        """Remove a version from the pruning index, or from the index of remembered deletions."""
         if at == replaced and self._deletions and self._store.get(self._deleted + at + key) is not None:
             self._store.delete(self._deleted + at + key)
             self._deletions -= 1

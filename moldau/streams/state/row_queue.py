@@ -27,7 +27,10 @@ PEEK_BYTES = 32 << 20
 
 
 class QueuePosition(msgspec.Struct, array_like=True):
-    """A row's *order time* is the highest stream time up to it. Rows are numbered from 0."""
+    """The stored head and tail of a queue. Rows are numbered from 0.
+
+    A row's "order time" is the highest stream time of all rows up to and including it.
+    """
 
     first_time: int = 0  # the order time of the first row
     last_time: int = 0
@@ -40,7 +43,10 @@ class QueuePosition(msgspec.Struct, array_like=True):
 
 
 class RowQueue:
-    """Each appended frame must fit into a changelog record. All names in a store must have the same length."""
+    """A stored first-in, first-out queue of rows.
+
+    Each appended frame must fit into a changelog record. All queue names in a store must have the same length.
+    """
 
     def __init__(self, store: KeyedStore, name: bytes) -> None:
         self._store = store
@@ -52,7 +58,7 @@ class RowQueue:
 
     @staticmethod
     def names(store: KeyedStore) -> list[bytes]:
-        """The queues that have rows."""
+        """Return the names of the store's non-empty queues."""
         return [key[1:] for key, _ in store.range(_POSITION, b"R")]
 
     def __len__(self) -> int:
@@ -68,11 +74,11 @@ class RowQueue:
 
     @property
     def earliest(self) -> int:
-        """No row has an earlier stream time."""
+        """A lower bound for the stream times of the queued rows."""
         return min([self._at.first_time, *(time for _, time in self._at.dips)])
 
     def limited(self, progress: TimeProgress) -> TimeProgress:
-        """The progress of the output, given that of the input."""
+        """Return the time progress capped at the earliest queued row."""
         if not len(self):
             return progress
         return TimeProgress(min(progress.shown, self.earliest), min(progress.closing, self.earliest))
@@ -91,7 +97,7 @@ class RowQueue:
         self._new.append(frame)
 
     def peek(self, rows: int, size: int = PEEK_BYTES) -> pl.DataFrame:
-        """Up to `rows` of the first rows, from chunks of about `size` bytes in all. The queue must not be empty."""
+        """Return up to `rows` leading rows, reading about `size` bytes at most. The queue must not be empty."""
         frames = []
         stored = map(self._chunk, range(self._at.end_chunk - self._at.first_chunk))
         for frame in chain(stored, self._new):
@@ -125,7 +131,7 @@ class RowQueue:
             at.first_time = max(at.first_time, self.peek(1)[STREAM_TIME][0])
 
     def save(self) -> None:
-        """Put what has changed into the store."""
+        """Write the new chunks and the queue's position to the store."""
         at = self._at
         while self._new:
             self._store.put(self._key(at.end_chunk), frame_to_bytes(self._new.popleft()))
@@ -136,7 +142,7 @@ class RowQueue:
             self._store.put_or_delete(_POSITION + self._name, position)
 
     def _chunk(self, index: int) -> pl.DataFrame:
-        """The unconsumed rows of a stored chunk. `index` is at most one after the loaded ones."""
+        """Return the unconsumed rows of a stored chunk, loading it if needed. Chunks must be requested in order."""
         if index == len(self._loaded):
             data = self._store.get(self._key(self._at.first_chunk + index))
             assert data is not None

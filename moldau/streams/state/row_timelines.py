@@ -1,7 +1,7 @@
-"""The value of each row over time, assembled from changes that arrive in any order of time.
+"""Stores the value of each row over time, from changes that may arrive out of time order.
 
-A version in the `RowHistory` is a msgpack map from owner to value. An owner is whatever sends its changes of a row in
-order. A row has two for a moment if it moves between senders.
+A version in the `RowHistory` is a msgpack map from owner to value. An "owner" is a sender whose changes of a row arrive
+in order. A row briefly has two owners when it moves between senders.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _decode = msgspec.msgpack.Decoder(dict[bytes, bytes]).decode
 
 
 class Span(NamedTuple):
-    """A row's value from `start` until before `end`. None stands for no row."""
+    """A row's value during the time span `[start, end)`. None means that there is no row."""
 
     start: int
     end: int
@@ -41,7 +41,10 @@ class SpanChange(NamedTuple):
 
 
 class RowTimelines:
-    """Uses the store's keys that start with "v". Of the values of several owners, the greatest counts."""
+    """Stores each row's value over time, under keys that start with "v".
+
+    If several senders have given a row a value for the same time, the greatest value wins.
+    """
 
     def __init__(self, store: KeyedStore, *, is_backdated: bool = False) -> None:
         self.history = RowHistory(store, _PREFIX, is_backdated=is_backdated)
@@ -65,7 +68,7 @@ class RowTimelines:
         return differences(_values(old), _values(new))
 
     def versions_from(self, key: bytes, time: int) -> list[Version]:
-        """The version that holds at `time`, and the later ones. The oldest also stands for those that were pruned."""
+        """Return the version valid at `time` and all later ones. The oldest version stands in for pruned ones."""
         versions = _values(self.history.versions_from(key, time))
         if versions and time < versions[0][0] <= self.history.pruned_until:
             versions[0] = time, versions[0][1]
@@ -76,7 +79,7 @@ class RowTimelines:
 
 
 def spans_between(versions: Sequence[Version], start: int, end: int) -> Iterator[tuple[int, int, bytes | None]]:
-    """Split a period at each version."""
+    """Split `[start, end)` wherever a version begins, and yield the start, end and value of each part."""
     index = bisect_right(versions, start, key=_time)
     while start < end:
         stop = min(end, versions[index][0]) if index < len(versions) else end
@@ -85,7 +88,7 @@ def spans_between(versions: Sequence[Version], start: int, end: int) -> Iterator
 
 
 def differences(old: Sequence[Version], new: Sequence[Version]) -> list[SpanChange]:
-    """The periods in which two histories of a row differ."""
+    """Return the time spans in which two histories of a row differ."""
     return [
         SpanChange(start, end, old_value, new_value)
         for old_start, old_end, old_value in spans_between(old, BEGINNING, FOREVER)
@@ -95,6 +98,7 @@ def differences(old: Sequence[Version], new: Sequence[Version]) -> list[SpanChan
 
 
 def _assign(versions: list[Version], span: Span) -> None:
+    """Apply a span to a list of versions in place, omitting versions that equal their predecessor."""
     first, after = bisect_left(versions, span.start, key=_time), bisect_right(versions, span.end, key=_time)
     changed = [(start, _with_value(owners, span)) for start, _, owners in spans_between(versions, span.start, span.end)]
     if span.end < FOREVER:
@@ -104,6 +108,7 @@ def _assign(versions: list[Version], span: Span) -> None:
 
 
 def _with_value(owners: bytes | None, span: Span) -> bytes | None:
+    """Set or remove the span's value in an encoded map from owner to value. Return None if it becomes empty."""
     values = {} if owners is None else _decode(owners)
     if span.value is None:
         values.pop(span.owner, None)
@@ -113,6 +118,7 @@ def _with_value(owners: bytes | None, span: Span) -> bytes | None:
 
 
 def _value(owners: bytes | None) -> bytes | None:
+    """Return the greatest value of an encoded map from owner to value, or None for no map."""
     return None if owners is None else max(_decode(owners).values())
 
 

@@ -1,19 +1,6 @@
-"""A record fails if it would make a stored value too large.
+"""Checks that a stored value fits into a changelog record.
 
-- `count_distinct`, `quantile` and `collect` store an entry for each value, so a commit writes only the new ones. A
-  short session has one entry, and sliding windows have one for each timestamp.
-- `min`, `max`, `first`, `last`, `top` and `bottom` store their result, with at most 512 KiB for each group. With
-  updated input, they also store an entry for each row that can still be retracted.
-- The other functions store one value for each group. That of an accumulator has at most 512 KiB.
-
-An entry, or a value of `reduce`, may have 1,000 bytes less than the program's `message.max.bytes`, which is 1,000,000
-by default. If you raise that setting, also raise `max.message.bytes` of the internal topics. The program stops if the
-broker rejects state that is within these limits. A list must also fit into one output record, unless it is exploded.
-Do not lower either setting: joins and other steps write internal records of 512 KiB regardless of them.
-
-Implementation:
-
-The size limit of a stored value. It is checked while its record can still fail alone, before the commit.
+The check runs before the commit, so that only the input record that caused the large value fails.
 """
 
 from __future__ import annotations
@@ -27,18 +14,18 @@ _RESERVED_BYTES = 1000  # for the rest of the changelog record
 
 @dataclass(frozen=True, slots=True)
 class SizeLimit:
-    """`message_bytes`: the largest record that the program's producer sends."""
+    """The size limit for stored values. `message_bytes` is the largest record that the producer sends."""
 
     message_bytes: int = 1_000_000
 
     @classmethod
     def from_settings(cls, settings: Mapping[str, object]) -> SizeLimit:
-        """An invalid value is left for the producer to report."""
+        """Read the limit from `message.max.bytes`. An invalid value gives the default; the producer reports it."""
         text = str(settings.get(_SETTING, "")).strip()
         return cls(int(text)) if text.isdecimal() else cls()
 
     def check(self, size: int, table: str) -> None:
-        """Raises OverflowError."""
+        """Raise OverflowError if a value of `size` bytes does not fit into a changelog record."""
         limit = self.message_bytes - min(_RESERVED_BYTES, self.message_bytes // 10)
         if size > limit:
             raise OverflowError(

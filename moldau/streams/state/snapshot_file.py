@@ -38,9 +38,11 @@ _BLOCK_BYTES = 8 << 20  # approximate; bounds the memory that writing needs
 
 
 class SnapshotFileHeader(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`offset`: where to resume reading the changelog. `times`: the changelog's "times" value, or empty.
+    """Describes the state in a snapshot file.
 
-    `last_record`: the fingerprint of the record before `offset`; empty if it was removed, and in earlier releases.
+    `offset` is where to resume reading the changelog. `times` is the changelog's "times" value, or empty. `last_record`
+    is the fingerprint of the record before `offset`. It is empty if that record was removed, or if an older release
+    wrote the file.
     """
 
     topic: str
@@ -55,7 +57,7 @@ class SnapshotFileHeader(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class PendingSnapshot(NamedTuple):
-    """State to save. `frames` returns the rows and may be called on another thread. They override `disk`."""
+    """State that is about to be saved. `frames` may be called on another thread; its rows override `disk`."""
 
     offset: int
     shape: str
@@ -65,7 +67,10 @@ class PendingSnapshot(NamedTuple):
 
 
 class LoadedSnapshot(NamedTuple):
-    """A usable snapshot. `frames` may be read from its file at each iteration. `spilled`: its directory, if any."""
+    """A snapshot that can be restored.
+
+    `frames` may read the file again at each iteration. `spilled` is the directory with the spilled state, if any.
+    """
 
     offset: int
     times: bytes
@@ -103,7 +108,10 @@ def save(files: Files, path: str, header: SnapshotFileHeader, frames: Iterable[p
 
 
 def load(files: Files, path: str) -> tuple[SnapshotFileHeader, Iterator[pl.DataFrame]]:
-    """The header and a lazy iterator of the rows. The call and the iterator raise CorruptStateSnapshot and OSError."""
+    """Return a snapshot's header and a lazy iterator over its rows.
+
+    Both this call and the iterator may raise CorruptStateSnapshot or OSError.
+    """
     blocks = _blocks(files, path)
     try:
         header = _header.decode(next(blocks))
@@ -113,7 +121,7 @@ def load(files: Files, path: str) -> tuple[SnapshotFileHeader, Iterator[pl.DataF
 
 
 def verify(files: Files, path: str) -> None:
-    """Check all checksums. Raises CorruptStateSnapshot and OSError."""
+    """Check all checksums of a snapshot. Raise CorruptStateSnapshot if it is damaged, or OSError."""
     for _ in _blocks(files, path):
         pass
 
@@ -142,6 +150,7 @@ def _write_block(files: Files, handle: int, data: Buffer, position: int) -> int:
 
 
 def _blocks(files: Files, path: str) -> Iterator[bytes]:
+    """Yield the data blocks of a snapshot file. Raise CorruptStateSnapshot if one is damaged or truncated."""
     with reading(files, path) as handle:
         if files.pread(handle, len(_MAGIC), 0) not in (_MAGIC, _SPILLED_MAGIC):
             raise CorruptStateSnapshot("its magic bytes are wrong")

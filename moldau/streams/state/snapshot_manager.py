@@ -1,20 +1,8 @@
-"""Snapshots are taken every `moldau.snapshot.interval.ms` and at a clean stop.
+"""Decides when to take snapshots of local state, and which snapshots a restart may use.
 
-The snapshot of a spilled store consists of hard links, so no files are copied. Everything under `state.dir` may be
-deleted while the program is stopped. The next process deletes the files of a killed one.
-
-- A process warns and reads the whole changelog if a snapshot is corrupt, is too old, belongs to another program or
-  topic, or may include records that were lost when the cluster was restored from a backup.
-- If a spilled file is corrupt, the process warns, and restores the spilled stores without their snapshots.
-- If the disk is full during a snapshot, the process warns and continues.
-- If the disk is full during a spill, the program stops and names the directory. No committed state is lost.
-
-Implementation:
-
-Decides when to take snapshots, and which ones a restart may use.
-
-The processing loop only copies a few references; a thread writes the files. A snapshot failure is logged and costs only
-time, because the changelog has all state.
+The processing loop only copies a few references, and a thread writes the files. The snapshot of a spilled store
+consists of hard links. A failed or unusable snapshot is logged and costs only time, because the changelog has all
+state.
 """
 
 from __future__ import annotations
@@ -57,12 +45,12 @@ logger = logging.getLogger("moldau.streams")
 
 # Unchanged state is saved again after this time, because old snapshots are not used.
 _REFRESH_MS = 3_600_000
-# Writing takes at most one part in this many of the time.
+# The time between snapshots is at least this many times the duration of writing them.
 _MIN_PAUSE_FACTOR = 10
 _LAST_WRITE_S = 10.0
 
 Partition = tuple[str, int]
-# Reads the fingerprints of the records at these offsets, except those that are removed.
+# Reads the fingerprints of the records at the given offsets. Removed records are omitted.
 FingerprintReader = Callable[[Mapping[Partition, int]], Mapping[Partition, str]]
 
 
@@ -71,10 +59,10 @@ class Stateful(Protocol):
 
     @property
     def offset(self) -> int:
-        """The state includes at least the changelog's records before this offset."""
+        """The changelog offset before which all records are included in the state."""
 
     def snapshot(self) -> PendingSnapshot:
-        """As of the last commit."""
+        """Return a snapshot of the state as of the last commit."""
 
 
 class ChangelogExtent(NamedTuple):
@@ -86,9 +74,9 @@ class ChangelogExtent(NamedTuple):
 
 
 class StateSnapshotManager:
-    """Not thread-safe. With `interval_ms` 0, snapshots are neither taken nor used.
+    """Takes periodic snapshots of state, and finds usable ones at a restart. It is not thread-safe.
 
-    `fingerprints` is called on the thread that writes snapshots.
+    An `interval_ms` of 0 disables snapshots. `fingerprints` is called on the thread that writes them.
     """
 
     def __init__(
@@ -115,9 +103,9 @@ class StateSnapshotManager:
     def find(
         self, place: Partition, extent: ChangelogExtent, shape: str, fingerprints: FingerprintReader
     ) -> LoadedSnapshot | None:
-        """A usable snapshot, or None. `shape`: the state schema that the program needs.
+        """Return the snapshot of a changelog partition, or None if it is missing or unusable.
 
-        Raises what `fingerprints` raises.
+        `shape` is the state schema that the program needs. Errors of `fingerprints` are passed on.
         """
         self._topic_ids[place] = extent.topic_id
         self._saved.pop(place, None)
@@ -143,7 +131,10 @@ class StateSnapshotManager:
         return None
 
     def take(self, states: Callable[[], Mapping[Partition, Stateful]], *, last: bool = False) -> None:
-        """Save changed state if a snapshot is due. Call it right after a commit. `last`: save now, and wait."""
+        """Start saving the changed states if a snapshot is due. Call this directly after a commit.
+
+        With `last`, save at once and wait a limited time for the writing to finish.
+        """
         now_ms = self._now_ms()
         if not self._interval_ms or (now_ms < self._due_ms and not last):
             return
@@ -169,7 +160,10 @@ class StateSnapshotManager:
             self._writing.join(_LAST_WRITE_S)
 
     def _link(self, place: Partition, taken: PendingSnapshot) -> str | None:
-        """Link the spilled part now, before it changes. Returns the name of its directory, or None on failure."""
+        """Hard-link a snapshot's spilled state into a new directory, before that state changes.
+
+        Return the directory's name, an empty string if nothing has spilled, or None on failure.
+        """
         if taken.disk is None:
             return ""
         path = new_snapshot_directory(self._directory, *place)
@@ -181,6 +175,7 @@ class StateSnapshotManager:
         return os.path.basename(path)
 
     def _write(self, wanted: list[tuple[SnapshotFileHeader, PendingSnapshot]], now_ms: int) -> None:
+        """Write snapshot files and delete outdated ones, in the background thread. Failures are only logged."""
         try:
             self._make_directory(self._directory)
             last_records = self._fingerprints(
@@ -203,7 +198,10 @@ class StateSnapshotManager:
         self._due_ms = max(self._due_ms, now_ms + _MIN_PAUSE_FACTOR * (self._now_ms() - now_ms))
 
     def _too_old(self, header: SnapshotFileHeader) -> str:
-        """Compaction eventually removes tombstones, so an old snapshot could bring deleted keys back."""
+        """Return why a snapshot is too old to use, or an empty string if it is not.
+
+        Compaction eventually removes tombstones, so an old snapshot could bring deleted keys back.
+        """
         age_ms, kept_ms = self._now_ms() - header.taken_ms, self.tombstones_ms(header.topic)
         if 2 * abs(age_ms) > kept_ms:  # the brokers' clocks may differ from ours
             return f"it is {age_ms // 1000} s old, and delete.retention.ms of {header.topic} is {kept_ms}"
@@ -219,7 +217,10 @@ class _SavedFrames:
     header: SnapshotFileHeader
 
     def __iter__(self) -> Iterator[pl.DataFrame]:
-        """Raises SpillCorrupt, after which the next session looks for a snapshot again."""
+        """Yield the snapshot's frames. Raise SpillCorrupt if the file was replaced or cannot be read.
+
+        After that error, the next session looks for a snapshot again.
+        """
         try:
             header, frames = load(self.files, self.path)
             if header != self.header:
@@ -232,13 +233,17 @@ class _SavedFrames:
 
 
 def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, fingerprints: FingerprintReader) -> str:
-    """A changelog that was restored from a backup keeps its id, and grows past the snapshot with other records."""
+    """Return why a snapshot may not match the changelog's records, or an empty string if it can be used.
+
+    A changelog that was restored from a backup keeps its topic id, but may get different records at the same offsets.
+    The fingerprint of the snapshot's last record detects that.
+    """
     place, offset = (header.topic, header.partition), header.offset - 1
     if current := header.last_record and fingerprints({place: offset}).get(place):
         reason = f"the changelog has another record at offset {offset}, as after a restore from a backup"
         return "" if current == header.last_record else reason
     reason = f"its last record, at offset {offset}, is removed or unknown, so it may predate a restore from a backup"
-    if extent.first:  # a joined table's own topic may have a retention: only the snapshot still has those rows
+    if extent.first:  # retention may have deleted rows of a joined topic that only the snapshot still has
         logger.warning("the snapshot of %s-%d is used although %s; if so, delete it", *place, reason)
     if not header.last_record:
         reason = "it lacks the fingerprint of its last record, which is normal after an upgrade"
@@ -246,7 +251,7 @@ def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, finger
 
 
 def _why_unusable(header: SnapshotFileHeader, place: Partition, extent: ChangelogExtent, shape: str) -> str:
-    """Why a snapshot is unusable; empty if it is usable."""
+    """Return why a snapshot does not fit the changelog or the program, or an empty string if it does."""
     if (header.topic, header.partition) != place:
         return f"it belongs to {header.topic}-{header.partition}"
     if header.topic_id != extent.topic_id:

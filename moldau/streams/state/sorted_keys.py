@@ -9,7 +9,7 @@ _BUCKET = 512  # keys; a bucket is split when it has twice as many
 
 
 class SortedKeys:
-    """Added keys are sorted in at the next read, so a key that is discarded before it costs almost nothing."""
+    """A sorted set of byte strings. New keys are sorted only at the next read, so short-lived keys are cheap."""
 
     __slots__ = ("_buckets", "_lasts", "_unsorted", "add")
 
@@ -33,30 +33,30 @@ class SortedKeys:
             del self._buckets[at], self._lasts[at]
 
     def first(self, start: bytes, stop: bytes, most: int) -> list[bytes]:
-        """The first `most` keys with `start <= key < stop`."""
+        """Return the first `most` keys with `start <= key < stop`."""
         if self._unsorted:
             self._sort()
-        found: list[bytes] = []
+        keys: list[bytes] = []
         for at in range(bisect_left(self._lasts, start), len(self._buckets)):
             bucket = self._buckets[at]
             low, high = bisect_left(bucket, start), bisect_left(bucket, stop)
-            found += bucket[low : min(high, low + most - len(found))]
-            if high < len(bucket) or len(found) == most:
+            keys += bucket[low : min(high, low + most - len(keys))]
+            if high < len(bucket) or len(keys) == most:
                 break
-        return found
+        return keys
 
     def last(self, start: bytes, stop: bytes, most: int) -> list[bytes]:
-        """The last `most` keys with `start <= key < stop`, in descending order."""
+        """Return the last `most` keys with `start <= key < stop`, in descending order."""
         if self._unsorted:
             self._sort()
-        found: list[bytes] = []
+        keys: list[bytes] = []
         for at in range(min(bisect_left(self._lasts, stop), len(self._buckets) - 1), -1, -1):
             bucket = self._buckets[at]
             low, high = bisect_left(bucket, start), bisect_left(bucket, stop)
-            found += reversed(bucket[max(low, high - most + len(found)) : high])
-            if low or len(found) == most:
+            keys += reversed(bucket[max(low, high - most + len(keys)) : high])
+            if low or len(keys) == most:
                 break
-        return found
+        return keys
 
     def _sort(self) -> None:
         """Merge the added keys into their buckets, a run of them at a time."""

@@ -37,7 +37,11 @@ _CACHE_BYTES = 16 << 20
 
 
 class ChunkInfo(msgspec.Struct, array_like=True):
-    """`level`: how often its rows were merged for their overlap. `taken`: its first rows that were removed."""
+    """The size and the code and time ranges of a stored chunk.
+
+    `level` counts how often its rows were merged with overlapping chunks. `taken` is the number of leading rows that
+    were removed.
+    """
 
     rows: int
     size: int
@@ -77,7 +81,7 @@ class ChunkCache:
 
 
 class SortedRows:
-    """Frames have the columns CODE, TIME and SEQUENCE, and any others."""
+    """Stores rows in chunks, for lookups by code and time. Frames need the columns CODE, TIME and SEQUENCE."""
 
     def __init__(self, store: KeyedStore, prefix: bytes, cache: ChunkCache) -> None:
         self._store = store
@@ -91,7 +95,7 @@ class SortedRows:
 
     @contextmanager
     def buffered(self) -> Iterator[None]:
-        """Write added chunks only at the end. Until then they need no decoding, and many are dropped again."""
+        """Delay writing new chunks until the block ends. This saves decoding them, and many are dropped before then."""
         self._is_buffered = True
         yield
         self._is_buffered = False
@@ -99,7 +103,7 @@ class SortedRows:
             self._put(*self._unwritten.popitem())
 
     def add(self, frame: pl.DataFrame) -> None:
-        """`frame` is `in_order`."""
+        """Add rows that are sorted by code and time, and merge small or overlapping chunks."""
         if not frame.height:
             return
         before = self._next
@@ -113,7 +117,10 @@ class SortedRows:
             self._merge(overlapping, self.chunks[overlapping[0]].level + 1)
 
     def find(self, codes: Numbers, earliest: Numbers, latest: Numbers) -> tuple[Numbers, pl.DataFrame] | None:
-        """The rows with one of the ascending `codes` and a time in its range; and for each row, the code's index."""
+        """Find the rows that have one of the sorted `codes`, and a time from that code's `earliest` to `latest`.
+
+        Return each match's index into `codes` and the matching rows, or None if there are none.
+        """
         hits = list(self._hits(codes, earliest, latest))
         if not hits:
             return None
@@ -121,7 +128,7 @@ class SortedRows:
         return np.concatenate([asked for _, asked, _ in hits]), pl.concat(frames, how="diagonal")
 
     def remove(self, frame: pl.DataFrame) -> pl.DataFrame | None:
-        """Remove the rows with the code, time and sequence of a row of `frame`. Returns those that were there."""
+        """Remove the stored rows that match `frame` by code, time and sequence. Return them, or None if none match."""
         frame = in_order(frame.select(CODE, TIME, SEQUENCE))
         times, sequences, removed = frame[TIME].to_numpy(), frame[SEQUENCE].to_numpy(), []
         for number, _, _ in list(self._hits(frame[CODE].to_numpy(), times, times)):
@@ -135,9 +142,9 @@ class SortedRows:
         return pl.concat(removed, how="diagonal") if removed else None
 
     def take_before(self, code: int) -> list[pl.DataFrame]:
-        """Remove and return the rows with a lower code."""
+        """Remove and return the rows whose code is below `code`."""
         taken = []
-        for number, info in [each for each in self.chunks.items() if each[1].first_code < code]:
+        for number, info in [chunk for chunk in self.chunks.items() if chunk[1].first_code < code]:
             codes, _ = self._index(number)
             stop = int(np.searchsorted(codes, code))
             taken.append(self._frame(number)[info.taken : stop])
@@ -149,7 +156,7 @@ class SortedRows:
         return taken
 
     def closed_since(self, number: int, now_ms: int | None) -> int:
-        """When a chunk was first found to be closed. None for `now_ms`: it is open."""
+        """Mark a chunk as closed, and return when it was first marked. If `now_ms` is None, mark it as open."""
         info = self.chunks[number]
         if (now_ms is None) != (info.closed_ms == 0):
             info.closed_ms = now_ms or 0
@@ -164,7 +171,7 @@ class SortedRows:
         self._store.delete(self._rows + time_key(number))
 
     def _hits(self, codes: Numbers, earliest: Numbers, latest: Numbers) -> Iterable[tuple[int, Numbers, Numbers]]:
-        """For each chunk with matches: its number, and the index of the code and of the row of each match."""
+        """Yield, for each chunk with matches, its number, the indexes into `codes`, and the matching row indexes."""
         if not self.chunks or not len(codes):
             return
         first, last = int(earliest.min()), int(latest.max())
@@ -176,12 +183,13 @@ class SortedRows:
         numbers, lowest, highest = np.asarray(near, np.int64).reshape(-1, 3).T
         starts, stops = np.searchsorted(codes, lowest), np.searchsorted(codes, highest, "right")
         for at in np.flatnonzero(starts < stops).tolist():
-            number, some = int(numbers[at]), slice(starts[at], stops[at])
-            asked, rows = _matches(*self._index(number), codes[some], earliest[some], latest[some])
+            number, part = int(numbers[at]), slice(starts[at], stops[at])
+            asked, rows = _matches(*self._index(number), codes[part], earliest[part], latest[part])
             if len(rows):
                 yield number, asked + starts[at], rows
 
     def _index(self, number: int) -> tuple[Numbers, Numbers]:
+        """Return a chunk's codes and times, without decoding its other columns."""
         if (frame := self._unwritten.get(number)) is not None:
             return frame[CODE].to_numpy(), frame[TIME].to_numpy()
         count = self.chunks[number].rows
@@ -206,12 +214,14 @@ class SortedRows:
         return frame
 
     def _append(self, frame: pl.DataFrame, level: int) -> None:
+        """Split sorted rows into chunks of about CHUNK_BYTES, and add them."""
         count = -(-int(frame.estimated_size()) // CHUNK_BYTES)
         rows = -(-frame.height // count)
         for start in range(0, frame.height, rows):
             self._write(frame[start : start + rows], level)
 
     def _write(self, frame: pl.DataFrame, level: int) -> None:
+        """Add sorted rows as one chunk, or as several if they are much larger than expected."""
         if not frame.height:
             return
         if (
@@ -247,15 +257,18 @@ class SortedRows:
         self._append(in_order(pl.concat(frames, how="diagonal")), level)
 
     def _small_chunks(self) -> list[int]:
-        """FANOUT small chunks of similar size, if there are as many."""
+        """Return FANOUT small chunks of similar size to merge, or an empty list."""
         tiers: dict[int, list[int]] = {}
         for number, info in self.chunks.items():
             if info.size * 4 < CHUNK_BYTES:
                 tiers.setdefault((CHUNK_BYTES // 4 // info.size).bit_length() // 3, []).append(number)
-        return next((each[:FANOUT] for each in tiers.values() if len(each) >= FANOUT), [])
+        return next((tier[:FANOUT] for tier in tiers.values() if len(tier) >= FANOUT), [])
 
     def _overlapping_chunks(self) -> list[int]:
-        """FANOUT chunks of one level that have a code in common. Those of a single code would gain nothing."""
+        """Return FANOUT chunks of one level whose code ranges overlap, or an empty list.
+
+        Chunks with a single code are ignored, because merging them would not speed up lookups.
+        """
         levels: dict[int, list[tuple[int, int, int]]] = {}
         for number, info in self.chunks.items():
             if info.first_code < info.last_code:
@@ -272,35 +285,38 @@ class SortedRows:
 
 
 def in_order(frame: pl.DataFrame) -> pl.DataFrame:
-    """Sorted by code, then by time."""
+    """Return the frame sorted by code and then by time."""
     return frame if frame.height < 2 else take_rows(frame, row_order(frame))
 
 
 def row_order(frame: pl.DataFrame) -> Numbers:
-    """The indexes that put a frame, which is not empty, `in_order`."""
+    """Return the indexes that sort a non-empty frame by code and then by time."""
     return sort_order(frame[CODE].to_numpy(), frame[TIME].to_numpy())
 
 
 def _matches(
     codes: Numbers, times: Numbers, wanted: Numbers, earliest: Numbers, latest: Numbers
 ) -> tuple[Numbers, Numbers]:
-    """The index in `wanted` and in `codes` of each match."""
+    """Match wanted codes and their time ranges against a chunk's sorted `codes` and `times`.
+
+    Return the index into `wanted` and the index into `codes` of each match.
+    """
     starts = np.searchsorted(codes, wanted)
     asked = np.flatnonzero(codes.take(starts, mode="clip") == wanted)
     starts, stops = starts[asked], np.searchsorted(codes, wanted[asked], "right")
-    if (stops - starts).sum() > 4 * len(asked) + len(codes):  # the rows of a frequent key, times its records
+    if (stops - starts).sum() > 4 * len(asked) + len(codes):  # a frequent key: narrow by time first
         starts = _bisected(times, earliest[asked], starts, stops)
         stops = _bisected(times, latest[asked] + 1, starts, stops)
     counts = stops - starts
     rows = np.arange(counts.sum()) + np.repeat(stops - np.cumsum(counts), counts)
     asked = np.repeat(asked, counts)
-    found = times[rows]
-    is_near = (earliest[asked] <= found) & (found <= latest[asked])
+    row_times = times[rows]
+    is_near = (earliest[asked] <= row_times) & (row_times <= latest[asked])
     return asked[is_near], rows[is_near]
 
 
 def _bisected(times: Numbers, wanted: Numbers, starts: Numbers, stops: Numbers) -> Numbers:
-    """For each range of `times`, the first index whose time is at least the wanted one."""
+    """Binary-search each range `times[start:stop]` for the first index whose time is at least the wanted time."""
     for _ in range(int((stops - starts).max()).bit_length()):
         middles = (starts + stops) >> 1
         is_after = (times.take(middles, mode="clip") < wanted) & (starts < stops)

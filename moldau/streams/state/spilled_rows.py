@@ -29,7 +29,7 @@ _LENGTH = struct.Struct(">I")
 
 
 class SpilledRows:
-    """One window."""
+    """Reads and encodes the on-disk rows of one window."""
 
     def __init__(self, disk: DiskStore, aggregator: Aggregator, window: int) -> None:
         self._disk = disk
@@ -40,12 +40,12 @@ class SpilledRows:
         self._end = prefix_end(self._prefix) or _END
 
     def get(self, by: pl.DataFrame) -> pl.DataFrame | None:
-        """The rows of the groups in `by`, if there are any."""
+        """Return the rows of the groups in `by`, or None if none is stored."""
         values = list(filter(None, self._disk.get_many(sorted(set(self._keys(by))))))
         return self._decoded(values) if values else None
 
     def slices(self, start: pl.DataFrame | None = None) -> Iterator[pl.DataFrame]:
-        """All rows, or those from a group on. `start` has one row, with the first or all columns of the group."""
+        """Yield the rows in group order. `start` is an optional lower bound: one row of leading group columns."""
         entries = self._disk.scan(self._prefix if start is None else self._keys(start)[0], self._end)
         most = _FIRST_SLICE
         while values := [value for _, value in islice(entries, most)]:
@@ -53,7 +53,10 @@ class SpilledRows:
             most = min(4 * most, _LARGEST_SLICE)
 
     def pages(self, after: bytes, size: int) -> Iterator[pl.DataFrame]:
-        """The rows after a `group_order`, with the column ORDER. No cursor of the disk stays open between pages."""
+        """Yield pages of the rows whose sort key is above `after`, with that key in the ORDER column.
+
+        No disk cursor stays open between pages.
+        """
         while entries := list(islice(self._disk.scan(self._prefix + after + b"\0", self._end), size)):
             order = pl.Series(ORDER, [key[len(self._prefix) :] for key, _ in entries], pl.Binary)
             rows, after = self._decoded(value for _, value in entries).with_columns(order), order[-1]
@@ -61,10 +64,10 @@ class SpilledRows:
             yield rows
 
     def entries(self, rows: pl.DataFrame) -> Iterator[tuple[bytes, bytes | None]]:
-        """What to write for rows, sorted. The rows may be many, so they become Python objects a slice at a time."""
+        """Yield the sorted disk entries for `rows`. They are converted in slices, to limit memory use."""
         if not rows.height:
             return
-        keys = pl.concat(pl.Series(self._keys(each), dtype=pl.Binary) for each in rows.iter_slices(_LARGEST_SLICE))
+        keys = pl.concat(pl.Series(self._keys(chunk), dtype=pl.Binary) for chunk in rows.iter_slices(_LARGEST_SLICE))
         order = keys.arg_sort()
         for at in range(0, len(order), _LARGEST_SLICE):
             places = order[at : at + _LARGEST_SLICE]
@@ -90,7 +93,7 @@ class SpilledRows:
 
 
 def group_order(rows: pl.DataFrame, aggregator: Aggregator, prefix: bytes = b"") -> list[bytes]:
-    """For each row, the bytes by which its group is sorted on disk."""
+    """Return, for each row, the bytes by which its group is sorted on disk."""
     keys = [prefix] * rows.height
     sortable = _sortable_with_nulls if aggregator.has_nulls else _sortable
     for name in aggregator.group:
@@ -104,18 +107,18 @@ def spilled_windows(disk: DiskStore) -> list[int]:
 
 
 def is_sortable(dtypes: Sequence[Any]) -> bool:
-    """Whether groups of these types are in their order on disk."""
+    """Return whether the on-disk order of groups with these types is their natural sort order."""
     return not any(dtype.is_nested() for dtype in dtypes)
 
 
 def _sortable_with_nulls(column: pl.Series) -> list[bytes]:
-    """A first byte tells null from a value. Null sorts first, as in polars."""
+    """Encode a nullable column as sortable bytes. Null sorts first, as in polars."""
     keys = iter(_sortable(column.drop_nulls()))
     return [b"\0" if is_null else b"\1" + next(keys) for is_null in column.is_null().to_list()]
 
 
 def _sortable(column: pl.Series) -> list[bytes]:
-    """Bytes that sort as the values do, and of which none starts with another. No value is null."""
+    """Encode a column without nulls as sortable bytes. No key is a prefix of a different key."""
     if column.dtype.is_nested():
         return [key_prefix(msgspec.msgpack.encode(value)) for value in column.to_list()]
     keys = sort_keys(column)

@@ -1,10 +1,10 @@
-"""A program's directory under `state.dir`: file names and cleanup.
+"""Names and cleans up the files in a program's directory under `state.dir`.
 
     TOPIC-N.snapshot               the snapshot of a changelog partition
     TOPIC-N.snapshot.ID.spilled    the directory with its spilled part
     moldau-ID.spill                the directory into which a running process spills; locked by that process
 
-Other files in it are never touched. Does not import polars, so that a reset works without it.
+Other files in the directory are never touched. This module does not import polars, so that a reset works without it.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ PROCESS = ".process"  # a process's identity file
 
 
 def path_of(directory: str, topic: str, partition: int) -> str:
-    """The snapshot path of a changelog partition."""
+    """Return the snapshot path of a changelog partition."""
     return os.path.join(directory, f"{topic}-{partition}{_SUFFIX}")
 
 
 def make(directory: str) -> None:
-    """Create it accessible to its owner only: state may be confidential."""
+    """Create a directory that only its owner can access, because state may be confidential."""
     os.makedirs(directory, 0o700, exist_ok=True)
 
 
@@ -43,7 +43,10 @@ def new_snapshot_directory(directory: str, topic: str, partition: int) -> str:
 
 
 def remove_snapshot_directories(directory: str, *, of: str = "", keep: str = "") -> bool:
-    """Remove the spilled parts of all snapshots, or `of` one, except the name `keep`. Whether there were any."""
+    """Remove the directories that hold the spilled state of snapshots. Return whether there were any.
+
+    `of` limits this to the snapshot with that path. The directory named `keep` is not removed.
+    """
     start = f"{os.path.basename(of)}." if of else ""
     names = [name for name in _names(directory) if _is_spilled(name) and name.startswith(start) and name != keep]
     for name in names:
@@ -52,26 +55,26 @@ def remove_snapshot_directories(directory: str, *, of: str = "", keep: str = "")
 
 
 def claim_spill_directory(directory: str) -> tuple[str, int]:
-    """A new directory, and the handle that locks it until it is closed. Raises OSError."""
+    """Create and lock a spill directory. Return its path and the file descriptor that holds the lock."""
     make(directory)
     path = tempfile.mkdtemp(prefix=_SPILL_PREFIX, dir=directory)
     lock = os.open(path, os.O_RDONLY)
     fcntl.flock(lock, fcntl.LOCK_EX)
-    os.rename(path, path + _SPILL)  # only now, or another process could take it for abandoned
+    os.rename(path, path + _SPILL)  # only after locking, or another process could delete it as abandoned
     return path + _SPILL, lock
 
 
 def remove_abandoned_spills(directory: str) -> bool:
-    """Remove what killed processes have spilled. Whether there was anything."""
-    found = False
+    """Remove the spill directories that no running process has locked. Return whether there were any."""
+    has_removed = False
     for name in _names(directory):
         if name.startswith(_SPILL_PREFIX) and name.endswith(_SPILL):
             path = os.path.join(directory, name)
             with suppress(OSError), opened_directory(path) as lock:  # it is locked, or another process has removed it
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 shutil.rmtree(path)
-                found = True
-    return found
+                has_removed = True
+    return has_removed
 
 
 def clean(directory: str, files: Files, now_ms: int) -> None:
@@ -88,7 +91,7 @@ def clean(directory: str, files: Files, now_ms: int) -> None:
 
 
 def remove(directory: str, files: Files) -> bool:
-    """Remove all snapshots and spilled state of a program; whether there were any."""
+    """Remove all snapshots and spilled state of a program. Return whether there were any."""
     if not files.is_directory(directory):
         return False
     has_spilled = remove_snapshot_directories(directory) | remove_abandoned_spills(directory)
@@ -108,8 +111,10 @@ def _names(directory: str) -> list[str]:
 
 
 def _is_spilled(name: str) -> bool:
+    """Return whether a name belongs to a snapshot's directory of spilled state."""
     return _SUFFIX in name and name.removesuffix(TEMPORARY).endswith(_SPILLED)  # RocksDB builds it under that suffix
 
 
 def _is_ours(name: str) -> bool:
+    """Return whether a name belongs to a snapshot file, complete or temporary."""
     return name.endswith((_SUFFIX, TEMPORARY)) and _SUFFIX in name and not _is_spilled(name)

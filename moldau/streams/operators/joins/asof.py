@@ -1,4 +1,6 @@
-"""Pairs each left row with the nearest right row before it, in the order of their places.
+"""Implements the as-of join, which pairs each left row with the nearest right row before it in sort order.
+
+Rows are sorted by their "place".
 
 A place is key_prefix(join key) + the sort key of the compared value + one byte. That byte puts a left row after the
 right rows with an equal value, or before them if the comparison is strict. A left row's id is its place + digest(value
@@ -12,7 +14,7 @@ With event time, also:
 
     "w" + time + id     an `AsofRow` that waits for its time
     "f" + time + id     empty: the order in which the "l" rows become final
-    "x" + time + id     the join key of a right row. Once that time is history, the key's earlier rows are deleted.
+    "x" + time + id     the join key of a right row. After the history, the key's earlier rows are deleted.
 
 Input that a commit had no time for waits in the `RowQueue`s "0" and "1".
 """
@@ -70,6 +72,8 @@ _decode = msgspec.msgpack.Decoder(AsofRow).decode
 
 
 class AsofJoin:
+    """Joins each left row with the nearest right row, and corrects the result if a nearer row arrives."""
+
     def __init__(self, node: AsofJoinNode, context: OperatorContext) -> None:
         self._node = node
         self._context = context
@@ -81,16 +85,18 @@ class AsofJoin:
         self._queues = [RowQueue(context.store, name) for name in (b"0", b"1")]
         self._results = Results(context, node.combine)
         self._now_ms = 0
-        self._units: list[set[float]] = [set(), set()]  # of each side's latest time
+        self._units: list[set[float]] = [set(), set()]  # the possible time units of each side's compared value
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         self._queues[sender.input].append(frame)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Process the queued rows, emit the results that are due, and return the time progress of the output."""
         self._now_ms, before = now_ms, _encode(self._state)
         time, grace_ms = progress.combined, self._node.grace_ms or 0
         time = time._replace(shown=max(time.shown - grace_ms, UNKNOWN), closing=max(time.closing - grace_ms, UNKNOWN))
-        # Of idle inputs, the latest one decides `closing`. But an earlier step may hold another one back for days.
+        # If all inputs are idle, `closing` follows the most advanced one. An earlier step may delay the other input by
+        # days.
         slowest = min((side.closing for side in progress.inputs if side.closing >= 0), default=UNKNOWN) - grace_ms
         final = max(time.shown, min(time.closing, slowest) - _REVISE_MS)
         is_done = self._context.in_pieces(partial(self._work, time, final))
@@ -107,7 +113,7 @@ class AsofJoin:
         return TimeProgress(min([time.shown, *pending]), min([time.closing, *pending]))
 
     def _work(self, time: TimeProgress, final: int, most: int) -> int:
-        """Each stage starts only when those before it have nothing left to do."""
+        """Do up to `most` rows of the first stage that has work left, and return the number of rows handled."""
         count = self._take(RIGHT, most) or self._take(LEFT, most)
         if self._is_timed and not count:
             count = self._release(time, most) or self._finalize(final, most) or self._prune(final, most)
@@ -117,6 +123,7 @@ class AsofJoin:
     # Input.
 
     def _take(self, side: int, most: int) -> int:
+        """Apply up to `most` queued rows of one side, correct the affected results, and return the row count."""
         if not len(queue := self._queues[side]):
             return 0
         frame = queue.peek(most)
@@ -147,6 +154,10 @@ class AsofJoin:
         return frame.height
 
     def _sort_keys(self, side: int, frame: pl.DataFrame, values: list[Any]) -> list[bytes | None]:
+        """Return the sort key of each row's compared value, or None for null.
+
+        If the values are event times, also check that they fit the timestamps and that both sides use the same unit.
+        """
         batch = numbered_batch(frame, self._node.sides[side].value, values)
         columns = batch.with_fields(dict.fromkeys(fields_of(self._node.order[side])))
         order = evaluated(columns, [self._order[side]]).to_series()
@@ -163,7 +174,7 @@ class AsofJoin:
         return [None if is_null else next(keys) for is_null in order.is_null().to_list()]
 
     def _apply(self, side: int, place: bytes, row: AsofRow, sign: int) -> str | None:
-        """Return the reason if the row has to be counted as dropped."""
+        """Insert or retract one row. Return LATE or EXPIRED if it must be counted as dropped, otherwise None."""
         if side == LEFT:
             place += digest(row.value + (time_key(row.time) if self._is_timed else b""))
         if sign < 0:
@@ -185,6 +196,7 @@ class AsofJoin:
         return None
 
     def _remove_left(self, start: bytes, row: AsofRow) -> str | None:
+        """Remove a left row, and retract its result if it has one. Return EXPIRED if the row is not stored."""
         if waiting := next(self._starting(_WAITING + time_key(row.time) + start), None):
             self._store.delete(waiting[0])
         elif emitted := next(self._starting(_EMITTED + start), None):
@@ -194,6 +206,7 @@ class AsofJoin:
         return None
 
     def _remove_right(self, place: bytes, row: AsofRow) -> str | None:
+        """Remove a right row. Return EXPIRED if it is not stored, or LATE if final results may depend on it."""
         entry = next((entry for entry, value in self._starting(_RIGHT + place) if value == row.value), None)
         if entry is None:
             return EXPIRED
@@ -204,6 +217,7 @@ class AsofJoin:
     # Results.
 
     def _nearest(self, key: bytes | None, identity: bytes) -> bytes | None:
+        """Return the value of the last right row with this join key that sorts before `identity`, or None."""
         earlier = self._store.range(_RIGHT + key_prefix(key or b""), _RIGHT + identity, reverse=True)
         return next((value for _, value in earlier), None)
 
@@ -212,7 +226,7 @@ class AsofJoin:
         self._emit(row, 1)
 
     def _correct(self, key: bytes, place: bytes) -> None:
-        """Update the emitted rows from a place up to the next right row."""
+        """Correct the results of the left rows between the sort position `place` and the next right row."""
         start, stop = prefix_end(place) or b"", prefix_end(key_prefix(key)) or b""
         if next(self._store.range(_EMITTED + start, _EMITTED + stop), None) is None:
             return
@@ -233,6 +247,7 @@ class AsofJoin:
     # Event time. Each method returns how many entries it has handled.
 
     def _release(self, time: TimeProgress, most: int) -> int:
+        """Join and emit up to `most` waiting left rows whose time has passed. Return their number."""
         released = FUTURE if time.ended and not self._node.grace_ms else time.closing
         due = list(islice(self._before(_WAITING, released), most))
         for entry, stored in due:
@@ -247,6 +262,7 @@ class AsofJoin:
         return len(due)
 
     def _finalize(self, final: int, most: int) -> int:
+        """Delete emitted left rows that are before `final` or exceed the size limit. Return their number."""
         count = 0
         for entry, _ in islice(self._starting(_FINAL), most):
             if key_time(entry[1:]) >= final and self._state.revisable_bytes <= self._node.revise_bytes:
@@ -256,6 +272,7 @@ class AsofJoin:
         return count
 
     def _forget(self, identity: bytes) -> AsofRow:
+        """Delete an emitted left row from the store, and return it."""
         row = _decode(self._store.get(_EMITTED + identity) or b"")
         self._store.delete(_EMITTED + identity)
         if self._is_timed:
@@ -264,6 +281,7 @@ class AsofJoin:
         return row
 
     def _prune(self, final: int, most: int) -> int:
+        """Delete right rows whose successor is older than the history. Return the number of successors handled."""
         due = list(islice(self._before(_REPLACING, final - self._node.history_ms), most))
         for entry, key in due:
             self._store.delete(entry)

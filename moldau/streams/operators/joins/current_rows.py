@@ -2,8 +2,8 @@
 
     "0" or "1" + key_prefix(join key) + digest(value)     a `StoredRow` of the left or the right side, in msgpack
 
-Input that a commit had no time for waits in the `RowQueue`s "0" and "1". The changes of one side are applied while the
-other stands still, so each pair is counted once. Rows without a join key are not stored.
+Input that a commit had no time for waits in the `RowQueue`s "0" and "1". Changes are applied to one side at a time, so
+that each pair is counted once. Rows without a join key are not stored.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ _NAMES = (b"0", b"1")
 
 
 class StoredRow(msgspec.Struct, array_like=True):
-    """`partners`: the number of different rows that match it. It stays 0 on a side whose results are all pairs."""
+    """A distinct row of one side of the join, and how often it occurs.
+
+    `partners` counts the distinct matching rows. It is maintained only for sides that can be emitted without a partner.
+    """
 
     value: bytes
     count: int = 0
@@ -42,7 +45,10 @@ _decode = msgspec.msgpack.Decoder(StoredRow).decode
 
 @dataclass(slots=True)
 class _Change:
-    """`presence` is 1 if the row is new, -1 if it is gone, and otherwise 0. `index` is its place in the input."""
+    """The net change of one distinct row in a batch.
+
+    `presence` is 1 if the row is new, -1 if it is gone, and otherwise 0. `index` is its position in the input frame.
+    """
 
     key: bytes
     entry: bytes
@@ -56,6 +62,8 @@ _Candidate = tuple[_Change, bytes, StoredRow]  # with the entry and the row of t
 
 
 class CurrentJoin:
+    """Keeps the join of two changing sets of rows up to date, by emitting new results and retractions."""
+
     def __init__(self, node: CurrentJoinNode, context: OperatorContext) -> None:
         self._context = context
         self._store = context.store
@@ -78,6 +86,7 @@ class CurrentJoin:
         return TimeProgress(idle=True)
 
     def _take(self, most: int) -> int:
+        """Apply up to `most` queued input rows, emit the changed results, and return the number of rows."""
         taken = 0
         for side in RIGHT, LEFT:  # in this order, a left join emits fewer rows without a partner
             queue = self._queues[side]
@@ -90,6 +99,7 @@ class CurrentJoin:
         return taken
 
     def _apply(self, side: int, frame: pl.DataFrame) -> None:
+        """Join the changes of one side with the stored rows of the other side, and store the changes."""
         changes = list(self._changes(side, frame))
         candidates = self._candidates(side, changes)
         while batch := list(islice(candidates, BATCH_ROWS)):
@@ -103,7 +113,10 @@ class CurrentJoin:
             self._store.put_or_delete(change.entry, _encode(change.row) if change.row.count else None)
 
     def _changes(self, side: int, frame: pl.DataFrame) -> Iterator[_Change]:
-        """Yield the net change of each row with a join key, retractions first. Other rows are handled here."""
+        """Yield the net change of each distinct row, retractions first.
+
+        A row without a join key is not yielded. It is treated at once as a row without a partner.
+        """
         values = self._results.encoded(side, self._context.values(side, frame))
         net: dict[tuple[bytes | None, bytes], list[int]] = {}
         for index, (key, value, sign) in enumerate(zip(frame[GROUP_KEY].to_list(), values, signs(frame), strict=True)):
@@ -121,7 +134,10 @@ class CurrentJoin:
                 yield _Change(key, entry, row, row.count - before, bool(row.count) - bool(before), index)
 
     def _candidates(self, side: int, changes: list[_Change]) -> Iterator[_Candidate]:
-        """Yield the pairs with equal keys. A row of the other side is read once, and its pairs share that object."""
+        """Yield each change with each row of the other side that has the same join key.
+
+        Each row of the other side is decoded once, and all its pairs share that object.
+        """
         by_key: dict[bytes, list[_Change]] = {}
         for change in changes:
             if self._has_pairs or change.presence > 0 or (change.presence and side == RIGHT):
@@ -134,13 +150,15 @@ class CurrentJoin:
                     yield change, entry, other
 
     def _outcomes(self, side: int, batch: list[_Candidate]) -> list[Outcome]:
+        """Evaluate the join's `where` condition for each candidate pair."""
         if self._test is None:
             return [True] * len(batch)
-        own = optional_values(self._context, side, [change.row.value for change, _, _ in batch])
+        changed = optional_values(self._context, side, [change.row.value for change, _, _ in batch])
         others = optional_values(self._context, 1 - side, [other.value for _, _, other in batch])
-        return self._test.of_values(own, others) if side == LEFT else self._test.of_values(others, own)
+        return self._test.of_values(changed, others) if side == LEFT else self._test.of_values(others, changed)
 
     def _pair(self, side: int, change: _Change, entry: bytes, other: StoredRow) -> None:
+        """Handle a matching pair: emit it, and update the partner counts and the results that depend on them."""
         if self._has_pairs:
             self._add(side, change.key, change.row.value, other.value, change.count * other.count)
         if change.presence > 0 and side in self._counting_sides:
@@ -154,6 +172,10 @@ class CurrentJoin:
                 self._add(1 - side, change.key, other.value, None, count)
 
     def _add_alone(self, side: int, key: bytes | None, row: StoredRow, count: int) -> None:
+        """Emit a row without a partner's columns if the join asks for it.
+
+        A semi join emits matched rows in this way. Outer and anti joins emit unmatched rows.
+        """
         if side in self._counting_sides and (row.partners > 0) == self._is_semi:
             self._add(side, key, row.value, None, count)
 

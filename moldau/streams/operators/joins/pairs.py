@@ -1,4 +1,4 @@
-"""Evaluates expressions inside a join, where a failure must concern only its own row or pair."""
+"""Evaluates expressions inside a join, so that a failure affects only the row or pair that caused it."""
 
 from __future__ import annotations
 
@@ -28,6 +28,8 @@ def outcomes(compute: Callable[[slice], Sequence[T]], stop: int, start: int = 0)
 
 
 class PairTest:
+    """Evaluates a join's `where` condition on pairs of rows, giving a result or an error for each pair."""
+
     def __init__(self, condition: PairCondition) -> None:
         self._condition = condition
         self._predicate = to_polars(condition.predicate, condition.pair.schema)

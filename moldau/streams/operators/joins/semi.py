@@ -1,4 +1,4 @@
-"""The semi join of two streams. A left row is a result exactly while it is not among the unmatched rows."""
+"""Implements the semi join of two streams, which emits each left row that has a partner."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from moldau.streams.state.sorted_rows import SEQUENCE, in_order
 
 
 class SemiJoinOperator(StreamJoinOperator):
+    """Emits a left row when it gets its first partner, and retracts it when it loses its last."""
+
     def _insert(self, side: int, frame: pl.DataFrame) -> None:
+        """Store new rows, and emit the left rows that now have a partner for the first time."""
         frame = in_order(frame)
         stored = self._stored(side, frame)
         if side == LEFT:
@@ -23,6 +26,7 @@ class SemiJoinOperator(StreamJoinOperator):
         self._rows[side].add(stored)
 
     def _remove(self, side: int, rows: pl.DataFrame) -> None:
+        """Remove retracted rows, and retract the left rows that are gone or have lost their last partner."""
         self._rows[side].remove(rows)
         if side == LEFT:
             unmatched = self._unmatched[LEFT].remove(rows)

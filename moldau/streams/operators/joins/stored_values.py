@@ -1,4 +1,4 @@
-"""The encoded values of a join's two sides, and the results that are made of them."""
+"""Encodes the values of a join's two sides, and builds and emits the joined results."""
 
 from __future__ import annotations
 
@@ -46,11 +46,11 @@ class Results:
         self._counts: dict[Result, int] = defaultdict(int)
 
     def encoded(self, side: int, values: Sequence[Any]) -> list[bytes]:
-        """Encode values in the one form in which a retraction finds its row. They may arrive in several forms."""
+        """Encode values in a canonical form, so that a retraction has the same bytes as its row."""
         return self._serdes[side].encode_column(values).to_list()
 
     def add(self, result: Result, count: int) -> None:
-        """A negative `count` retracts."""
+        """Buffer `count` copies of a result. A negative count retracts it."""
         self._counts[result] += count
         if len(self._counts) >= BATCH_ROWS:
             self.flush()
@@ -68,6 +68,7 @@ class Results:
             self._emit(batch)
 
     def _emit(self, batch: list[tuple[Result, int]]) -> None:
+        """Decode both sides of each result, combine them, and emit the joined values."""
         lefts = optional_values(self._context, LEFT, [result.left for result, _ in batch])
         rights = optional_values(self._context, RIGHT, [result.right for result, _ in batch])
         records, values = [], []

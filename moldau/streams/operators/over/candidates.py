@@ -1,6 +1,6 @@
-"""Leaves out, before the repartition, the rows that other rows of their batch push beyond the limit for good.
+"""Drops rows before a repartition if other rows of their batch already push them beyond the rank limit.
 
-Only the first key of the order is compared. Its ties, nulls and NaNs stay, and the operator decides about them.
+Only the first sort key is compared. Ties, nulls and NaNs are kept for the operator to decide.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from moldau.streams.dsl.values.expressions import FieldExpr, fields_of
 from moldau.streams.engine.error_handling import RECORD_ERRORS
 from moldau.streams.engine.stream_time import TimeProgress
 
-ROWS_MIN = 32  # fewer are cheaper to store than to rank
+ROWS_MIN = 32  # smaller batches are cheaper to store than to rank
 
 
 def due_times(node: OverNode, times: pl.Series) -> pl.Series:
-    """Return the times that the watermark must pass: the timestamps, or the last milliseconds of their windows."""
+    """Return when each row is due: at its timestamp, or at the last millisecond of its window."""
     if node.window is None:
         return times
     size_ms = node.window.size_ms
@@ -35,6 +35,8 @@ def due_times(node: OverNode, times: pl.Series) -> pl.Series:
 
 
 class CandidateFilter:
+    """Drops the rows of a batch that cannot be within the rank limit of their group."""
+
     def __init__(self, node: OverNode, kind: str, limit: int) -> None:
         self._node = node
         self._limit = limit
@@ -50,7 +52,7 @@ class CandidateFilter:
             self._leads_all, self._leads_group = rank <= limit, rank.over("group") <= limit
 
     def combine(self, batch: ColumnBatch) -> list[ColumnBatch]:
-        """For the records of a stream. Late and future ones stay, so that they are counted."""
+        """Drop stream records that cannot be within the rank limit. Keep late and future records for counting."""
         node = self._node
         if len(batch) >= ROWS_MIN:
             with suppress(*RECORD_ERRORS):  # the failing record is found later
@@ -63,7 +65,7 @@ class CandidateFilter:
         return [batch]
 
     def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
-        """For the results of windows; see `RankFilter`. Only those that are final can outrank others."""
+        """Drop window results that cannot be within the rank limit. Only final results can outrank others."""
         may_expire = sent is not None and sent.idle
         if frame.height < ROWS_MIN or may_expire or not set(frame.columns).issuperset(self._fields):
             return frame
@@ -72,6 +74,10 @@ class CandidateFilter:
         return self._leading(frame, [due_times(self._node, frame[TIME])], frame[STREAM_TIME] < progress.shown)
 
     def _leading(self, frame: pl.DataFrame, windows: Sequence[pl.Series], competes: pl.Series | None) -> pl.DataFrame:
+        """Return the rows within the rank limit of their group and window.
+
+        Rows for which `competes` is false are always kept, and outrank no others.
+        """
         lead = canonical_column(frame[self._lead])
         lead = lead.fill_nan(None) if lead.dtype.is_float() else lead
         if competes is not None and not competes.all():
@@ -87,7 +93,7 @@ class CandidateFilter:
 
 
 def _detached(frame: pl.DataFrame) -> pl.DataFrame:
-    """Copy the texts of a few rows, which would keep those of their whole batch in memory until the commit."""
+    """Copy the strings of a small frame, so that it does not keep its whole original batch in memory."""
     if frame.height >= ROWS_MIN:
         return frame
     texts = (column for column in frame.get_columns() if column.dtype in (pl.String, pl.Binary))
@@ -114,7 +120,10 @@ def _is_constant(column: pl.Series) -> bool:
 
 
 def candidate_filter_of(node: TopologyNode, *, of_results: bool) -> CandidateFilter | None:
-    """Return the filter for the input of an operator, if it has one and the input is of that kind."""
+    """Return a filter that drops outranked rows from the node's input, or None if that would be unsafe.
+
+    `of_results` says whether the input consists of window results rather than stream records.
+    """
     if not isinstance(node, OverNode) or node.limit is None or not node.order or node.takes_retractions != of_results:
         return None
     # A record for which an expression fails later must not outrank others.

@@ -23,9 +23,9 @@ class Evaluator:
         self.is_cumulative = any(map(is_cumulative, node.functions.values()))
 
     def evaluate(self, rows: Sequence[Row], affected: range) -> None:
-        """Set the ranks, totals and results of the `affected` rows.
+        """Set the ranks, running totals and results of the `affected` rows.
 
-        The others must include all that their frames reach, and one more before those unless the group starts there.
+        `rows` must include every row in their window frames, and one more row before those if the group has one.
         """
         for index in affected if self.is_cumulative else ():
             set_ranks(rows[index], rows[index - 1] if index else None)
@@ -35,12 +35,15 @@ class Evaluator:
 
 
 def set_ranks(row: Row, previous: Row | None) -> None:
+    """Set a row's row number, rank and dense rank from the row before it."""
     number, rank, dense_rank = (0, 0, 0) if previous is None else previous.ranks
     is_peer = previous is not None and previous.order == row.order
     row.ranks = (number + 1, rank, dense_rank) if is_peer else (number + 1, number + 1, dense_rank + 1)
 
 
 class _Column:
+    """Computes one window function."""
+
     def __init__(
         self, node: OverNode, index: int, function: WindowFunction, failed: Callable[[Exception], None]
     ) -> None:
@@ -53,7 +56,7 @@ class _Column:
         )
 
     def evaluate(self, rows: Sequence[Row], affected: range) -> tuple[Iterable[bytes], Iterable[Any]]:
-        """Return the result and the total of each affected row."""
+        """Return the JSON results and the running totals of the affected rows."""
         fold, no_totals = self._fold, repeat(None, len(affected))
         if self._aggregate is None:
             which = RANKS.index(self._kind)
@@ -73,7 +76,10 @@ class _Column:
 
 
 def _frame_parts(bounds: Bounds, rows: Sequence[Row], affected: range) -> list[list[Span]]:
-    """Return the frame of each affected row. An exclusion divides it, so there is a list for each of its parts."""
+    """Return the window frames of the affected rows as index spans.
+
+    An exclusion splits a frame into several parts. The result has one list per part, with one span per row.
+    """
     starts = _edges(bounds.start, bounds.unit, rows, affected, is_end=False)
     stops = _edges(bounds.end, bounds.unit, rows, affected, is_end=True)
     if bounds.exclude is None:
@@ -81,8 +87,8 @@ def _frame_parts(bounds: Bounds, rows: Sequence[Row], affected: range) -> list[l
     unit = "rows" if bounds.exclude == "row" else "groups"
     before = zip(starts, map(min, stops, _edges(0, unit, rows, affected, is_end=False)), strict=True)
     after = zip(map(max, starts, _edges(0, unit, rows, affected, is_end=True)), stops, strict=True)
-    own = zip(map(max, starts, affected), map(min, stops, (index + 1 for index in affected)), strict=True)
-    return [list(part) for part in ((before, own, after) if bounds.exclude == "ties" else (before, after))]
+    current = zip(map(max, starts, affected), map(min, stops, (index + 1 for index in affected)), strict=True)
+    return [list(part) for part in ((before, current, after) if bounds.exclude == "ties" else (before, after))]
 
 
 def _edges(offset: float | None, unit: str, rows: Sequence[Row], affected: range, *, is_end: bool) -> list[int]:
@@ -95,11 +101,11 @@ def _edges(offset: float | None, unit: str, rows: Sequence[Row], affected: range
     if unit == "groups":
         numbers = list(accumulate((left.order != right.order for left, right in pairwise(rows)), initial=0))
         return [search(numbers, numbers[index] + offset) for index in affected]
-    # The rows with a position are adjacent. The range of any other row is its peers.
+    # Rows with a position are adjacent. For a row without one, the frame is the rows that sort equal to it.
     positions, orders = [row.position for row in rows], [row.order for row in rows]
     known = [position for position in positions if position is not None]
     skipped = positions.index(known[0]) if known else 0
     return [
-        search(orders, orders[index]) if (own := positions[index]) is None else skipped + search(known, own + offset)
+        search(orders, orders[index]) if (at := positions[index]) is None else skipped + search(known, at + offset)
         for index in affected
     ]

@@ -1,4 +1,4 @@
-"""Combines the states of rows into a function's result, which is JSON. None is the state of no rows.
+"""Merges the states of single rows ("terms") into the JSON result of a window function. None is the empty state.
 
     count                       the count
     sum, mean                   [count, exact sum]
@@ -42,14 +42,17 @@ _ROUNDED = decimal.Context(prec=60, traps=[])
 
 
 class _Move(NamedTuple):
-    """The terms in which a frame differs from that of the row before."""
+    """The row states that entered and left the window frame since the previous row."""
 
     entered: list[bytes]
     left: list[bytes]
 
 
 class Fold(NamedTuple):
-    """`combine` never gets None, and `finish` only if there is no `empty` result."""
+    """Describes how an aggregate merges states and turns a state into a JSON result.
+
+    `combine` is never called with None. `finish` is called with None only if `empty` is None.
+    """
 
     combine: Callable[[Any, Any], Any]
     finish: Callable[[Any], bytes]
@@ -62,7 +65,10 @@ class Fold(NamedTuple):
         return self.empty if state is None and self.empty else self.finish(state)
 
     def slide(self, terms: Sequence[Any], spans: Iterable[Span]) -> Iterator[Any]:
-        """Yield the state of each span. Their bounds must not decrease. Each term is merged at most twice."""
+        """Yield the merged state of each span of `terms`, merging each term at most twice.
+
+        The bounds of the spans must not decrease.
+        """
         suffixes: list[Any] = [None]  # the states of the last 0, 1, 2... terms before `middle`
         middle, end, rest = 0, 0, None  # `rest` is the state from `middle` to `end`
         for start, stop in spans:
@@ -97,7 +103,10 @@ def term_builder(function: WindowFunction, value: ValueType) -> Callable[[bytes,
 
 
 def create_fold(function: WindowFunction, value: ValueType, failed: Callable[[Exception], None]) -> Fold:
-    """`failed` is called if an accumulator has no result, which is then null."""
+    """Return the `Fold` that computes a window function.
+
+    If an accumulator's result fails, the fold calls `failed` and gives null.
+    """
     kind, aggregate, n = function.kind, function.aggregate, function.n
     assert aggregate is not None
     if kind == "count":
@@ -124,7 +133,7 @@ def create_fold(function: WindowFunction, value: ValueType, failed: Callable[[Ex
 
 
 def from_all_terms(aggregate: Aggregate, terms: Sequence[Any], frames: Iterable[Sequence[Span]]) -> Iterator[bytes]:
-    """Yield the result for each frame, of an aggregate that has no small state."""
+    """Yield each frame's result for collect, count_distinct or quantile, which need all values of the frame."""
     if aggregate.kind == "collect":
         return _collected(terms, frames, distinct=aggregate.distinct)
     moves = _moves(terms, frames)
@@ -132,6 +141,7 @@ def from_all_terms(aggregate: Aggregate, terms: Sequence[Any], frames: Iterable[
 
 
 def _collected(terms: Sequence[Any], frames: Iterable[Sequence[Span]], *, distinct: bool) -> Iterator[bytes]:
+    """Yield the values of each window frame as a sorted JSON array."""
     previous, result = None, b""
     for spans in frames:
         if spans != previous:
@@ -142,6 +152,7 @@ def _collected(terms: Sequence[Any], frames: Iterable[Sequence[Span]], *, distin
 
 
 def _moves(terms: Sequence[bytes | None], frames: Iterable[Sequence[Span]]) -> Iterator[_Move]:
+    """Yield, for each window frame, the values that entered and left since the previous frame."""
     previous: dict[int, Span] = {}
     for spans in frames:
         move = _Move([], [])
@@ -154,6 +165,7 @@ def _moves(terms: Sequence[bytes | None], frames: Iterable[Sequence[Span]]) -> I
 
 
 def _distinct_counts(moves: Iterable[_Move]) -> Iterator[bytes]:
+    """Yield the number of distinct values in a sliding frame after each move, as JSON."""
     counts: Counter[bytes] = Counter()
     for entered, left in moves:
         counts.update(entered)
@@ -165,6 +177,7 @@ def _distinct_counts(moves: Iterable[_Move]) -> Iterator[bytes]:
 
 
 def _quantiles(moves: Iterable[_Move], fraction: float) -> Iterator[bytes]:
+    """Yield the quantile of a sliding frame after each move, as JSON."""
     keys: list[bytes] = []
     for entered, left in moves:
         for key in sorted(entered):
@@ -192,10 +205,12 @@ def json_array(items: Iterable[bytes]) -> bytes:
 
 
 def _added(left: Sequence[Any], right: Sequence[Any]) -> list[Any]:
+    """Add two `[count, sum]` states without rounding."""
     return [left[0] + right[0], _EXACT.add(Decimal(left[1]), Decimal(right[1]))]
 
 
 def _sum(kind: FieldType, state: Sequence[Any]) -> bytes:
+    """Encode the sum of a `[count, sum]` state as JSON of the type `kind`."""
     total = Decimal(state[1])
     if kind.family == "decimal":
         return to_json(kind.from_cells([total])[0])

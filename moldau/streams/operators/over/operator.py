@@ -1,4 +1,4 @@
-"""Holds changes until they are due, applies them group by group, and deletes the rows that are no longer read.
+"""The operator for window functions. It holds changes until they are due, applies them by group, and deletes old rows.
 
     "p" + due + group key + a row's key     a `_Pending` change in msgpack
     "r" + window + group key + ...          the rows; see `sorted_groups`
@@ -46,6 +46,8 @@ _decode_applied = msgspec.msgpack.Decoder(tuple[bytes, int]).decode
 
 
 class OverOperator:
+    """Computes the window functions of `Stream.over` for one partition."""
+
     def __init__(self, node: OverNode, context: OperatorContext) -> None:
         self._node = node
         self._context = context
@@ -59,13 +61,14 @@ class OverOperator:
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002
         node = self._node
         if node.is_timed:
-            if not node.takes_retractions:  # lateness must not tell a retraction from the row that it takes back
+            if not node.takes_retractions:  # a retraction must not be late when its row was accepted
                 frame = self._without(LATE, frame, due_times(node, frame[TIME]) < frame[STREAM_TIME] - node.grace_ms)
             frame = self._without(EXPIRED, frame, due_times(node, frame[TIME]) < self._expired_before)
         if frame.height:
             self._hold(frame)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Apply the changes that are due, delete unneeded rows, and return the time progress of the output."""
         times, node = progress.combined, self._node
         if not node.is_timed:
             is_done = self._context.in_pieces(partial(self._apply, FUTURE, now_ms))
@@ -84,12 +87,14 @@ class OverOperator:
         return max(UNKNOWN, time if self._node.window is None else self._node.window.start(time))
 
     def _without(self, reason: str, frame: pl.DataFrame, is_dropped: pl.Series) -> pl.DataFrame:
+        """Count the marked rows as dropped for `reason`, and return the other rows."""
         if not is_dropped.any():
             return frame
         self._context.drop(reason, frame.filter(is_dropped))
         return frame.filter(~is_dropped)
 
     def _hold(self, frame: pl.DataFrame) -> None:
+        """Store input records as pending changes. A retraction cancels a pending insert of the same row."""
         node, store = self._node, self._store
         values = self._context.values(0, frame) if VALUE in frame.columns else node.of.from_columns(frame)
         signs = frame[CHANGE].sign().to_list() if CHANGE in frame.columns else [1] * frame.height
@@ -102,7 +107,7 @@ class OverOperator:
             if frame.height > 1:
                 self._hold(frame[: frame.height // 2])
                 self._hold(frame[frame.height // 2 :])
-            elif signs[0] > 0:  # otherwise it was reported when it came
+            elif signs[0] > 0:  # a retraction's row has already been reported
                 self._context.fail(0, reported_row(frame, 0), error)
             return
         dues = due_times(node, frame[TIME]).to_list() if node.is_timed else repeat(0)
@@ -113,6 +118,7 @@ class OverOperator:
             store.put_or_delete(key, _encode((group_key, copies, row)) if copies else None)
 
     def _apply(self, before: int, now_ms: int, most_rows: int) -> int:
+        """Apply about `most_rows` changes that are due before a time, emit the results, and return the count."""
         count = 0
         for (window, group_key), changes in self._take_pending(before, most_rows).items():
             update = self._groups.update(_group(window, group_key), changes)
@@ -128,7 +134,10 @@ class OverOperator:
         return count
 
     def _take_pending(self, before: int, most_rows: int) -> dict[tuple[int, bytes], list[RowChange]]:
-        """A group's changes with one due time stay together, so that no result is emitted for only some of them."""
+        """Remove about `most_rows` pending changes that are due, and return them by window and group.
+
+        A group's changes with the same due time are never split, so that no result reflects only some of them.
+        """
         changes, prefix = defaultdict(list), b""
         for count, (key, data) in enumerate(self._store.range(_PENDING, _PENDING + time_key(before))):
             if count >= most_rows and not key.startswith(prefix):
@@ -164,4 +173,5 @@ class OverOperator:
 
 
 def _group(window: int, group_key: bytes) -> bytes:
+    """Return the store key prefix for the rows of a group in a window."""
     return _ROWS + time_key(window) + key_prefix(group_key)

@@ -1,4 +1,4 @@
-"""Emits the updates of groups: as the changes of a table, or as a stream with corrections."""
+"""Emits the results of window functions, either as changes of a table or as a stream with corrections."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Results:
         self._results: list[_Result] = []
 
     def add(self, group_key: bytes, update: GroupUpdate, time: int) -> None:
-        """`time` is that of the latest record that has caused the update."""
+        """Buffer the output records for a group's update. `time` is the latest timestamp among its causes."""
         results = self._results
         if self._node.is_timed:
             headers = revision_headers(update.revision) if update.revision else None
@@ -53,7 +53,7 @@ class Results:
             results.append(_Result(key, time, ChangeKind.INSERT, None, row))
 
     def flush(self) -> None:
-        """A group must have at most one update since the last call, unless they are of different windows."""
+        """Emit the buffered results. Call this before adding a second update for the same group and window."""
         results, self._results = self._results, []
         if not results:
             return
@@ -70,6 +70,7 @@ class Results:
         )
 
     def _key(self, group_key: bytes, stored_key: bytes, row: Row) -> bytes:
+        """Return the table key of a result row: the group key, plus its row number or a hash where needed."""
         match self._node.limit:
             case ("row_number", 1):
                 return group_key

@@ -3,7 +3,7 @@
     a row's key     the sort keys of the order, those of the tiebreak, a hash of the value (16 bytes)
     its value       a `Row` in msgpack
 
-The tiebreak is timestamp, partition and offset, as far as a retraction repeats them.
+The tiebreak consists of timestamp, partition and offset. Parts that a retraction would not repeat are omitted.
 """
 
 from __future__ import annotations
@@ -30,11 +30,14 @@ from moldau.streams.operators.over.folds import term_builder
 
 
 class Row(msgspec.Struct, array_like=True, gc=False):
-    """`terms` and `totals` have a state for each function: that of this row alone, and of all rows up to it."""
+    """A stored input row of the window functions, with its ranks and results.
+
+    For each function, `terms` holds the state of this row alone, and `totals` the state of all rows up to this one.
+    """
 
     value: bytes
     time: int
-    order: bytes  # equal for peers
+    order: bytes  # the sort key, without the tiebreak
     stored_position: int | float | str | None  # as text if it needs more than 64 bits
     terms: list[Any]
     totals: Sequence[Any] = ()
@@ -44,7 +47,7 @@ class Row(msgspec.Struct, array_like=True, gc=False):
 
     @property
     def position(self) -> float | None:
-        """What a range measures. It grows with the order, and is None for null and NaN."""
+        """The number by which a RANGE frame measures distance. It ascends in sort order. Null and NaN give None."""
         return int(self.stored_position) if isinstance(self.stored_position, str) else self.stored_position
 
 
@@ -60,7 +63,7 @@ class RowBuilder:
         self._has_range = any(node.bounds(function).unit == "range" for function in node.functions.values())
 
     def rows(self, frame: pl.DataFrame, values: Sequence[Any]) -> list[tuple[bytes, Row]]:
-        """Return the key and the row of each record. Raises one of RECORD_ERRORS."""
+        """Return the store key and the row of each record. A bad record raises one of RECORD_ERRORS."""
         node = self._node
         frame = numbered_batch(frame, node.of, values).with_fields(node.columns)
         columns = [self._column(frame, key.of) for key in node.order]
@@ -106,6 +109,7 @@ class RowBuilder:
         ]
 
     def _arguments(self, aggregate: Aggregate, frame: pl.DataFrame, values: Sequence[Any]) -> Sequence[Any]:
+        """Return the aggregate's input value for each record."""
         of, value = aggregate.of, self._node.of
         if of is None:
             return values
@@ -115,13 +119,14 @@ class RowBuilder:
 
 
 def order_keys(column: pl.Series, *, descending: bool = False, nulls_first: bool = False) -> list[bytes]:
-    """Like `sort_keys`, but also for nulls."""
+    """Encode a column that may have nulls as bytes that sort in the requested order."""
     present = iter(sort_keys(column.drop_nulls(), descending=descending))
     null = b"\0" if nulls_first else b"\2"
     return [null if is_null else b"\1" + next(present) for is_null in column.is_null().to_list()]
 
 
 def _positions(column: pl.Series, sign: int) -> list[Any]:
+    """Return the numbers by which RANGE frames measure distance. `sign` is -1 for a descending order."""
     column = column.cast(pl.Datetime("us")) if column.dtype == pl.Date else column
     numbers = (column.fill_nan(None) if column.dtype.is_float() else column.to_physical()).to_list()
     signed = [None if number is None else sign * number for number in numbers]
@@ -129,4 +134,5 @@ def _positions(column: pl.Series, sign: int) -> list[Any]:
 
 
 def _joined(parts: Sequence[Sequence[bytes]], size: int) -> list[bytes]:
+    """Concatenate columns of bytes row by row. Without columns, return `size` empty values."""
     return list(map(b"".join, zip(*parts, strict=True))) if parts else [b""] * size

@@ -1,4 +1,4 @@
-"""The rows of each group in their order. An update reads only the rows that it affects, and those that they read.
+"""Stores each group's rows in sort order. An update reads only the affected rows and their window frames.
 
     group + a row's key + number (4 bytes)      a `Row`; the number tells equal rows apart
 
@@ -26,7 +26,7 @@ _NO_REACH = Reach()
 
 
 class RowChange(NamedTuple):
-    """`copies` is negative for retractions."""
+    """An insert of `copies` equal rows, or a retraction if `copies` is negative."""
 
     key: bytes
     copies: int
@@ -34,7 +34,7 @@ class RowChange(NamedTuple):
 
 
 class GroupUpdate(NamedTuple):
-    """The results that are taken back, and the new ones. `revision` is 0 if the first are none."""
+    """The retracted and the new results of a group. `revision` is 0 if nothing is retracted."""
 
     old: list[Entry]
     new: list[Entry]
@@ -42,7 +42,10 @@ class GroupUpdate(NamedTuple):
 
 
 class SortedGroups:
-    """A `group` is the prefix of its keys in the store. For `failed`, see `create_fold`."""
+    """Keeps the sorted rows of each group in the store, and recomputes their window functions.
+
+    A group is identified by the prefix of its store keys. `failed` is called if an accumulator has no result.
+    """
 
     def __init__(self, node: OverNode, store: KeyedStore, failed: Callable[[Exception], None]) -> None:
         self._node = node
@@ -51,7 +54,7 @@ class SortedGroups:
         self._back, self._ahead = node.reach(-1), node.reach(1)
 
     def update(self, group: bytes, changes: Sequence[RowChange]) -> GroupUpdate:
-        """`changes` are in the order of their keys."""
+        """Apply changes, which must be sorted by key, to a group. Return the results to retract and to emit."""
         added, removed = self._numbered(group, changes)
         if not added and not removed:
             return GroupUpdate([], [], 0)
@@ -72,7 +75,7 @@ class SortedGroups:
         return GroupUpdate(outdated, changed, revision)
 
     def trim(self, group: bytes, time: int) -> None:
-        """In the order of time: delete the rows that no row after `time` reads."""
+        """Delete the rows that no row after `time` can need. The group must be sorted by time."""
         if self._back.is_unbounded or self._node.limit is not None:
             return
         stop = group + b"\1" + time_key(time + 1)
@@ -81,7 +84,10 @@ class SortedGroups:
             self._store.delete_range(group, first_kept)
 
     def _numbered(self, group: bytes, changes: Iterable[RowChange]) -> tuple[list[Entry], list[Entry]]:
-        """Return the rows to add, and those that it has deleted. A retraction of an unknown row is ignored."""
+        """Delete retracted rows from the store. Return the rows to add and the deleted rows.
+
+        Equal rows get numbered keys. The retraction of an unknown row is ignored.
+        """
         added, removed = [], []
         for key, copies, row in changes:
             prefix = group + key
@@ -94,6 +100,7 @@ class SortedGroups:
         return added, removed
 
     def _copies(self, prefix: bytes) -> int:
+        """Return the number of equal rows that are stored under `prefix`."""
         for number in (0, 1):  # cheaper than a range
             if self._store.get(_with_number(prefix, number)) is None:
                 return number
@@ -101,7 +108,7 @@ class SortedGroups:
         return int.from_bytes(last[-_NUMBER_BYTES:]) + 1
 
     def _around(self, group: bytes, added: list[Entry], changed: list[Entry]) -> tuple[list[Entry], list[Entry]]:
-        """Return the affected rows before and after the update."""
+        """Recompute the rows whose window frames contain a change. Return their old and new versions."""
         first, last = changed[0], changed[-1]
         earlier = self._before(group, first, self._ahead)
         later = self._after(group, last, UNBOUNDED if self._evaluator.is_cumulative else self._back)
@@ -114,7 +121,7 @@ class SortedGroups:
         return old, new
 
     def _leading(self, group: bytes, added: list[Entry], kind: str, limit: int) -> tuple[list[Entry], list[Entry]]:
-        """Like `_around`, for the rows that are or were within the limit."""
+        """Recompute the rows that are or were within the rank limit. Return their old and new versions."""
         which, new, old = RANKS.index(kind), dict(added), []
         leading: list[Row] = []
         previous = None
@@ -132,9 +139,11 @@ class SortedGroups:
         return old, sorted(new.items())
 
     def _before(self, group: bytes, edge: Entry, reach: Reach, *, one_more: bool = False) -> list[Entry]:
+        """Return the stored rows before `edge` that are within `reach`, in ascending order."""
         return _within(self._entries(group, edge[0], reverse=True), edge[1], reach, one_more=one_more)[::-1]
 
     def _after(self, group: bytes, edge: Entry, reach: Reach) -> list[Entry]:
+        """Return the stored rows after `edge` that are within `reach`."""
         return _within(self._entries(edge[0] + b"\0", prefix_end(group)), edge[1], reach, one_more=False)
 
     def _entries(self, start: bytes, stop: bytes | None, *, reverse: bool = False) -> Iterator[Entry]:
@@ -146,7 +155,10 @@ def _with_number(prefix: bytes, number: int) -> bytes:
 
 
 def _within(entries: Iterator[Entry], edge: Row, reach: Reach, *, one_more: bool) -> list[Entry]:
-    """Return the first `entries`, which lead away from `edge`, as far as they are within its reach."""
+    """Return the entries within `reach` of the row `edge`, given entries ordered by their distance from it.
+
+    With `one_more`, also include the first entry beyond the reach.
+    """
     if reach.is_unbounded:
         return list(entries)
     taken: list[Entry] = []

@@ -1,15 +1,17 @@
 """Aggregates the versions of a table's rows in timestamp order.
 
-A span adds its row at its start, and takes it back at its end. Before a change that is out of order, the later changes
-of its group are undone and queued again. Besides the keys of `StoredGroups`, and its results in `RowTimelines`:
+A row version is added to its group at the start of its time span, and retracted at the end. Before an out-of-order
+change is applied, the later changes of its group are undone and queued again. The store has the keys of `StoredGroups`,
+the results in `RowTimelines`, and these keys:
 
     "P" + time + order                      msgpack [group key, row key, value]: a pending change
     "A" + key_prefix(group) + time + order  the same, once it is applied
     "O" + time + order                      the group key of an applied change; the order in which they are pruned
     "N"                                     msgpack [the number of the next change, the count of applied ones, floor]
 
-`order` is 0 to add a row or 1 to take it back, and the change's number (u64). So no count is ever negative.
-`floor` is the time of the last pruned change. An earlier change counts from then.
+`order` is one byte (0 to add a row, 1 to retract it) followed by the change's number (u64). Additions sort first, so
+that no count is ever negative. `floor` is the time of the last pruned change. Earlier changes are moved up to that
+time.
 """
 
 from __future__ import annotations
@@ -64,6 +66,7 @@ class GroupVersions(VersionsOperator):
         return self._serde.decode([value[1:] for value in values])
 
     def _take(self, frame: pl.DataFrame) -> None:
+        """Store each row version as a pending addition at its start and a pending retraction at its end."""
         counts: Counter[tuple[int, tuple[bytes, ...]]] = Counter()
         rows = with_metadata(frame, VALUE, self._metadata_parts)[GROUP_KEY, KEY, VALUE].iter_rows()
         ends, changes = cells(frame, UNTIL, FOREVER), cells(frame, CHANGE, 1)
@@ -77,6 +80,7 @@ class GroupVersions(VersionsOperator):
                 self._number += 1
 
     def _finish(self, time: TimeProgress) -> TimeProgress:
+        """Apply the pending changes once the input has caught up, and return the time progress of the output."""
         context = self._context
         # A replay reads partitions and topics unevenly. Waiting for their ends avoids undoing a group many times.
         self._awaited = self._awaited or dict(context.source_ends)
@@ -96,6 +100,10 @@ class GroupVersions(VersionsOperator):
         return next((key_time(entry[1:]) for entry, _ in self._store.range(_PENDING, prefix_end(_PENDING))), FOREVER)
 
     def _apply(self, before: int, most: int) -> int:
+        """Aggregate up to `most` pending changes before a time, and return the number handled.
+
+        If later changes of the same groups were already applied, this call only undoes those.
+        """
         entries = islice(self._store.range(_PENDING, _PENDING + time_key(before)), most)
         changes = [(entry[1:], _decode(row)) for entry, row in entries]
         if not changes:
@@ -117,7 +125,7 @@ class GroupVersions(VersionsOperator):
         return len(changes)
 
     def _undo(self, times: dict[bytes, int], most: int) -> int:
-        """Undo up to `most` of the changes after each group's time, the latest first. Returns their number."""
+        """Undo and requeue up to `most` changes after each group's time, latest first. Return their number."""
         changes: list[Change] = []
         for group, time in times.items():
             prefix = _APPLIED + key_prefix(group)
@@ -131,6 +139,7 @@ class GroupVersions(VersionsOperator):
         return len(changes)
 
     def _prune(self) -> None:
+        """Delete applied changes that exceed the history's age or row limit. They can then no longer be undone."""
         most = max(self._applied - self._saved[1], 0) + PRUNED_AT_ONCE
         prunable = self._store.range(_ORDER, _ORDER + time_key(self._pending_time()))  # later ones may be undone
         for entry, group in islice(prunable, most):
@@ -149,6 +158,7 @@ class GroupVersions(VersionsOperator):
         self._applied -= 1
 
     def _frame(self, changes: Sequence[Change]) -> pl.DataFrame:
+        """Convert stored changes into an input frame for the aggregator."""
         rows = [(*row[:2], plain_value(row[2]), key_time(place), -1 if place[8] else 1) for place, row in changes]
         metadata = metadata_columns([row[2] for _, row in changes]) if self._metadata_parts else []
         return pl.DataFrame(rows, _SCHEMA, orient="row").with_columns(pl.col(TIME).alias(STREAM_TIME), *metadata)

@@ -41,6 +41,7 @@ class JoinVersions(VersionsOperator):
             self._update_left(key, left_key, spans)
 
     def _update_right(self, key: bytes, spans: list[Span]) -> None:
+        """Store new versions of a right row, and emit the changed results of the left rows that refer to it."""
         if not (changes := self._rows.assign(_RIGHT + key, spans)):
             return
         prefix, owner = _LEFT + key_prefix(key), self._owner(key)
@@ -52,6 +53,7 @@ class JoinVersions(VersionsOperator):
                     self._results.add(entry[len(prefix) :], start, end, old, new, owner)
 
     def _update_left(self, key: bytes | None, left_key: bytes, spans: list[Span]) -> None:
+        """Store new versions of a left row, and emit its changed results for each version of the right row."""
         if not (changes := self._rows.assign((_NULL if key is None else _LEFT + key_prefix(key)) + left_key, spans)):
             return
         rights = [] if key is None else self._rows.versions_from(_RIGHT + key, changes[0].start)
@@ -61,12 +63,16 @@ class JoinVersions(VersionsOperator):
                 self._results.add(left_key, start, end, old, new, self._owner(key))
 
     def _owner(self, key: bytes | None) -> bytes:
-        """When a foreign key changes, the new result may overtake the deletion of the old one."""
+        """Return a tag that tells apart a left row's results for different foreign keys.
+
+        When a foreign key changes, the new result may arrive before the deletion of the old one.
+        """
         if not self._join.on:
             return b""
         return _NULL + b"%d" % self._context.partition if key is None else _RIGHT + key
 
     def _pair(self, left: bytes | None, right: bytes | None) -> RankedPair | None:
+        """Return the rank and both values of a joined row, or None if the join has no result for them."""
         if (left is None and not self._no_left) or (right is None and not self._no_right):
             return None
         return (ranked[0], left, right) if (ranked := left or right) else None

@@ -25,13 +25,14 @@ _SHARED_PIECE_MAX = 1 << 15  # rows
 
 
 class KeyedVersions(VersionsOperator):
-    _read_rows = 0  # by the last piece, besides one for each key
+    _read_rows = 0  # rows read by the last `_take`, beyond one per key
 
     def _take_piece(self, most: int) -> int:
-        # A piece reads all rows that share its keys, so smaller ones would only repeat that work.
+        # Each call reads all rows that share its keys. Smaller batches would only repeat that work.
         return super()._take_piece(max(most, min(self._read_rows, _SHARED_PIECE_MAX)))
 
     def _take(self, frame: pl.DataFrame) -> None:
+        """Store the versions of re-keyed rows, and emit how the winning row of each key changes over time."""
         by_key: dict[bytes, dict[bytes, list[Span]]] = defaultdict(lambda: defaultdict(list))
         for key, row_key, span in zip(frame[GROUP_KEY], cells(frame, ROW_KEY, b""), spans_of(frame), strict=True):
             by_key[key][key_prefix(key) + row_key].append(span)
@@ -47,6 +48,7 @@ class KeyedVersions(VersionsOperator):
                 self._results.add(key, *change)
 
     def _winners(self, entries: list[bytes], since: int) -> list[Version]:
+        """Return the timeline of the winning value from `since` on, given the rows' store keys in priority order."""
         starting: dict[int, list[tuple[Priority, int, bytes]]] = {}
         for place, entry in enumerate(entries):
             for start, end, value in spans_between(self._rows.versions_from(entry, since), since, FOREVER):

@@ -1,8 +1,8 @@
-"""The records between version operators, and the base class of those operators.
+"""Defines the records that carry row versions between operators, and the base class of those operators.
 
-A record inserts or deletes a row's value for a span of time, from TIME until before UNTIL. An update at time t deletes
-the old value from t on, and inserts the new one. A version that arrives out of order does so only up to the next one.
-Stateless steps treat these records like any changes, and the result does not depend on the order of the senders.
+A record inserts or deletes a row's value for the time span `[TIME, UNTIL)`. An update at time t deletes the old value
+from t on, and inserts the new one. The span of an out-of-order version ends at the next version. Stateless steps treat
+these records like any other changes, and the result does not depend on the order of the senders.
 
 A value in a `Span` starts with ACTUAL, or with BACKDATED where a row counts before its own time.
 Besides the keys of `RowQueue` and `RowTimelines`, a store has:
@@ -34,7 +34,7 @@ logger = logging.getLogger("moldau.streams")
 
 UNTIL, OWNER, RANK, INPUT = "\0until", "\0owner", "\0rank", "\0input"
 BACKDATED, ACTUAL = b"\0", b"\1"
-PRUNED_AT_ONCE = 20_000  # besides as many as were added
+PRUNED_AT_ONCE = 20_000  # per commit, in addition to the number of versions added
 
 _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, UNTIL: pl.Int64, CHANGE: pl.Int8, OWNER: pl.Binary, RANK: pl.Binary}
 _INSERT, _DELETE = int(ChangeKind.INSERT), int(ChangeKind.DELETE)
@@ -43,24 +43,24 @@ _HORIZON = b"H"
 
 
 def cells(frame: pl.DataFrame, name: str, default: Any) -> list[Any]:
-    """The values of an optional column."""
+    """Return a column as a list, with `default` for nulls or if the column is missing."""
     return frame[name].fill_null(default).to_list() if name in frame.columns else [default] * frame.height
 
 
 def spans_of(frame: pl.DataFrame) -> Iterator[Span]:
-    """The span of each record. The versions of an aggregated stream come in order, so they have no UNTIL."""
+    """Yield the time span and value of each record. A record without UNTIL lasts forever."""
     records = zip(cells(frame, CHANGE, _INSERT), cells(frame, RANK, ACTUAL), frame[VALUE].to_list(), strict=True)
     values = (rank + value if change > 0 else None for change, rank, value in records)
     return map(Span, frame[TIME].to_list(), cells(frame, UNTIL, FOREVER), values, cells(frame, OWNER, b""))
 
 
 def decoded(context: OperatorContext, input: int, values: Sequence[bytes | None]) -> list[Any]:
-    """The rows for the values of spans."""
+    """Decode the values of spans into rows, ignoring their rank byte and metadata."""
     return optional_values(context, input, [value and plain_value(value[1:]) for value in values])
 
 
 class HistoryWarning:
-    """Says once that `history_rows` has removed versions that `history` would have kept."""
+    """Warns once when `history_rows` has removed versions that `history` would have kept."""
 
     def __init__(self, name: str, history_rows: int) -> None:
         self._details = (name, history_rows)
@@ -76,7 +76,10 @@ class HistoryWarning:
 
 
 class SpanWriter:
-    """Emits spans. `decode` gives the row for each value, or None if it has none. A value's first item is its rank."""
+    """Buffers changes of row versions, and emits them in batches.
+
+    `decode` converts values into rows, and returns None for a value to skip. A value's first item is its rank.
+    """
 
     def __init__(self, context: OperatorContext, decode: Callable[[list[Any]], list[Any]]) -> None:
         self.earliest = BEGINNING  # spans are cut off here
@@ -87,6 +90,7 @@ class SpanWriter:
         self._values: list[Any] = []
 
     def add(self, key: bytes, start: int, end: int, old: Any, new: Any, owner: bytes = b"") -> None:
+        """Buffer the replacement of `old` by `new` during `[start, end)`. None means that there is no row."""
         start = max(start, self.earliest)
         for change, value in ((_DELETE, old), (_INSERT, new)):
             if value is not None and start < end:
@@ -107,9 +111,10 @@ class SpanWriter:
 
 
 class Horizon(msgspec.Struct, array_like=True):
-    """Versions that were replaced before `time` may go. It becomes `next_time` once `history` has passed on the clock.
+    """The event time before which replaced versions may be deleted.
 
-    Event time alone would not do: in a replay, one input may be read to its end before another one starts.
+    `time` advances to `next_time` once the length of `history` has passed on the clock. Event time alone is not safe,
+    because a replay may read one input to its end before it starts another.
     """
 
     time: int = UNKNOWN
@@ -118,7 +123,7 @@ class Horizon(msgspec.Struct, array_like=True):
 
 
 class VersionsOperator(ABC):
-    """Base class: queues the input, works on it in pieces, and prunes the history."""
+    """The base class of operators on row versions. It queues input, processes it in batches, and prunes history."""
 
     def __init__(self, node: VersionsNode, context: OperatorContext) -> None:
         self._options = node
@@ -146,9 +151,11 @@ class VersionsOperator(ABC):
         self._queue.append(frame.with_columns(pl.lit(sender.input, pl.Int8).alias(INPUT)))
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Process the queued input, prune old versions, and return the time progress of the output."""
         history, known = self._rows.history, self._rows.history.prunable
         if self._options.backdating is Backdating.NONE and not self._options.is_exact:
-            # An aggregation must get only deletions of what it was given, and that is unknown for pruned times.
+            # An aggregation may only get deletions of rows that it has received, and those are unknown for pruned
+            # times.
             self._results.earliest = max(BEGINNING, history.pruned_until)
         self._context.in_pieces(self._take_piece)
         self._queue.save()
@@ -171,6 +178,7 @@ class VersionsOperator(ABC):
         return frame.height
 
     def _move_horizon(self, now_ms: int, limit: int) -> None:
+        """Advance the pruning horizon if the length of the history has passed on the clock since it last moved."""
         horizon = self._horizon
         if self._latest_time != UNKNOWN and now_ms >= horizon.noted_ms + self._options.history_ms:
             self._horizon = Horizon(max(horizon.time, horizon.next_time), min(self._latest_time, limit), now_ms)

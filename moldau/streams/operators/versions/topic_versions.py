@@ -1,6 +1,6 @@
-"""Turns the records of a topic's table into spans, by the same rules as a lookup in the topic itself.
+"""Turns the records of a table's topic into row versions with time spans.
 
-Its `RowHistory` has each record as a version with a span's value, without owners.
+It follows the same rules as a lookup in the topic itself. Its `RowHistory` stores each record as one version.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from moldau.streams.operators.versions.spans import ACTUAL, BACKDATED, VersionsO
 from moldau.streams.state.replaced_rows import Version
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines, differences
 
-# Optional columns. Such a row is older than its record, so as its key's first it counts from the beginning.
+# Optional columns that mark a row as older than its record. If such a row is its key's first, it is valid from the
+# beginning of time.
 SNAPSHOT = "\0snapshot"  # it was read from a database's table
 STORED = "\0stored"  # it was in the table before this operator was added; skipped if the key is known
 
@@ -36,6 +37,7 @@ class TopicVersions(VersionsOperator):
         self._put = put if node.timestamp is None else self._history.put_in_log_order
 
     def _take(self, frame: pl.DataFrame) -> None:
+        """Determine the time of each record, and add it as a version of its key's row."""
         if CHANGE in frame.columns:
             frame = frame.filter(pl.col(CHANGE) != ChangeKind.UPDATE_BEFORE)
             frame = frame.with_columns(pl.when(pl.col(CHANGE) > 0).then(pl.col(VALUE)))
@@ -59,6 +61,7 @@ class TopicVersions(VersionsOperator):
             self._update(key, versions)
 
     def _row_time(self, row: Any, timestamp: int) -> int:
+        """Return a row's own event time in ms, or the record's `timestamp` if the row has no valid time."""
         assert self._times is not None
         try:
             (time,) = (None,) if row is None else self._times([row])
@@ -67,12 +70,14 @@ class TopicVersions(VersionsOperator):
         return time if type(time) is int and 0 <= time <= _LAST_TIME else timestamp
 
     def _exact_time(self, row: Any, timestamp: int) -> int | None:
+        """Return a row's event time in microseconds, or None if its time field is null."""
         time: int | None = timestamp * MICROS_PER_MS
         if row is not None and self._timestamp is not None:
             time = event_microseconds(self._timestamp, self._context.plan.step.value, row)
         return None if time is None else min(max(time, BEGINNING), _LAST_TIME)
 
     def _update(self, key: bytes, versions: list[Version]) -> None:
+        """Add versions to a key's history, and emit the time spans in which its row has changed."""
         before = min(time for time, _ in versions) - 1
         old = self._timeline(key, before)
         for time, value in versions:
@@ -85,7 +90,10 @@ class TopicVersions(VersionsOperator):
             self._results.add(key, *change)
 
     def _timeline(self, key: bytes, time: int) -> list[Version]:
-        """The part of a key's history that versions after `time` can change, which may include its backdated row."""
+        """Return the part of a key's history that new versions after `time` can change.
+
+        With backdating, the key's oldest row is also valid from the beginning of time, so it may be included.
+        """
         versions = self._history.versions_from(key, time)
         if self._backdating is Backdating.NONE or not versions:
             return versions

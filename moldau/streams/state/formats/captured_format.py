@@ -40,7 +40,10 @@ class RowChange(msgspec.Struct, array_like=True, tag=0):
 
 
 class SnapshotProgress(msgspec.Struct, array_like=True, tag=1):
-    """A source partition has sent `counted` more rows of a snapshot. After its last, it knows the `total` of all."""
+    """Reports that a source partition has sent `counted` more rows of a snapshot.
+
+    After the partition's last row, `total` is the snapshot's row count over all partitions.
+    """
 
     origin: EventOrigin
     counted: int
@@ -58,7 +61,7 @@ class SkippedChange(msgspec.Struct, array_like=True, tag=3):
 
 
 class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True):
-    """`current`: after a skipped event, the only fields that are known to have the source's values."""
+    """A captured row with its origin. After a skipped event, `current` lists the fields that are still correct."""
 
     origin: EventOrigin
     row: bytes
@@ -66,7 +69,10 @@ class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True):
 
 
 class OpenSnapshot(msgspec.Struct, array_like=True):
-    """`end`: the earliest message with a total. `passed`: the source partitions that have sent one."""
+    """A database snapshot whose rows are still being counted.
+
+    `end` is the earliest message that had the total. `passed` lists the source partitions that have sent the total.
+    """
 
     counted: int = 0
     end: SnapshotProgress | None = None
@@ -74,7 +80,10 @@ class OpenSnapshot(msgspec.Struct, array_like=True):
 
 
 class Removals(msgspec.Struct, array_like=True):
-    """The rows from before each of the `cutoffs` are gone. Those from the key `cursor` on may still be stored."""
+    """Tracks the truncates and snapshots that remove rows.
+
+    Rows from before any of the `cutoffs` count as removed. Their deletion from the store has reached the key `cursor`.
+    """
 
     snapshots: dict[tuple[int, int], OpenSnapshot] = {}  # by writer and id
     cutoffs: list[EventOrigin] = []

@@ -49,7 +49,7 @@ _CLOSED = "closed:"
 
 
 class TableCheckpoint(msgspec.Struct):
-    """What a table's partition stores besides its rows. None: an earlier version did not store it."""
+    """The state of a table partition besides its rows. Fields that an older version did not store may be None."""
 
     expected: int = 0  # source partitions
     shown: dict[int, int] = {}
@@ -92,7 +92,7 @@ class ChangelogFormat:
         self._groups = groups
 
     def rows(self, state: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
-        """The changelog records for `state`."""
+        """Yield the changelog key and value of each row in `state`."""
         return zip(self.closed(state), self.values(state), strict=True)
 
     def values(self, state: pl.DataFrame) -> Iterator[bytes]:
@@ -100,7 +100,7 @@ class ChangelogFormat:
         return map(_encode, zip(*self._order.to_stored(columns, repeat(None)), strict=False))
 
     def closed(self, state: pl.DataFrame) -> Iterator[bytes]:
-        """The changelog keys of the groups in `state`, for tombstones."""
+        """Yield the changelog key of each row in `state`."""
         *group, window = (state[name].to_list() for name in self._aggregator.keys)
         return map(_encode, zip(window, *group, strict=True))
 
@@ -112,18 +112,22 @@ class ChangelogFormat:
         return pl.DataFrame(rows, schema=self._aggregator.schema, orient="row")
 
     def decode_changes(self, records: Mapping[bytes, bytes | None]) -> tuple[pl.DataFrame, pl.DataFrame]:
-        """The rows that changelog records put, and the keys that they delete."""
-        own = [each for each in records.items() if not is_metadata(each[0])]
-        gone = [(*key[1:], key[0]) for key in (self._key.decode(key) for key, value in own if value is None)]
+        """Decode changelog records into the rows to put and the keys to delete."""
+        changes = [record for record in records.items() if not is_metadata(record[0])]
+        gone = [(*key[1:], key[0]) for key in (self._key.decode(key) for key, value in changes if value is None)]
         keys = {name: self._aggregator.schema[name] for name in self._aggregator.keys}
-        rows = self.decode_rows((key, value) for key, value in own if value is not None)
+        rows = self.decode_rows((key, value) for key, value in changes if value is not None)
         return rows, pl.DataFrame(gone, schema=keys, orient="row")
 
 
 def _parts_decoder(
     aggregator: Aggregator, kinds: Sequence[FieldType], trailer: Sequence[FieldType] = ()
 ) -> Callable[[bytes], Any]:
-    """Decodes a row of `kinds`, which end with the parts, and `trailer`. Missing remainders become null."""
+    """Return a decoder for stored rows of partial aggregates, including rows in older layouts.
+
+    `kinds` holds the cell types up to the last aggregate, and `trailer` the types after it. Missing remainders of float
+    sums become null.
+    """
     current = msgspec.msgpack.Decoder(stored_row([*kinds, *trailer]))
     if aggregator.layout.is_edited:
         order = aggregator.cell_order(len(kinds) - len(aggregator.parts), len(trailer))
@@ -144,7 +148,7 @@ def _parts_decoder(
 
 
 def is_metadata(key: bytes) -> bool:
-    """Whether a key is a short msgpack string. The keys of rows are arrays."""
+    """Return whether a changelog key is metadata. Such keys are short msgpack strings; row keys are arrays."""
     return key[0] >> 5 == 0b101
 
 
@@ -153,7 +157,7 @@ def closing_record(window: int, closing: ClosedWindow | None) -> tuple[bytes, by
 
 
 def restored_checkpoint(records: Mapping[bytes, bytes | None], saved: bytes) -> TableCheckpoint:
-    """The checkpoint of a snapshot, updated by the changelog's records after it."""
+    """Return the checkpoint of a snapshot, updated with the later changelog records."""
     revisable = _decode_checkpoint(saved).revisable
     for key, value in records.items():
         if is_metadata(key) and key not in (TIMES_KEY, SHAPE_KEY):
@@ -166,11 +170,12 @@ def restored_checkpoint(records: Mapping[bytes, bytes | None], saved: bytes) -> 
 
 
 def _decode_checkpoint(value: bytes) -> TableCheckpoint:
-    found = _checkpoint.decode(value) if value else TableCheckpoint()
-    if isinstance(found, TableCheckpoint):
-        return found
-    # A partition without records held no window open, so the results up to the others' time were written.
-    expected, times = found
+    """Decode a table checkpoint, converting the older format that held only partition times."""
+    decoded = _checkpoint.decode(value) if value else TableCheckpoint()
+    if isinstance(decoded, TableCheckpoint):
+        return decoded
+    # In the older format, a partition without records held no window open, so it gets the least time of the others.
+    expected, times = decoded
     least = min((time for time in times.values() if time is not None), default=UNKNOWN)
     return TableCheckpoint(expected, {partition: least if time is None else time for partition, time in times.items()})
 
@@ -185,21 +190,21 @@ class SourceTimes:
         self._sources = {partition: TimeProgress(time, time) for partition, time in (shown or {}).items()}
 
     def take(self, value: bytes) -> None:
-        """Apply a value from `encode_time`."""
-        kind, partition, partitions, *told = msgspec.msgpack.decode(value)
+        """Update a source partition's progress from a record that `encode_time` wrote."""
+        kind, partition, partitions, *fields = msgspec.msgpack.decode(value)
         self.expected = max(self.expected, partitions)  # a source may not have seen added partitions yet
         if kind != _TIME:
-            told = [UNKNOWN, UNKNOWN, True] if told[0] is None else [told[0], told[0]]
-        self._sources[partition] = TimeProgress(*told)
+            fields = [UNKNOWN, UNKNOWN, True] if fields[0] is None else [fields[0], fields[0]]
+        self._sources[partition] = TimeProgress(*fields)
 
     def progress(self) -> TimeProgress:
-        """Unknown until every source partition has reported."""
+        """Return the combined progress of all source partitions. It is unknown until each has reported."""
         if not self.expected or len(self._sources) < self.expected:
             return TimeProgress()
         return combined_progress(self._sources.values())
 
     def shown(self) -> dict[int, int]:
-        return {partition: each.shown for partition, each in self._sources.items()}
+        return {partition: progress.shown for partition, progress in self._sources.items()}
 
 
 class RepartitionFormat:
@@ -215,7 +220,7 @@ class RepartitionFormat:
         self._groups = groups
 
     def stored(self, parts: pl.DataFrame) -> pl.DataFrame:
-        """Return parts with their columns at the stored positions."""
+        """Return partial aggregates with their columns in stored order."""
         if not self._order.is_edited:
             return parts
         columns = self._order.to_stored(parts.get_columns(), pl.Series().clear(parts.height))
@@ -228,6 +233,7 @@ class RepartitionFormat:
             yield key, _encode((_PARTS, row[groups], *row[:groups], *row[groups + 1 :]))
 
     def decode(self, values: Iterable[bytes]) -> pl.DataFrame:
+        """Decode repartition records, which hold single rows or chunks, into one frame of partial aggregates."""
         schema = self._aggregator.repartition_schema
         frames: list[pl.DataFrame] = []
         for is_chunk, group in groupby(values, lambda value: value[0] != _ARRAY_16 and value[1] == CHUNK_TAG):

@@ -1,4 +1,4 @@
-"""A table's stored value with the metadata that later steps read; see `dsl/row_metadata.py`.
+"""Stores a row's timestamp and headers in front of its value, for later steps that read them.
 
     mark (16 bytes) | timestamp (i64) | size of the headers (u32) | headers, as `pack_headers` writes them | value
 
@@ -16,12 +16,12 @@ from moldau.streams.columnar.batch import ROW_HEADERS, ROW_TIME, row_metadata
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.dsl.row_metadata import EVERYTHING, HEADER, TIMESTAMP
 
-_MARK = b"\xc1\xffmoldau.row.1\xff\xc1"  # the start of no JSON, UTF-8 or msgpack
+_MARK = b"\xc1\xffmoldau.row.1\xff\xc1"  # cannot start JSON, UTF-8 or msgpack
 _HEAD = struct.Struct(">16sqI")
 
 
 def metadata_prefixes(frame: pl.DataFrame, parts: Collection[str]) -> list[bytes]:
-    """What precedes the value of each record."""
+    """Encode each record's metadata prefix, with only the timestamp and headers that `parts` names."""
     times, headers = (column.to_list() for column in row_metadata(frame))
     if EVERYTHING not in parts:
         times = times if TIMESTAMP in parts else [0] * frame.height
@@ -36,7 +36,7 @@ def metadata_prefixes(frame: pl.DataFrame, parts: Collection[str]) -> list[bytes
 
 
 def with_metadata(frame: pl.DataFrame, column: str, parts: Collection[str]) -> pl.DataFrame:
-    """Put the metadata before the values in `column`, except for nulls and those that have it."""
+    """Prefix the values in `column` with their metadata. Nulls and already prefixed values stay unchanged."""
     if not parts:
         return frame
     pairs = zip(metadata_prefixes(frame, parts), frame[column].to_list(), strict=True)
@@ -45,11 +45,12 @@ def with_metadata(frame: pl.DataFrame, column: str, parts: Collection[str]) -> p
 
 
 def plain_value(stored: bytes) -> bytes:
+    """Return a stored value without its metadata prefix."""
     return stored[_HEAD.size + _HEAD.unpack_from(stored)[2] :] if stored.startswith(_MARK) else stored
 
 
 def metadata_columns(stored: Sequence[bytes]) -> list[pl.Series]:
-    """The columns ROW_TIME and ROW_HEADERS for stored values, of which there must be some."""
+    """Extract the columns ROW_TIME and ROW_HEADERS from a non-empty list of stored values."""
     times, headers = zip(*map(_metadata, stored), strict=True)
     return [pl.Series(ROW_TIME, times, pl.Int64), pl.Series(ROW_HEADERS, headers, pl.Binary)]
 

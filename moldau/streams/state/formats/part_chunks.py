@@ -1,8 +1,8 @@
-"""Many partial aggregates in one record of a table's repartition topic.
+"""Packs many partial aggregates into one record of a table's repartition topic.
 
     key    "chunk"    value    msgpack [5, Arrow IPC stream with the columns of `Aggregator.repartition_schema`]
 
-A record costs more than a row of a chunk, and a chunk more than a few records, so small commits still write records.
+A chunk is cheaper per row but has a fixed cost, so small commits still write one record per row.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ _decode = msgspec.msgpack.Decoder(tuple[int, bytes]).decode
 def by_partition(
     parts: pl.DataFrame, group: Sequence[str], partitions: int, *, nulls: bool = False
 ) -> Iterator[tuple[int, pl.DataFrame]]:
-    """Slices for chunks. Partition -1 has the parts with an empty key, which are left to the producer's partitioner."""
+    """Split partial aggregates into chunk-sized frames, and yield each with its target partition.
+
+    Rows with an empty key get partition -1, which leaves the choice to the producer.
+    """
     targets = np.zeros(parts.height, np.int64)
     if partitions > 1:
         keys = group_keys(parts.select(group), nulls=nulls)
@@ -42,7 +45,7 @@ def by_partition(
 
 
 def encode_chunk(parts: pl.DataFrame) -> bytes | None:
-    """None if a few large rows make it too large."""
+    """Encode partial aggregates as one record value. Return None if it would be too large."""
     data = frame_to_bytes(parts)
     return msgspec.msgpack.encode((CHUNK_TAG, data)) if len(data) <= 2 * _CHUNK_BYTES else None
 
@@ -50,7 +53,10 @@ def encode_chunk(parts: pl.DataFrame) -> bytes | None:
 def decode_chunk(
     value: bytes, schema: dict[str, pl.DataType], order: CellOrder, optional: Sequence[str] = ()
 ) -> pl.DataFrame:
-    """Raises msgspec.ValidationError if the columns have other types. Earlier chunks lack the `optional` ones."""
+    """Decode a chunk of partial aggregates. Raise msgspec.ValidationError if its types differ from `schema`.
+
+    Older chunks lack the `optional` columns, which are filled with nulls.
+    """
     parts = frame_from_bytes(_decode(value)[1])
     if order.is_edited:
         columns = zip(schema.items(), order.from_stored(parts.get_columns()), strict=True)

@@ -32,7 +32,7 @@ class ShuffleProgress(msgspec.Struct, array_like=True, tag=2, omit_defaults=True
 
 
 class OperatorCheckpoint(msgspec.Struct):
-    """Idleness is not stored: senders repeat it."""
+    """The schema and input progress that an operator's task stores. Idleness is omitted, as senders repeat it."""
 
     shape: str
     shown: int
@@ -54,7 +54,7 @@ def frame_to_bytes(frame: pl.DataFrame) -> bytes:
 
 
 def row_bytes(frame: pl.DataFrame) -> int:
-    """What a row takes in `frame_to_bytes`, estimated. The frame is not empty."""
+    """Estimate the serialized size of one row of a non-empty frame."""
     views = sum(dtype in (pl.String, pl.Binary) for dtype in frame.dtypes)  # polars does not count them
     return int(frame.estimated_size()) // frame.height + _VIEW_BYTES * views + 1
 

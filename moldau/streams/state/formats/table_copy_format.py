@@ -28,7 +28,7 @@ def version_value(value: bytes | None) -> bytes:
 
 
 def parse_version(key: bytes, value: bytes | None) -> tuple[bytes, int, bytes | None] | None:
-    """The key, time and value of a version; None for a record of another kind."""
+    """Return the key, time and value of a row version, or None for a record of another kind."""
     if key.startswith(_ROW):
         return key[_TIME_END:], key_time(key[len(_ROW) :]), value[1:] if value and value[0] else None
     return None if key.startswith((_OFFSET, _READ)) else (key, UNTIMED, value)
@@ -39,5 +39,5 @@ def offset_marker(partition: int, offset: int) -> tuple[bytes, bytes]:
 
 
 def parse_offset_marker(key: bytes, value: bytes | None) -> dict[int, int]:
-    """The offset by source partition; empty for a record of another kind."""
+    """Return `{source partition: offset}` for an offset marker, or an empty dict for any other record."""
     return {int(key[len(_OFFSET) :]): int(value)} if value and key.startswith(_OFFSET) else {}
