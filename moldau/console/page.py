@@ -30,7 +30,7 @@ PageHandler = Callable[["PageContext"], Response]
 
 
 class PageRoute(NamedTuple):
-    """`path` is relative to the cluster: `/topics/{topic}` is served at `/c/CLUSTER/topics/{topic}`."""
+    """A route of a page. `path` is relative to the cluster: `/topics` is served at `/c/CLUSTER/topics`."""
 
     method: str
     path: str
@@ -38,7 +38,7 @@ class PageRoute(NamedTuple):
 
 
 class Audience(Enum):
-    """Whose navigation has a page. Operators are the users without a tenant."""
+    """The users who see a page in their navigation. Operators are the users without a tenant."""
 
     EVERYONE = auto()
     OPERATORS = auto()
@@ -47,9 +47,10 @@ class Audience(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ConsolePage:
-    """`title` is the navigation entry that links to `path`; a page without a title has none.
+    """A console page: its routes and its navigation entry.
 
-    `needs` is the cluster operation that a user must be allowed in order to see the entry.
+    The entry is named `title` and links to `path`. A page without a title has no entry. If `needs` is set, only users
+    with that cluster permission see the entry.
     """
 
     path: str
@@ -59,11 +60,11 @@ class ConsolePage:
     routes: list[PageRoute] = field(default_factory=list)
 
     def get(self, path: str) -> Callable[[PageHandler], PageHandler]:
-        """Decorates the handler of a route that changes nothing."""
+        """Return a decorator that registers a GET handler for `path`. The handler must change nothing."""
         return partial(self._add_route, "GET", path)
 
     def post(self, path: str) -> Callable[[PageHandler], PageHandler]:
-        """Decorates the handler of a route that changes something. It is called only if the CSRF token is valid."""
+        """Return a decorator that registers a POST handler for `path`. It runs only with a valid CSRF token."""
         return partial(self._add_route, "POST", path)
 
     def _add_route(self, method: str, path: str, handler: PageHandler) -> PageHandler:
@@ -73,7 +74,7 @@ class ConsolePage:
 
 @dataclass(frozen=True, slots=True)
 class PageContext:
-    """One request. `params` are the path parameters."""
+    """The request, session and login that a page handler works with. `params` are the path parameters."""
 
     site: Site
     pages: Sequence[ConsolePage]
@@ -94,23 +95,23 @@ class PageContext:
 
     @property
     def problems(self) -> list[PipelineNode]:
-        """The parts that were blocked or degraded in the login's last sample of the pipeline."""
+        """The pipeline nodes that were blocked or degraded in the login's last sample."""
         return list(self.login.store.get(PROBLEMS, ()))
 
     def service_option(self, kind: str, url: str = "URL") -> str:
-        """The console's option that names a `connect`, `program` or `projection` for this user."""
+        """Return the command-line option that would add a `connect`, `program` or `projection` URL for this user."""
         return f"--tenant-service {self.login.tenant}:{kind}={url}" if self.login.tenant else f"--{kind} {url}"
 
     def may(self, operation: AclOperation) -> bool:
-        """Whether the user has this permission on the cluster."""
+        """Return whether the user has this permission on the cluster."""
         return is_authorized(latest_snapshot(self.login).value.state.operations, operation)
 
     def may_change_cluster(self, operations: int, operation: AclOperation) -> bool:
-        """For brokers and replicas, which a right on a tenant's virtual cluster does not cover."""
+        """Return whether the user may change brokers or replicas. A tenant's user never may, whatever its ACLs."""
         return not self.login.tenant and is_authorized(operations, operation)
 
     def tenant_prefix(self, name: str) -> str:
-        """The `red.` of a tenant's topic or group as an operator sees it; otherwise empty."""
+        """Return the tenant prefix, such as `red.`, of a name that an operator sees, or else an empty string."""
         tenant, separator, _ = name.partition(NAME_SEPARATOR)
         if self.login.tenant or not separator:
             return ""
@@ -124,6 +125,7 @@ class PageContext:
 
     @property
     def navigation(self) -> list[ConsolePage]:
+        """The pages that appear in this user's navigation."""
         others = Audience.OPERATORS if self.login.tenant else Audience.TENANTS
         return [
             page
@@ -134,17 +136,17 @@ class PageContext:
         ]
 
     def url(self, *parts: str, **query: Any) -> str:
-        """The URL of a view of this cluster: `url("topics", name, tab="settings")`."""
+        """Return the URL of a page of this cluster, as in `url("topics", name, tab="settings")`."""
         return self.site.url("c", self.login.target.name, *parts, **query)
 
     def with_query(self, **changed: Any) -> str:
-        """This view's URL with changed query parameters; None removes one."""
+        """Return the current page's URL with changed query parameters. A value of None removes a parameter."""
         path = self.address.partition("?")[0]
-        given = {name: value for name, value in {**self.query, **changed}.items() if value not in (None, "")}
-        return f"{path}?{urlencode(given)}" if given else path
+        query = {name: value for name, value in {**self.query, **changed}.items() if value not in (None, "")}
+        return f"{path}?{urlencode(query)}" if query else path
 
     def page(self, template: str, *, status: int = 200, age_s: float | None = None, **values: Any) -> Response:
-        """A rendered template; `age_s` is shown as the age of its data."""
+        """Render a template as the response. `age_s` is shown as the age of the page's data."""
         notices: list[tuple[str, str]] = []
         if not self.is_part:  # otherwise an auto-refreshing table would consume them
             notices, self.session.notices = self.session.notices, []
@@ -152,7 +154,7 @@ class PageContext:
         return HTMLResponse(text, status)
 
     def done(self, message: str, to: str) -> Response:
-        """After a write: drop the cache, and redirect to `to`, which shows the message."""
+        """Finish a request that changed something: drop the cache, redirect to `to`, and show `message` there."""
         self.login.forget()
         self.session.notices.append(("done", message))
         return RedirectResponse(to, 303)

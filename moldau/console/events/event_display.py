@@ -1,14 +1,7 @@
-"""Masking rules apply to an event's JSON, and to the headers `moldau.type`, `moldau.id` and `moldau.metadata`.
+"""Formats stored events for the console's pages, and applies the masking rules.
 
-Any rule for the topic hides the errors of parked events. A rule for its keys disables the Streams tab, because the keys
-are the names of streams.
-
-The console has no encryption keys, so personal fields read `(encrypted)`. The Messages tab shows each subject in
-`moldau.personal`, and the store's own records, unless the topic has a rule. A rule for keys also hides the headers
-there that repeat the names of streams.
-
-Implementation:
-Turns stored events into what pages show.
+The rules apply to an event's JSON, and to the headers `moldau.type`, `moldau.id` and `moldau.metadata`. The console has
+no encryption keys, so it drops the ciphertext of personal fields and only marks them as encrypted.
 """
 
 from __future__ import annotations
@@ -39,9 +32,10 @@ class _Encrypted(msgspec.Struct):
 
 
 class DisplayEvent(NamedTuple):
-    """`data` and `metadata` are markup. `cause` is the stream and version of the event that caused it, if one did.
+    """An event as a page shows it. `data` and `metadata` are HTML.
 
-    `encrypted` has the paths of the personal fields; it is None if there are none.
+    `cause` is the stream and version of the event that caused this one, if any. `encrypted` has the paths of the
+    personal fields, or is None if the event has none.
     """
 
     stream: str
@@ -60,7 +54,10 @@ class DisplayEvent(NamedTuple):
 
 
 class EventDisplay:
-    """For a topic whose keys, which are the names of its streams, are not masked; `type_of` works for any."""
+    """Masks and formats the events of one topic.
+
+    It does not mask stream names, which are the records' keys. If the topic's keys are masked, use only `type_of`.
+    """
 
     def __init__(self, topic: str, mask: TopicMask) -> None:
         self._mask = mask
@@ -69,27 +66,31 @@ class EventDisplay:
         self._hides_id = self._replacement(ID_HEADER) is not None
 
     def _replacement(self, header: bytes) -> str | None:
+        """Return the text that replaces a masked header's value, or None if the header is not masked."""
         return self._mask.headers.get(header.decode()) if self._mask.headers else None
 
     def type_of(self, type: str) -> str:
+        """Return an event type for display, or its replacement text if types are masked."""
         hidden = self._replacement(TYPE_HEADER)
         return type if hidden is None else hidden
 
     def correlation_of(self, event: StoredEvent) -> str:
-        """Empty if it is masked."""
+        """Return an event's correlation id, or an empty string if the id is masked."""
         return self._ids(event, _object(event.metadata))[0]
 
     def _ids(self, event: StoredEvent, metadata: dict[str, msgspec.Raw] | None) -> tuple[str, str]:
-        # The ids of other events are copied into the metadata.
+        """Return an event's correlation and causation ids, which default to its own id. Masked ids are empty."""
+        # These are copies of other events' ids, so a rule that masks ids hides them too.
         if self._hides_id or self._hidden_metadata is not None:
             return "", ""
-        own, stored = event.id or f"{event.stream}@{event.version}", metadata or {}
+        event_id, stored = event.id or f"{event.stream}@{event.version}", metadata or {}
         correlation, causation = (
-            _text(stored[key]) if key in stored else own for key in (CORRELATION_ID, CAUSATION_ID)
+            _text(stored[key]) if key in stored else event_id for key in (CORRELATION_ID, CAUSATION_ID)
         )
         return correlation, causation
 
     def shown(self, event: StoredEvent) -> DisplayEvent:
+        """Convert a stored event to its masked, shortened and highlighted form."""
         data, encrypted = _without_envelope(event.data)
         if encrypted and self._mask.value:
             encrypted = []  # a path may contain a key of a masked mapping
@@ -99,7 +100,7 @@ class EventDisplay:
         if members is None:
             metadata = event.metadata.decode(errors="replace")
         else:
-            rest = {key: each for key, each in members.items() if key not in (CORRELATION_ID, CAUSATION_ID)}
+            rest = {key: raw for key, raw in members.items() if key not in (CORRELATION_ID, CAUSATION_ID)}
             metadata = msgspec.json.encode(rest).decode(errors="replace") if rest else ""
         if event.metadata and self._hidden_metadata is not None:
             metadata = self._hidden_metadata
@@ -121,7 +122,7 @@ class EventDisplay:
 
 
 def _object(data: bytes) -> dict[str, msgspec.Raw] | None:
-    """The members of a JSON object, each as it was written."""
+    """Return the undecoded members of a JSON object, or None if `data` is not one."""
     with suppress(*_UNREADABLE):
         return msgspec.json.decode(data or b"{}", type=dict[str, msgspec.Raw])
     return None
@@ -134,7 +135,7 @@ def _text(value: msgspec.Raw) -> str:
 
 
 def _without_envelope(data: bytes) -> tuple[bytes, list[str] | None]:
-    """The event without its ciphertext, and the paths of its encrypted fields."""
+    """Return an event's JSON without its ciphertext, and the paths of its encrypted fields, if any."""
     if ENVELOPE.encode() in data and (members := _object(data)) and ENVELOPE in members:
         with suppress(*_UNREADABLE):
             entries = msgspec.json.decode(members.pop(ENVELOPE), type=prepared(list[_Encrypted]))
@@ -144,5 +145,6 @@ def _without_envelope(data: bytes) -> tuple[bytes, list[str] | None]:
 
 
 def _cause(event_id: str) -> tuple[str, int] | None:
+    """Parse an event id of the form STREAM@VERSION. Return None for any other id."""
     stream, _, version = event_id.rpartition("@")
     return (stream, int(version)) if stream and version.isascii() and version.isdigit() and len(version) < 19 else None

@@ -1,12 +1,7 @@
-"""The console recognizes event topics, and protects them from mistakes.
+"""Recognizes event topics, and opens their logs with a login's permissions.
 
-To delete records from an event topic, you must type its name. Deleting several topics at once skips event topics. Both
-rules also apply to topics whose settings you may not read. Partitions cannot be added to an event topic.
-
-On Apache Kafka, an event topic is recognized by `retention.ms=-1` and its records, so only after its first event.
-
-Implementation:
-Recognizes event topics, and opens their logs with a login's permissions.
+On Moldau, a topic config marks an event topic. On Apache Kafka it is recognized by `retention.ms=-1` and by its
+records, so only after its first event.
 """
 
 from __future__ import annotations
@@ -44,22 +39,25 @@ class TopicKind(Enum):
 
 
 class TopicKinds(NamedTuple):
-    """`unchecked`: how many topics are left for a later request."""
+    """The kind of each classified topic. `unchecked` counts the topics that are left for a later request."""
 
     kinds: dict[str, TopicKind]
     unchecked: int
 
 
 def topic_kinds(login: ClusterLogin, topics: Iterable[TopicDescription], empty: Collection[str] = ()) -> TopicKinds:
-    """A topic is left out if the user may not find out, or if it is empty and no setting tells."""
+    """Find out which topics are event topics, and cache the results in the login.
+
+    A topic is omitted if the user lacks the rights to check it, or if it is empty and its configs are inconclusive.
+    """
     known: dict[tuple[str, str], TopicKind] = login.store.setdefault(_KEY, {})
-    visible = {each.name: each for each in topics if not each.internal and "DESCRIBE_CONFIGS" in each.may}
+    visible = {topic.name: topic for topic in topics if not topic.internal and "DESCRIBE_CONFIGS" in topic.may}
     candidates = []
-    if new := [name for name, each in visible.items() if (name, each.id) not in known]:
+    if new := [name for name, topic in visible.items() if (name, topic.id) not in known]:
         with login.brokers() as brokers:
             results = describe_configs(brokers.any, TOPIC_RESOURCE, new, _SETTINGS)
-        for result in (each for each in results if not each.error_code):
-            topic, values = visible[result.resource_name], {each.name: each.value for each in result.configs}
+        for result in (result for result in results if not result.error_code):
+            topic, values = visible[result.resource_name], {row.name: row.value for row in result.configs}
             if values.get(CONDITION) == KEY_VERSION:
                 known[topic.name, topic.id] = TopicKind.INDEXED
             elif values.get("retention.ms") != "-1" or values.get("cleanup.policy") != "delete":
@@ -69,7 +67,7 @@ def topic_kinds(login: ClusterLogin, topics: Iterable[TopicDescription], empty: 
     for topic in candidates[:PROBES_MAX]:
         if kind := _probe(login, topic.name):
             known[topic.name, topic.id] = kind
-    kinds = {name: known[name, each.id] for name, each in visible.items() if (name, each.id) in known}
+    kinds = {name: known[name, topic.id] for name, topic in visible.items() if (name, topic.id) in known}
     return TopicKinds(kinds, max(0, len(candidates) - PROBES_MAX))
 
 
@@ -78,7 +76,7 @@ def is_event_topic(login: ClusterLogin, topic: TopicDescription) -> bool:
 
 
 def _probe(login: ClusterLogin, topic: str) -> TopicKind | None:
-    """Apache Kafka has no setting for event topics, so the records must tell."""
+    """Classify a topic by its newest records, as is necessary on Apache Kafka. Return None if it is empty."""
     try:
         streams = with_log(login, topic, lambda log: recent_streams(log, 1)).streams
     except (StoreError, CorruptData, NotFound):
@@ -89,13 +87,16 @@ def _probe(login: ClusterLogin, topic: str) -> TopicKind | None:
 
 
 def owner_of(name: str, topics: Collection[str]) -> str:
-    """The topic among `topics` beside which a store would create `name`; empty if there is none."""
+    """Return the event topic that a companion topic such as `orders-snapshots` belongs to, or an empty string."""
     owner, _, suffix = name.rpartition("-")
     return owner if suffix in SIBLINGS and owner in topics else ""
 
 
 def with_log(login: ClusterLogin, topic: str, use: Callable[[EventLog], Awaitable[T]]) -> T:
-    """Open an existing event topic and await `use`. Raises StoreError, Unreachable."""
+    """Open an event topic, run the coroutine function `use` on its log, and return the result.
+
+    Raise StoreError if the topic cannot be opened, and Unreachable on a timeout.
+    """
 
     async def work() -> T:
         try:

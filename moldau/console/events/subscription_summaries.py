@@ -13,7 +13,7 @@ from moldau.core.base.errors import MoldauError
 from moldau.eventstore.subscriptions.overview import SubscriptionSummary, subscriptions_of
 from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX
 
-STORES_MAX = 10  # whose parked events are counted for the map
+STORES_MAX = 10  # the most stores whose parked events are counted for the pipeline map
 
 
 def summaries(login: ClusterLogin, topic: str) -> CachedValue[list[SubscriptionSummary]]:
@@ -21,15 +21,18 @@ def summaries(login: ClusterLogin, topic: str) -> CachedValue[list[SubscriptionS
 
 
 def stores_with_subscriptions(topics: Sequence[TopicDescription]) -> list[str]:
-    """Those that the user may read. Every subscription registers itself in the parking topic of its store."""
-    readable = {each.name for each in topics if {"READ", "DESCRIBE_CONFIGS"} <= each.may}
+    """Return the event topics that have subscriptions and that the user may read.
+
+    They are recognized by their topic for parked events, in which every subscription registers itself.
+    """
+    readable = {topic.name for topic in topics if {"READ", "DESCRIBE_CONFIGS"} <= topic.may}
     return sorted(name for name in readable if f"{name}-{PARKED_SUFFIX}" in readable)
 
 
 def parked_by_group(login: ClusterLogin, stores: Sequence[str]) -> dict[str, int]:
-    """A store that cannot be read is left out; its own page says why."""
+    """Return the number of parked events of each subscription, by group. Unreadable stores are skipped."""
     counts: dict[str, int] = {}
     for topic in stores[:STORES_MAX]:
         with suppress(MoldauError):
-            counts |= {each.group: each.parked for each in summaries(login, topic).value}
+            counts |= {summary.group: summary.parked for summary in summaries(login, topic).value}
     return counts

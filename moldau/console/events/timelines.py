@@ -12,14 +12,15 @@ PAGE = 50
 SCAN_OFFSETS = 50_000
 SCAN_BYTES = 64 << 20
 
-# A log can only be fetched forwards, so it is read in windows that grow, and that hold about as many bytes at most.
+# A log can only be fetched forwards, so it is searched backwards in windows of offsets. The windows grow until one
+# holds about _WINDOW_BYTES.
 _FIRST_WINDOW, _GROWTH, _WINDOW_BYTES = 64, 4, 8 << 20
 
 
 class Timeline(NamedTuple):
-    """`events` are newest first. `version` is None if it is not known.
+    """One page of a stream's events, newest first. `version` is the stream's version, or None if unknown.
 
-    `resume`: after a scan that has not reached the start of the stream, the offset before which the next one goes on.
+    If a scan did not reach the start of the stream, the next scan continues before the offset `resume`.
     """
 
     events: list[StoredEvent]
@@ -33,7 +34,10 @@ _DELETED = Timeline([], None, has_older=False, is_deleted=True)
 
 
 async def indexed_page(log: EventLog, stream: str, upto: int | None) -> Timeline:
-    """The newest events up to a version, from the broker's index. Large events make a page shorter."""
+    """Read a page of a stream's newest events up to the version `upto`, using the broker's stream index.
+
+    Large events make the page shorter.
+    """
     (page,) = await log.read_streams([StreamQuery(stream, upto=upto, limit=PAGE, backwards=True)])
     if page.version == DELETED_VERSION:
         return _DELETED
@@ -42,7 +46,10 @@ async def indexed_page(log: EventLog, stream: str, upto: int | None) -> Timeline
 
 
 async def scanned_page(log: EventLog, stream: str, upto: int | None, before: int | None) -> Timeline:
-    """The same without an index: searches the stream's partition backwards, from the offset `before` or its end."""
+    """Read a page of a stream's newest events up to the version `upto`, without a stream index.
+
+    The stream's partition is searched backwards, from the offset `before` or from its end.
+    """
     partition = log.partition_of(stream)
     end = await log.end(partition)
     high = end if before is None else min(before, end)
@@ -68,7 +75,7 @@ async def scanned_page(log: EventLog, stream: str, upto: int | None, before: int
 
 
 class Related(NamedTuple):
-    """`events` are oldest first. `is_complete`: the whole topic was searched, and nothing is left out."""
+    """The events that a search found, oldest first. `is_complete` means that the topic has no other matches."""
 
     events: list[StoredEvent]
     is_complete: bool
@@ -77,7 +84,10 @@ class Related(NamedTuple):
 async def events_around(
     log: EventLog, offsets: Mapping[int, int], is_wanted: Callable[[StoredEvent], bool], limit: int
 ) -> Related:
-    """Search each partition on both sides of its offset, or before its end if it has none."""
+    """Return up to `limit` events that satisfy `is_wanted` and lie near the given offsets.
+
+    Each partition is searched outwards from its entry in `offsets`, or backwards from its end, within a fixed budget.
+    """
     reach = max(1, SCAN_OFFSETS // log.partitions // 2)
     events: list[StoredEvent] = []
     is_complete = True
@@ -86,12 +96,12 @@ async def events_around(
         middle = min(offsets.get(partition, end), end)
         scan = _Scan(log, is_wanted)
         low = high = middle
-        window, found = _FIRST_WINDOW, 0
+        window, matches = _FIRST_WINDOW, 0
         while low > scan.start_offset or high < end:
             if (
                 max(middle - low, high - middle) >= reach
                 or scan.bytes_read * log.partitions > SCAN_BYTES
-                or found > limit
+                or matches > limit
             ):
                 is_complete = False
                 break
@@ -99,17 +109,19 @@ async def events_around(
             for first, stop in ((lower, low), (high, higher)):
                 more = await scan.between(partition, first, stop, keep=limit + 1)
                 events += more
-                found += len(more)
+                matches += len(more)
             low, high, window = lower, higher, scan.window_after(window)
-        if found:
+        if matches:
             deleted = (await log.deleted_since(partition, low)).streams
-            events = [each for each in events if each.stream not in deleted]
+            events = [event for event in events if event.stream not in deleted]
     # Within a partition the offsets decide, because the clocks of writers differ.
-    events.sort(key=lambda each: (each.time_ms if log.partitions > 1 else 0, each.partition, each.offset))
+    events.sort(key=lambda event: (event.time_ms if log.partitions > 1 else 0, event.partition, event.offset))
     return Related(events[:limit], is_complete and len(events) <= limit)
 
 
 class _Scan:
+    """Searches offset ranges of an event log for wanted events, and counts the bytes that it reads."""
+
     def __init__(self, log: EventLog, is_wanted: Callable[[StoredEvent], bool]) -> None:
         self.bytes_read = 0
         self.start_offset = 0
@@ -118,20 +130,21 @@ class _Scan:
         self._is_wanted = is_wanted
 
     def window_after(self, window: int) -> int:
+        """Return the next window size in offsets. It grows, but is limited by the average event size so far."""
         fitting = _WINDOW_BYTES * (self._events_read + 1) // (self.bytes_read + 1)
         return max(1, min(window * _GROWTH, fitting))
 
     async def between(self, partition: int, offset: int, stop: int, *, keep: int) -> list[StoredEvent]:
-        """The last `keep` wanted events from `offset` up to `stop`, oldest first."""
-        found: list[StoredEvent] = []
+        """Return the last `keep` wanted events from `offset` up to `stop`, oldest first."""
+        matches: list[StoredEvent] = []
         while offset < stop:
             page = await self._log.fetch(partition, offset)
             self.start_offset = page.start_offset
             self._events_read += len(page.events)
-            self.bytes_read += sum(len(each.data) + len(each.metadata) for each in page.events)
-            found += [each for each in page.events if each.offset < stop and self._is_wanted(each)]
-            del found[:-keep]
+            self.bytes_read += sum(len(event.data) + len(event.metadata) for event in page.events)
+            matches += [event for event in page.events if event.offset < stop and self._is_wanted(event)]
+            del matches[:-keep]
             if max(page.next_offset, page.start_offset) <= offset:
                 break
             offset = max(page.next_offset, page.start_offset)
-        return found
+        return matches

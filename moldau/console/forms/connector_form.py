@@ -19,7 +19,10 @@ HIDDEN = "hidden"
 
 @dataclass(frozen=True, slots=True)
 class ConnectorField:
-    """One config. `is_set`: whether the connector has it. `value` is empty for a secret."""
+    """The form field for one connector setting.
+
+    `is_set` says whether the connector has the setting. `value` is empty for a secret.
+    """
 
     name: str
     value: str
@@ -34,7 +37,7 @@ class ConnectorField:
 
 
 def is_secret(name: str, value: str | None, check: SettingCheck | None = None) -> bool:
-    """Whether the value must be hidden."""
+    """Return whether a connector setting's value must be hidden."""
     passwords = [name] if check and check.kind == "PASSWORD" else []
     if value is None:
         return bool(passwords) or is_secret_setting(name)
@@ -42,26 +45,32 @@ def is_secret(name: str, value: str | None, check: SettingCheck | None = None) -
 
 
 def redacted_config(config: Mapping[str, str]) -> dict[str, str]:
-    """The config for display, with secrets hidden."""
+    """Return a connector's config for display, with secrets hidden."""
     return {name: HIDDEN if is_secret(name, value) else value for name, value in sorted(config.items())}
 
 
 def fields(
     config: Mapping[str, str], checks: Sequence[SettingCheck], before: Mapping[str, str]
 ) -> list[ConnectorField]:
-    """A field for each set or known config, important ones first. `before` is the connector's current config."""
+    """Return a form field for each setting that is set or known, with the important fields first.
+
+    `before` is the connector's current config.
+    """
     known = {check.name: check for check in checks}
-    found = []
+    form_fields = []
     for name in dict.fromkeys([*known, *sorted(config)]):
         check, value = known.get(name), config.get(name)
         secret = is_secret(name, value, check)
         is_set = name in (before if secret else config)
-        found.append(ConnectorField(name, "" if secret else value or "", is_set, secret, check))
-    return sorted(found, key=lambda field: (not field.is_first, not (field.check and field.check.required)))
+        form_fields.append(ConnectorField(name, "" if secret else value or "", is_set, secret, check))
+    return sorted(form_fields, key=lambda field: (not field.is_first, not (field.check and field.check.required)))
 
 
 def config_of(form: Mapping[str, str], before: Mapping[str, str]) -> dict[str, str]:
-    """The config that a submitted form describes. `before` is the connector's current config. Raises ValueError."""
+    """Build a connector's config from a submitted form. Raise ValueError if its extra properties are invalid.
+
+    An empty field for a secret keeps the value from `before`, the connector's current config.
+    """
     config = {}
     for field, text in form.items():
         if not field.startswith(PREFIX):

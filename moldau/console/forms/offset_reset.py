@@ -44,7 +44,7 @@ KINDS = {
 
 
 def target_of(kind: str, value: str, now_ms: int) -> ResetTarget:
-    """Parse the form's reset strategy. Raises PageError."""
+    """Convert the reset strategy and value from the form to a ResetTarget. Raise PageError if they are invalid."""
     text = value.strip()
     if kind == "time":
         text = f"@{_utc(text)}"
@@ -80,7 +80,7 @@ _UNITS = {"s": "PT{}S", "sec": "PT{}S", "min": "PT{}M", "m": "PT{}M", "h": "PT{}
 
 
 def _utc(text: str) -> str:
-    """Browsers send times without a zone; this console shows all times in UTC."""
+    """Add the UTC zone to an ISO time that has none, since the console shows UTC. Other text is unchanged."""
     if text.isascii() and text.isdigit():
         return text
     try:
@@ -100,7 +100,7 @@ def _duration(text: str) -> str:
 def plan_reset(
     brokers: BrokerPool, group: str, kind: str, value: str, topics: Sequence[str], now_ms: int
 ) -> list[OffsetChange]:
-    """The new offset of each partition, clamped to its range. Raises PageError for invalid input.
+    """Plan a group's offset reset from the form's values. Raise PageError for invalid input.
 
     `topics` holds TOPIC or TOPIC:0,1. If it is empty, all partitions with a committed offset are reset.
     """
@@ -112,10 +112,10 @@ def plan_reset(
         committed = {}
     with input_errors():
         if kind == EACH:
-            given = read_plan(value.splitlines(), committed)
-            keys = [step.key for step in given]
+            steps = read_plan(value.splitlines(), committed)
+            keys = [step.key for step in steps]
         else:
-            given = []
+            steps = []
             wanted = parse_topics(topics)
             keys = _keys(wanted, partitions) if wanted else sorted(committed)
     unknown = [key for key in keys if key[1] not in partitions.get(key[0], ())]
@@ -131,7 +131,7 @@ def plan_reset(
     if find_share_group(brokers, group) is not None:
         ends = readable_ends(brokers, group, ends)
     if kind == EACH:
-        return clamped(given, starts, ends)
+        return clamped(steps, starts, ends)
     target = target_of(kind, value, now_ms)
     at_time = {}
     if target.kind is ResetStrategy.TIME:
@@ -143,6 +143,7 @@ def plan_reset(
 
 
 def _keys(wanted: Mapping[str, frozenset[int]], partitions: Mapping[str, Sequence[int]]) -> list[Key]:
+    """Expand a selection of topics to partitions. An empty set selects all. Raise PageError for an unknown topic."""
     missing = [name for name in wanted if name not in partitions]
     if missing:
         raise PageError(f"Topic {missing[0]} does not exist, or you may not see it.", 404)
@@ -150,12 +151,12 @@ def _keys(wanted: Mapping[str, frozenset[int]], partitions: Mapping[str, Sequenc
 
 
 def plan_text(steps: Sequence[OffsetChange]) -> str:
-    """A plan as the text of a form field."""
+    """Format a reset plan as TOPIC,PARTITION,OFFSET lines for a form field."""
     return "\n".join(f"{step.topic},{step.partition},{step.new}" for step in steps)
 
 
 def apply(brokers: BrokerPool, group: str, text: str) -> int:
-    """Commit a plan and return the number of offsets. Raises PageError, KafkaError."""
+    """Commit the offsets in a plan's text and return their number. Raise PageError if it is invalid or empty."""
     with input_errors():
         steps = read_plan(text.splitlines(), {})
     if not steps:

@@ -41,10 +41,13 @@ class ProducedAt(NamedTuple):
 def send(
     connection: Connection, topic: str, key: bytes | None, value: bytes | None, headers: Headers, partition: int = -1
 ) -> ProducedAt:
-    """Write a record and wait until it is acknowledged. Raises KafkaException, Unreachable."""
+    """Write a record and return its position once it is acknowledged.
+
+    Raise KafkaException or Unreachable on failure.
+    """
     from confluent_kafka import KafkaError, KafkaException
 
-    told: list[tuple[Any, Any]] = []
+    reports: list[tuple[Any, Any]] = []
     timeout_ms = str(int(connection.timeout_s * 1000))
     settings = {"acks": "all", "message.max.bytes": str(BYTES_MAX), "message.timeout.ms": timeout_ms}
     settings["partitioner"] = "murmur2_random"  # like Java's producer and Moldau's; librdkafka's default is CRC32
@@ -55,20 +58,20 @@ def send(
         key,
         partition=partition,
         headers=list(headers) or None,
-        on_delivery=lambda error, message: told.append((error, message)),
+        on_delivery=lambda error, message: reports.append((error, message)),
     )
     producer.flush(connection.timeout_s + 1)
-    if not told:
+    if not reports:
         producer.purge()
         raise Unreachable("the broker did not acknowledge the record in time: it may have been written")
-    error, message = told[0]
+    error, message = reports[0]
     if error is not None:
         raise KafkaException(KafkaError(error.code(), with_limit_note(connection, error.str())))
     return ProducedAt(message.partition(), message.offset())
 
 
 def as_field(data: bytes | None) -> RecordField:
-    """A form field that reproduces exactly these bytes."""
+    """Return a form field that reproduces exactly these bytes: as text if possible, or else as base64."""
     if data is None:
         return RecordField(NONE, "")
     with suppress(UnicodeDecodeError):
@@ -80,7 +83,7 @@ def as_field(data: bytes | None) -> RecordField:
 
 
 def from_field(name: str, form: str, text: str) -> bytes | None:
-    """The bytes of a form field. Raises PageError."""
+    """Convert a form field's text to bytes in the format `form`. Raise PageError if that fails."""
     if form == NONE:
         return None
     chosen = FORMATS.get(form)
@@ -94,7 +97,7 @@ def from_field(name: str, form: str, text: str) -> bytes | None:
 
 
 def headers_text(headers: Headers) -> str:
-    """One line per header: `name: value`, `name: base64:...` for bytes, or only `name` for a null value.
+    """Format headers for a form, one per line: `name: value`, `name: base64:...`, or `name` for a null value.
 
     A name that would be ambiguous, such as one with a colon, is written as a JSON string.
     """
@@ -110,6 +113,7 @@ def _header_name(name: str) -> str:
 
 
 def _header_value(value: bytes) -> str:
+    """Format a header's value as text if it survives a form unchanged, or else as `base64:...`."""
     try:
         text = value.decode()
     except UnicodeDecodeError:
@@ -119,19 +123,22 @@ def _header_value(value: bytes) -> str:
 
 
 def headers_from(text: str) -> Headers:
-    """Parse the format of `headers_text`. Raises PageError."""
-    found: list[tuple[str, bytes | None]] = []
+    """Parse a form's `name: value` lines into record headers. Raise PageError for an invalid line."""
+    headers: list[tuple[str, bytes | None]] = []
     for line in filter(None, map(str.strip, text.splitlines())):
         name, colon, value = _parts(line)
         if value.startswith(_BASE64_HEADER):
-            found.append((name, from_field(f"header {name}", BASE64, value.removeprefix(_BASE64_HEADER))))
+            headers.append((name, from_field(f"header {name}", BASE64, value.removeprefix(_BASE64_HEADER))))
         else:
-            found.append((name, value.encode() if colon else None))
-    return found
+            headers.append((name, value.encode() if colon else None))
+    return headers
 
 
 def _parts(line: str) -> tuple[str, str, str]:
-    """Name, colon, value. Raises PageError."""
+    """Split a header line into (name, colon, value).
+
+    The name may be a JSON string. Raise PageError if it is missing.
+    """
     if line.startswith('"'):
         with suppress(ValueError):
             name, end = json.JSONDecoder().raw_decode(line)

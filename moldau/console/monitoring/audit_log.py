@@ -21,7 +21,7 @@ PART_BYTES = 1 << 20
 
 
 class AuditRow(NamedTuple):
-    """One line of the log. `allowed` is False for denials, failed logins and requests that ended with an error."""
+    """One audit event. `allowed` is False for denials, failed logins and requests that ended with an error."""
 
     offset: int
     time: str
@@ -35,12 +35,12 @@ class AuditRow(NamedTuple):
     data: Mapping[str, Any]
 
     def matches(self, text: str) -> bool:
-        """Whether any field contains the text, ignoring case."""
+        """Return whether any field contains the text, ignoring case."""
         return text.lower() in json.dumps(self._replace(data=dict(self.data))._asdict(), ensure_ascii=False).lower()
 
 
 class AuditPage(NamedTuple):
-    """Events, newest first. `first` is the offset of the oldest, or 0 if there are no earlier ones."""
+    """A page of audit events, newest first. `first` is the oldest event's offset, or 0 on the last page."""
 
     events: list[AuditRow]
     first: int
@@ -48,14 +48,14 @@ class AuditPage(NamedTuple):
 
 
 def audit_topic(brokers: BrokerPool) -> str | None:
-    """The brokers' audit topic; None if there is none or they do not report it."""
+    """Return the name of the audit topic, or None if the brokers report none."""
     node = min(brokers.nodes())
-    found = describe_broker_configs(brokers, node, [SETTING])
-    return (found[0].value or None) if found else None
+    configs = describe_broker_configs(brokers, node, [SETTING])
+    return (configs[0].value or None) if configs else None
 
 
 def newest(connection: Connection, topic: str, count: int, before: int | None = None) -> AuditPage:
-    """The last `count` events before an offset, or before the end. Raises KafkaError, Unreachable."""
+    """Read the last `count` audit events before the offset `before`, or before the end of the topic."""
     key = (topic, 0)
     with BulkReader(connection, partition_max_bytes=PART_BYTES, max_wait_ms=100) as reader:
         start, end = (reader.offsets([key], where)[key] for where in (EARLIEST, LATEST))
@@ -68,7 +68,9 @@ def newest(connection: Connection, topic: str, count: int, before: int | None = 
             for part in reader.read(0.2):
                 at = part.next_position
                 events += [
-                    parse_event(each.offset, bytes(each.value or b"")) for each in part.records() if each.offset < until
+                    parse_event(record.offset, bytes(record.value or b""))
+                    for record in part.records()
+                    if record.offset < until
                 ]
         if at < until and reader.problem:  # the newest events are missing
             raise Unreachable(f"The audit topic cannot be read: {reader.problem}")
@@ -77,15 +79,15 @@ def newest(connection: Connection, topic: str, count: int, before: int | None = 
 
 
 def parse_event(offset: int, line: bytes) -> AuditRow:
-    """Parse one line. An invalid line becomes an event of the kind `unknown`."""
+    """Parse one line of the audit log. An invalid line becomes an event of the kind `unknown`."""
     try:
-        said = json.loads(line)
-        data = said["data"]
-        kind = str(said["type"]).removeprefix(PREFIX)
-        source = str(said.get("source", ""))
+        event = json.loads(line)
+        data = event["data"]
+        kind = str(event["type"]).removeprefix(PREFIX)
+        source = str(event.get("source", ""))
         return AuditRow(
             offset,
-            str(said.get("time", ""))[:23].replace("T", " "),
+            str(event.get("time", ""))[:23].replace("T", " "),
             kind,
             str(data.get("principal") or ""),
             str(data.get("host") or ""),
@@ -101,6 +103,7 @@ def parse_event(offset: int, line: bytes) -> AuditRow:
 
 
 def _action(kind: str, data: Mapping[str, Any]) -> str:
+    """Return a short description of what happened in an audit event."""
     if kind == "authentication":
         return f"login by {data.get('mechanism') or 'TLS'}"
     if kind == "authorization":
@@ -120,4 +123,4 @@ def _action(kind: str, data: Mapping[str, Any]) -> str:
 
 
 def _denied(denied: Iterable[Mapping[str, Any]]) -> list[str]:
-    return [f"{each.get('operation')} on {each.get('resource')} {each.get('name')}" for each in denied]
+    return [f"{entry.get('operation')} on {entry.get('resource')} {entry.get('name')}" for entry in denied]

@@ -52,7 +52,7 @@ class TopicRate(NamedTuple):
 class ClusterSnapshot:
     """The result of one poll. `directories` and `quorum` are None if the user may not describe them.
 
-    `silent` maps each broker whose groups are unknown to the reason. `internal`: the names of the internal topics.
+    `silent` gives the reason for each broker whose groups could not be read. `internal` names the internal topics.
     """
 
     at_ms: int
@@ -68,12 +68,15 @@ class ClusterSnapshot:
 
     @property
     def records_per_s(self) -> float:
-        """Of the topics that are not internal."""
+        """The records per second that are written to all topics except the internal ones."""
         return sum(rate.per_s for rate in self.rates if rate.name not in self.internal)
 
 
 class ClusterMonitor:
-    """Polls for one login and keeps its trends. Polls are serialized; their results can be shared by threads."""
+    """Polls a cluster for one login and keeps its trends.
+
+    Polls run one at a time, and threads may share the results.
+    """
 
     def __init__(self, now: Clock = time.time, *, in_tenant: bool = False) -> None:
         self._in_tenant = in_tenant
@@ -94,11 +97,14 @@ class ClusterMonitor:
         self.rate = TimeSeries(1)  # records produced per second
 
     def is_due(self) -> bool:
-        """Whether a background poll is due."""
+        """Return whether a background poll is due. The slower the last poll was, the longer the pause."""
         return self._now() - self._looked_at >= SHARE * self._took_s
 
     def poll(self, brokers: BrokerPool) -> ClusterSnapshot:
-        """Raises Unreachable, LoginFailed, KafkaError."""
+        """Take a snapshot of the cluster and add it to the trends.
+
+        Raise Unreachable, LoginFailed or KafkaError on failure.
+        """
         with self._lock:
             began_s = self._now()
             brokers.refresh()
@@ -110,8 +116,9 @@ class ClusterMonitor:
             if began_s - self._slow_at >= SLOW_S:
                 self._slow_at = began_s
                 self._directories, self._remote_problems = _storage(brokers)
-                self._quorum = None if self._in_tenant else _quorum(brokers)  # always denied, and audited
-            seen = ClusterSnapshot(
+                # A tenant's request for the quorum would be denied and written to the audit log.
+                self._quorum = None if self._in_tenant else _quorum(brokers)
+            snapshot = ClusterSnapshot(
                 int(began_s * 1000),
                 state,
                 lag,
@@ -123,13 +130,13 @@ class ClusterMonitor:
                 groups.in_flight,
                 self._remote_problems,
             )
-            self._remember(seen, began_s)
+            self._remember(snapshot, began_s)
             self._looked_at = self._now()
             self._took_s = self._looked_at - began_s
-            return seen
+            return snapshot
 
     def _rates(self, brokers: BrokerPool, state: ClusterState, now_s: float) -> list[TopicRate]:
-        """The rates of the topics that received records since the last poll, the busiest first."""
+        """Return the rates of the topics that received records since the last poll, the busiest first."""
         ends = partition_offsets(brokers, state.leaders, state.leaders, LATEST)
         written = self._meter.advance(brokers, state.topics, {("", key): end for key, end in ends.items()})
         added = Counter[str]()
@@ -141,6 +148,7 @@ class ClusterMonitor:
         return sorted(rates, key=lambda rate: -rate.per_s)
 
     def _remember(self, seen: ClusterSnapshot, now_s: float) -> None:
+        """Add a snapshot's lags, free disk space and record rate to the trends."""
         unknown = float("nan")
         behind = {
             name: (float(lag.records), unknown if (seconds := lag.seconds(seen.at_ms)) is None else seconds)
@@ -148,17 +156,18 @@ class ClusterMonitor:
         }
         self.groups.add(now_s, behind)
         if seen.directories is not None:
-            left = {disk_name(each): (float(each.usable_bytes),) for each in seen.directories if each.usable_bytes >= 0}
+            left = {disk_name(disk): (float(disk.usable_bytes),) for disk in seen.directories if disk.usable_bytes >= 0}
             self.disks.add(now_s, left)
         self.rate.add(now_s, seen.records_per_s)
 
 
 def disk_name(directory: LogDirDescription) -> str:
-    """The key of a log directory in the disk trends."""
+    """Return the key of a log directory in the disk trends."""
     return f"{directory.broker}:{directory.path}"
 
 
 def _storage(brokers: BrokerPool) -> tuple[tuple[LogDirDescription, ...] | None, tuple[RemoteProblem, ...]]:
+    """Return the brokers' log directories (None if the request is rejected) and their tiered storage problems."""
     responses = {}
     for node_id in sorted(brokers.nodes()):
         try:
@@ -167,7 +176,9 @@ def _storage(brokers: BrokerPool) -> tuple[tuple[LogDirDescription, ...] | None,
             continue  # the partition findings report that it is down
         except KafkaError:
             return None, ()
-    directories = (found for node_id, each in responses.items() for found in directories_in(node_id, each.results))
+    directories = (
+        log_dir for node_id, response in responses.items() for log_dir in directories_in(node_id, response.results)
+    )
     return tuple(directories), tuple(grouped_problems(responses))
 
 
@@ -184,11 +195,11 @@ def monitor_of(login: ClusterLogin) -> ClusterMonitor:
 
 
 def latest_snapshot(login: ClusterLogin) -> CachedValue[ClusterSnapshot]:
-    """The latest snapshot, with its age."""
+    """Return the login's latest cluster snapshot with its age, and poll again if it is old."""
     return login.cached_with_brokers(KEY, monitor_of(login).poll)
 
 
 def is_allowed_on_cluster(login: ClusterLogin, operation: AclOperation) -> bool:
-    """Whether the login may perform a cluster operation; True if unknown. It sends no request."""
+    """Return whether the cached snapshot allows the login a cluster operation. Without a snapshot, return True."""
     known: ClusterSnapshot | None = login.known(KEY)
     return known is None or is_authorized(known.state.operations, operation)

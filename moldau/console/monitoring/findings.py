@@ -27,7 +27,7 @@ from moldau.core.base.quantities import count_text
 from moldau.core.placement.status import BalancerStatus
 
 BEHIND_S = 60.0  # a group is reported if its next record is older than this and it is not catching up
-DISK_LOW = 0.1  # of the disk
+DISK_LOW = 0.1  # the free fraction of a disk below which there is a warning
 DISK_SOON_S = 86_400.0
 DISK_TREND_S = 1800.0  # a window long enough that a replica copy of a few minutes is not a trend
 
@@ -42,7 +42,7 @@ class Severity(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class HealthFinding:
-    """`text` is the problem and `step` the next step. `page` and `query` link to the details."""
+    """One problem on the overview page. `step` says what to do, and `page` and `query` link to the details."""
 
     severity: Severity
     text: str
@@ -54,8 +54,11 @@ class HealthFinding:
 def findings(
     seen: ClusterSnapshot, lags: Trends, disks: Trends, balancer: BalancerStatus | None = None, blocked: Names = ()
 ) -> list[HealthFinding]:
-    """Return all findings, the most severe first. The caller reports the `blocked` groups, so their lag is left out."""
-    found = [
+    """Return all health findings of a cluster snapshot, the most severe first.
+
+    The lag of the `blocked` groups is left out, because the caller reports those groups.
+    """
+    results = [
         *partition_findings(seen.state, copies_of(balancer)),
         *balancer_findings(balancer),
         *quorum_findings(seen.quorum),
@@ -70,11 +73,11 @@ def findings(
             for broker, why in seen.silent.items()
         ),
     ]
-    return sorted(found, key=lambda each: -each.severity)
+    return sorted(results, key=lambda finding: -finding.severity)
 
 
 def partition_findings(state: ClusterState, copies: Copies = NO_COPIES) -> Iterator[HealthFinding]:
-    """Brokers that are down, offline and under-replicated partitions, and a missing controller."""
+    """Yield findings for brokers that are down, offline or under-replicated partitions, and a missing controller."""
     offline: dict[str, str] = {}  # the topic of each partition
     last: dict[str, str] = {}
     behind: dict[str, str] = {}
@@ -110,12 +113,12 @@ def partition_findings(state: ClusterState, copies: Copies = NO_COPIES) -> Itera
 
 
 def balancer_findings(status: BalancerStatus | None) -> Iterator[HealthFinding]:
-    """A pause of the balancer, and its problems."""
+    """Yield findings if the balancer is paused or reports problems."""
     if status is None:
         return
     page = ("brokers", "balancer")
     if status.state == "paused":
-        step = "It replaces no lost replica and relieves no disk meanwhile. Its page has the reason."
+        step = "It does not replace lost replicas or free disk space now. Its page has the reason."
         yield HealthFinding(Severity.WARNING, "The balancer is paused", step, page)
     if status.problems:
         text = f"The balancer has {count_text(len(status.problems), 'problem')}"
@@ -124,41 +127,41 @@ def balancer_findings(status: BalancerStatus | None) -> Iterator[HealthFinding]:
 
 
 def quorum_findings(quorum: QuorumInfo | None) -> Iterator[HealthFinding]:
-    """Controllers that have not fetched from the leader recently."""
+    """Yield a finding if some controllers have not fetched from the quorum's leader recently."""
     if quorum and (silent := quorum.silent_voters):
-        left = len(quorum.voters) - len(silent) - (len(quorum.voters) // 2 + 1)
+        spare = len(quorum.voters) - len(silent) - (len(quorum.voters) // 2 + 1)
         ids = ", ".join(map(str, silent))
-        step = "If one more fails, metadata cannot be changed." if left == 0 else "Start it again."
+        step = "If one more fails, metadata cannot be changed." if spare == 0 else "Start it again."
         yield HealthFinding(Severity.WARNING, f"No contact to controller {ids}", step, ("brokers",))
 
 
 def disk_findings(directories: Iterable[LogDirDescription], trends: Trends) -> Iterator[HealthFinding]:
-    """Disks that have failed, are full, or will be full soon."""
-    for each in directories:
-        where = f"{each.path} of broker {each.broker}"
-        page = ("brokers",), {"id": str(each.broker)}
+    """Yield findings for disks that have failed, are full, or will be full soon."""
+    for disk in directories:
+        where = f"{disk.path} of broker {disk.broker}"
+        page = ("brokers",), {"id": str(disk.broker)}
         room = "Free disk space, delete topics or shorten their retention."
-        if each.error:
+        if disk.error:
             step = "Replace the disk, or take the directory out of log.dirs, and start the broker again."
-            text = f"Log directory {where} has failed: {ErrorCode(each.error).name}"
+            text = f"Log directory {where} has failed: {ErrorCode(disk.error).name}"
             yield HealthFinding(Severity.PROBLEM, text, step, *page)
             continue
-        if each.usable_bytes < 0:
+        if disk.usable_bytes < 0:
             continue  # not reported by the broker
-        change = trends.of(disk_name(each)).change(over_s=DISK_TREND_S, least_s=DISK_TREND_S / 3)
-        full_s = each.usable_bytes / -change if change is not None and change < -1 else math.inf
-        if each.usable_bytes < FULL_BYTES:
+        change = trends.of(disk_name(disk)).change(over_s=DISK_TREND_S, least_s=DISK_TREND_S / 3)
+        full_s = disk.usable_bytes / -change if change is not None and change < -1 else math.inf
+        if disk.usable_bytes < FULL_BYTES:
             yield HealthFinding(Severity.PROBLEM, f"The disk of {where} is full", room, *page)
-        elif full_s < DISK_SOON_S and each.usable_bytes < 0.5 * each.total_bytes:
+        elif full_s < DISK_SOON_S and disk.usable_bytes < 0.5 * disk.total_bytes:
             text = f"The disk of {where} will be full in {_hours(full_s)} at the current rate"
             yield HealthFinding(Severity.PROBLEM, text, room, *page)
-        elif each.usable_bytes < DISK_LOW * each.total_bytes:
-            text = f"The disk of {where} has {100 * each.usable_bytes // each.total_bytes} % left"
+        elif disk.usable_bytes < DISK_LOW * disk.total_bytes:
+            text = f"The disk of {where} has {100 * disk.usable_bytes // disk.total_bytes} % left"
             yield HealthFinding(Severity.WARNING, text, room, *page)
 
 
 def remote_findings(problems: Iterable[RemoteProblem]) -> Iterator[HealthFinding]:
-    """The problems of tiered storage. The broker's text has the next step."""
+    """Yield a finding for each problem of tiered storage. The broker's message says what to do."""
     for problem in problems:
         severity = Severity.WARNING if problem.kind == "purge" else Severity.PROBLEM
         topics = {partition: partition.rpartition("-")[0] for partition in problem.partitions}
@@ -169,7 +172,7 @@ def remote_findings(problems: Iterable[RemoteProblem]) -> Iterator[HealthFinding
 
 
 def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int, blocked: Names) -> Iterator[HealthFinding]:
-    """Groups that lose records or lag, and one note for all groups that have lag but no members."""
+    """Yield findings for groups that lose records or fall behind, and one note for empty groups with lag."""
     unused = []
     for lag in groups:
         name = lag.group.name
@@ -217,7 +220,7 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int, bloc
 
 
 def dead_letter_findings(share_groups: Mapping[str, InFlight]) -> Iterator[HealthFinding]:
-    """Share groups whose dead letters are blocked."""
+    """Yield a finding for each share group that cannot write its dead letters."""
     for name, in_flight in share_groups.items():
         if in_flight.blocked:
             partitions = count_text(len(in_flight.blocked), "partition")
@@ -227,7 +230,7 @@ def dead_letter_findings(share_groups: Mapping[str, InFlight]) -> Iterator[Healt
 
 
 def health_findings(nodes: Iterable[PipelineNode]) -> Iterator[HealthFinding]:
-    """Report the parts that are blocked or degraded, and those with dead letters or earlier errors."""
+    """Yield findings for pipeline nodes that are blocked or degraded, or have dead letters or earlier errors."""
     for node in nodes:
         title, page = f"{node.kind.capitalize()} {node.name}", (("map",), {"focus": node.id})
         step = f"Last error: {node.errors[0].message}" if node.errors else "See its page, and the log of its process."
@@ -248,7 +251,7 @@ def health_findings(nodes: Iterable[PipelineNode]) -> Iterator[HealthFinding]:
 
 
 def service_findings(away: Mapping[str, str]) -> Iterator[HealthFinding]:
-    """Services that do not respond. `away` maps a page to its error."""
+    """Yield a finding for each service that does not respond. `away` maps the service's page to its error."""
     for page, problem in away.items():
         text = problem[:1].upper() + problem[1:]
         yield HealthFinding(
@@ -257,27 +260,28 @@ def service_findings(away: Mapping[str, str]) -> Iterator[HealthFinding]:
 
 
 def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[HealthFinding]:
-    """Connectors with tasks that have failed, or that wait for the end of an outage."""
-    for each in connectors:
-        page = ("connectors", "show"), {"connector": each.name}
-        if each.failed:
-            failed = sum(task.state == "FAILED" for task in each.tasks)
-            what = f"{failed} of {len(each.tasks)} tasks" if failed else "it"
-            text = f"Connector {each.name}: {what} failed"
+    """Yield findings for connectors that have failed, or that wait for an outage to end."""
+    for connector in connectors:
+        page = ("connectors", "show"), {"connector": connector.name}
+        if connector.failed:
+            failed = sum(task.state == "FAILED" for task in connector.tasks)
+            what = f"{failed} of {len(connector.tasks)} tasks" if failed else "it"
+            text = f"Connector {connector.name}: {what} failed"
             yield HealthFinding(Severity.PROBLEM, text, "Read the error on its page, then restart it.", *page)
-        elif each.waiting:
-            text = f"Connector {each.name} waits for a server that is unavailable"
+        elif connector.waiting:
+            text = f"Connector {connector.name} waits for a server that is unavailable"
             step = "Its page has the reason. It continues by itself, and skips no record."
             yield HealthFinding(Severity.WARNING, text, step, *page)
 
 
 def _topic(partitions: Mapping[str, str]) -> tuple[tuple[str, ...], dict[str, str]]:
-    """A link to the topic if there is only one, otherwise to the list of topics."""
+    """Return the page and query that link to the partitions' topic, or to the topic list if there are several."""
     topics = set(partitions.values())
     return (("topics", *topics), {}) if len(topics) == 1 else (("topics",), {"internal": "1"})
 
 
 def _hours(seconds: float) -> str:
+    """Format a duration in minutes, hours or days."""
     if seconds < 3600:
         return f"{max(1, round(seconds / 60))} min"
     return f"{seconds / 3600:.1f} h" if seconds < 172_800 else f"{seconds / 86_400:.0f} days"

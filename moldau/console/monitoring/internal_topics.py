@@ -1,8 +1,4 @@
-"""The overview's totals leave out internal topics. The list of topics and the map show them on request.
-
-Internal topics are those that start with `_`, the changelog and repartition topics of programs, Connect's topics, and
-the additional topics of an event store with subscriptions.
-"""
+"""Identifies the internal topics, which the console hides by default and leaves out of its totals."""
 
 from __future__ import annotations
 
@@ -15,7 +11,7 @@ from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX
 
 
 def all_internal_topics(topics: Collection[TopicDescription], groups: Mapping[str, GroupDescription]) -> set[str]:
-    """Those of brokers, registries, workers and programs, and those beside an event store with subscriptions."""
+    """Return the internal topics of brokers, registries, workers, programs, and event stores with subscriptions."""
     names = {topic.name for topic in topics}
     stores = {name for name in names if f"{name}-{PARKED_SUFFIX}" in names}
     return internal_topics(topics, groups) | {name for name in names if owner_of(name, stores)}

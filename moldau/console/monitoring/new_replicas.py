@@ -18,7 +18,10 @@ REASSIGNMENTS_TIMEOUT_S = 2.0  # pages must also load while no controller respon
 def new_replicas(
     login: ClusterLogin, partitions: Iterable[PartitionInfo], snapshot: ClusterSnapshot | None = None
 ) -> Copies:
-    """Those on running brokers. Empty if the user may not list them, or if all of `partitions` are in sync."""
+    """Return the running brokers that reassignments are adding to each partition.
+
+    The result is empty if all `partitions` are in sync, or if the user may not list reassignments.
+    """
     if all(len(part.isr) == len(part.replicas) for part in partitions):
         return NO_COPIES
     try:

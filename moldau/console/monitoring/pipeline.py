@@ -1,4 +1,4 @@
-"""The pipeline graph of a request, sampled with the login's own permissions and limited to what it may see."""
+"""Samples the pipeline graph with a login's own permissions, and hides what the user may not see."""
 
 from __future__ import annotations
 
@@ -30,14 +30,17 @@ _LOCAL = "The message is hidden, because it may quote any record. `moldau status
 
 
 class PipelineView(NamedTuple):
-    """`sample` is what `graph` was built from."""
+    """A pipeline graph, and the sample that it was built from."""
 
     graph: PipelineGraph
     sample: PipelineSample
 
 
 def pipeline_graph(context: PageContext) -> CachedValue[PipelineGraph]:
-    """The graph with its age. Rates appear with the second sample. Raises if the cluster has never responded."""
+    """Return the user's pipeline graph with its age. Raise if the cluster has never responded.
+
+    Rates appear only from the second sample on.
+    """
     view, age_s, problem = pipeline_view(context)
     return CachedValue(view.graph, age_s, problem)
 
@@ -55,7 +58,7 @@ def login_pipeline(site: Site, login: ClusterLogin) -> CachedValue[PipelineView]
 
 
 class _LoginPipeline:
-    """The cache runs one `load` at a time."""
+    """Samples and caches the pipeline for one login. The cache runs one `load` at a time."""
 
     def __init__(self, site: Site, login: ClusterLogin) -> None:
         options = site.options_of(login)
@@ -72,6 +75,7 @@ class _LoginPipeline:
         self.cache = RefreshingCache(site.executor, fresh_s=FRESH_S, stale_s=STALE_S)
 
     def load(self) -> PipelineView:
+        """Take a new sample, remove what the user may not see, and build the graph."""
         observed = read_health() if self._is_in_platform else {}
         services = [
             replace(node, errors=())
@@ -104,33 +108,38 @@ class _LoginPipeline:
             yield replace(node, health=known.health, errors=errors)
 
     def _with_safe_errors(self, sample: PipelineSample) -> PipelineSample:
-        """A message may quote a record. It is shown to who may read the topics, unless they have masking rules."""
+        """Return the sample with the error messages hidden that could quote a record that the user may not see.
+
+        A message is shown only if the user may read its topics, and those topics have no masking rules.
+        """
         readable = {topic.name for topic in sample.cluster.topics if "READ" in topic.may}
         existing = {topic.name for topic in sample.cluster.topics}
 
         def safe(
             errors: Sequence[PipelineError], inputs: Sequence[str], joined: Sequence[str] = ()
         ) -> list[PipelineError]:
-            found = []
+            shown = []
             for error in errors:
                 topics = [*joined, *([error.record.topic] if error.record else inputs)]
                 # A join adds another topic's fields to a record, so all inputs count for masking.
                 if self._masking.touches([*topics, *inputs]) and error.reason in ("", "broken"):
-                    found.append(without_message(error, _MASKED))
-                elif all(each in readable or (sample.shows_missing and each not in existing) for each in topics):
-                    found.append(error if topics or sample.shows_missing else without_message(error))
+                    shown.append(without_message(error, _MASKED))
+                elif all(topic in readable or (sample.shows_missing and topic not in existing) for topic in topics):
+                    shown.append(error if topics or sample.shows_missing else without_message(error))
                 else:
-                    found.append(without_message(error))
-            return found
+                    shown.append(without_message(error))
+            return shown
 
         connect = sample.connect
         if connect is not None:
             activity, may_see = {}, is_authorized(sample.cluster.operations, AclOperation.DESCRIBE_CONFIGS)
             for connector in connect.connectors:
-                own = connect.activity[connector.name]
-                topics = [*connector_topics(connector.config), *own.topics]
-                hidden = [without_message(error, NEEDS_DESCRIBE_CONFIGS) for error in own.errors]
-                activity[connector.name] = structs.replace(own, errors=safe(own.errors, topics) if may_see else hidden)
+                stats = connect.activity[connector.name]
+                topics = [*connector_topics(connector.config), *stats.topics]
+                hidden = [without_message(error, NEEDS_DESCRIBE_CONFIGS) for error in stats.errors]
+                activity[connector.name] = structs.replace(
+                    stats, errors=safe(stats.errors, topics) if may_see else hidden
+                )
             connect = replace(connect, activity=activity)
         programs = [
             replace(
@@ -151,6 +160,7 @@ class _LoginPipeline:
 
 
 def _without_hidden_topics(sample: PipelineSample) -> PipelineSample:
+    """Remove the names of topics that the user may not describe from the programs' reports."""
     if sample.shows_missing:
         return sample
     topics = {topic.name for topic in sample.cluster.topics}
@@ -159,7 +169,10 @@ def _without_hidden_topics(sample: PipelineSample) -> PipelineSample:
 
 
 def _visible(sample: PipelineSample) -> PipelineSample:
-    """Parts without logins tell everybody everything, so the cluster's ACLs decide what a user sees of them."""
+    """Return the sample with only the connectors, programs and projections that the user may see.
+
+    A process without authentication reports everything to everyone, so the cluster's ACLs are applied here.
+    """
     cluster, connect = sample.cluster, sample.connect
     if connect is not None:
         connect = replace(connect, connectors=tuple(visible_connectors(connect.connectors, cluster, sample.groups)))

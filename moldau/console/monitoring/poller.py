@@ -14,7 +14,7 @@ log = logging.getLogger("moldau.console")
 
 
 def poll_until(stopped: Event, site: Site) -> None:
-    """Each round also closes expired sessions."""
+    """Poll the cluster of each active login, and close expired sessions, until `stopped` is set."""
     while not stopped.wait(EVERY_S):
         site.sessions.expire_idle()
         for login in site.sessions.logins():

@@ -1,16 +1,11 @@
-"""A program's table is masked by the rules for its changelog and for the program's input and output topics.
+"""Queries a table of a stream program, and masks and formats its rows.
 
-A column is masked if a rule matches its name, a field that it is computed from, or a part of that field. A masked
-column can be neither sorted nor looked up, because either would reveal its values.
+A table is masked by the rules for its changelog and for the program's input and output topics. A column is masked if a
+rule matches its name, or any part of an input field that it is computed from. Names match in any case, and also under
+their other names in the topic's schema. A column of unknown origin, such as the result of a Python function, is masked
+if any rule applies.
 
-Columns are traced back through all steps to the input topics, with names in any case. A rule also covers a field's
-other names in the subject `TOPIC-value`. A column from a header or a Python function, such as a `map`, a `reduce` or a
-processor, is masked if any rule applies. Use `select` instead of `map` to keep the other columns visible.
-
-With masking rules, reading a table needs DESCRIBE on all topics that the program reads and writes.
-
-Implementation:
-Queries a table of a stream program, and masks and formats its rows.
+A masked column can be neither sorted nor looked up, because either would reveal its values.
 """
 
 from __future__ import annotations
@@ -38,7 +33,8 @@ from moldau.console.sql.messages import ReadableTable
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.masked_paths import FieldPaths
 
-_ENVELOPES = ("payload", "before", "after")  # of Kafka Connect and Debezium, which a declared table removes
+# Wrapper fields of Kafka Connect and Debezium. A declared table removes them, so its fields lack these prefixes.
+_ENVELOPES = ("payload", "before", "after")
 LIMITS = ("100", "1000", "10000")  # rows; the last is the most that a program returns
 CELL_MAX = 500  # characters
 
@@ -58,7 +54,10 @@ class TableColumn(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TableRows:
-    """`window` is the start of the window that is shown. `notice` says why there are no rows, if that is unusual."""
+    """The rows of a program's table that a page shows, with the query that selected them.
+
+    `window` is the start of the selected window. `notice` has the error if the rows could not be read.
+    """
 
     limit: int
     order: str = ""
@@ -79,7 +78,10 @@ class _TableResponse(msgspec.Struct):
 
 
 def read_table(context: PageContext, url: str, program: ProgramReport, table: TableReport) -> TableRows:
-    """The rows that the query string selects with `window`, `key`, `sort` and `limit`."""
+    """Query a program's table over HTTP, and return its masked and formatted rows.
+
+    The page's query string selects the rows with `window`, `key`, `sort` and `limit`.
+    """
     query, options = context.query, context.options
     if (masks := _table_masks(options, program, table, partial(_topic_mask, context))) is None:
         raise PageError("With masking rules, reading a table needs DESCRIBE on all topics of its program.", 403)
@@ -90,33 +92,33 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
 
     order, may_look_up = query.get("sort", ""), not any(map(is_masked, table.keys))
     column = order.removeprefix("-")
-    found = TableRows(
+    result = TableRows(
         limit=int(query["limit"] if query.get("limit") in LIMITS else LIMITS[0]),
         order=order if column in table.columns and not is_masked(column) else "",
         key=query.get("key", "") if may_look_up else "",
         may_look_up=may_look_up,
     )
     path = f"/tables/{quote(table.name, safe='')}"
-    asked = {
+    params = {
         "window": query.get("window", "") if table.window_ms else "",
-        "first": 0 if found.key else found.limit,
-        "by": found.order.removeprefix("-"),
-        "order": "desc" if found.order.startswith("-") else "asc",
+        "first": 0 if result.key else result.limit,
+        "by": result.order.removeprefix("-"),
+        "order": "desc" if result.order.startswith("-") else "asc",
     }
     try:
-        response: _TableResponse = client.get(f"{path}?{urlencode(asked)}", _TableResponse)
-        found, rows = replace(found, windows=response.windows, window=response.window_start), response.rows
-        if found.key and "window_start" in table.times:  # sessions and sliding windows: a key has many rows
-            of_key = asked | {"key": _key_text(found.key, table), "first": found.limit}
+        response: _TableResponse = client.get(f"{path}?{urlencode(params)}", _TableResponse)
+        result, rows = replace(result, windows=response.windows, window=response.window_start), response.rows
+        if result.key and "window_start" in table.times:  # sessions and sliding windows: a key has many rows
+            of_key = params | {"key": _key_text(result.key, table), "first": result.limit}
             rows = client.get(f"{path}?{urlencode(of_key)}", _TableResponse).rows
-        elif found.key:
-            key = quote(_key_text(found.key, table), safe="")
-            rows = [client.get(f"{path}/{key}?window={found.window or 0}", dict[str, Any])]
+        elif result.key:
+            key = quote(_key_text(result.key, table), safe="")
+            rows = [client.get(f"{path}/{key}?window={result.window or 0}", dict[str, Any])]
     except (PartRejected, PartUnreachable) as error:
-        is_no_row = isinstance(error, PartRejected) and error.status == 404 and found.key
-        return found if is_no_row else replace(found, notice=str(error))
+        is_no_row = isinstance(error, PartRejected) and error.status == 404 and result.key
+        return result if is_no_row else replace(result, notice=str(error))
     end = rows[0].get("window_end") if rows else None  # calendar windows differ in length
-    found = replace(found, window_end=end if isinstance(end, int) else None)
+    result = replace(result, window_end=end if isinstance(end, int) else None)
     rows = [masked_row(row, table, masks) for row in rows]
     names = [
         name
@@ -128,11 +130,11 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
         TableColumn(name, any(row[index].is_number for row in cells), name in table.columns and not is_masked(name))
         for index, name in enumerate(names)
     ]
-    return replace(found, columns=columns, rows=cells)
+    return replace(result, columns=columns, rows=cells)
 
 
 def readable_tables(context: PageContext) -> list[ReadableTable]:
-    """The tables of running programs whose pages the user may open."""
+    """Return the tables of stream programs that the user may read, with their masking rules."""
     options = context.options
     if not options.programs:
         return []
@@ -151,7 +153,11 @@ def readable_tables(context: PageContext) -> list[ReadableTable]:
 def _table_masks(
     options: ConsoleOptions, program: ProgramReport, table: TableReport, mask_of: Callable[[str], TopicMask]
 ) -> list[TopicMask] | None:
-    """None if rules may apply that cannot be looked up, because the user does not see their topics."""
+    """Return the masks that apply to a program's table.
+
+    Return None if there are masking rules, and some of the program's topics are hidden from the user. The rules for
+    those topics cannot be looked up.
+    """
     if program.has_hidden_topics and options.masking.touches(()):
         return None
     topics = (*program.source_topics, *program.joined_topics, *program.outputs)
@@ -159,7 +165,7 @@ def _table_masks(
 
 
 def _topic_mask(context: PageContext, topic: str) -> TopicMask:
-    """Return a topic's rules, extended to the names that their fields have in any version of its schema."""
+    """Return a topic's masking rules, extended to the other names that each field has in the topic's schemas."""
     mask, names = context.options.masking.of(topic), FieldPaths()
     if context.registry and any(rule.fields for rule in mask.value):
         try:
@@ -171,40 +177,42 @@ def _topic_mask(context: PageContext, topic: str) -> TopicMask:
 
 
 def _configured_url(options: ConsoleOptions, url: str) -> str:
-    """The URL as it was given, which may contain a login."""
+    """Return a program's URL as it was configured, including any credentials, given its normalized URL."""
     return next(address.url for address in options.programs if parse_base_url(address.url, "").url == url)
 
 
 def _key_text(typed: str, table: TableReport) -> str:
-    """The program takes several fields as a JSON array. Without brackets they are separated by commas."""
+    """Convert a key that the user typed to the program's format. Comma-separated fields become a JSON array."""
     if len(table.keys) < 2 or typed.lstrip().startswith("["):
         return typed
-    fields = [each.strip() for each in typed.split(",")]
+    fields = [field.strip() for field in typed.split(",")]
     kinds = [table.columns.get(name) for name in table.keys] + [None] * len(fields)
-    encoded = (json.dumps(each) if kind == "str" else each for each, kind in zip(fields, kinds, strict=False))
+    encoded = (json.dumps(field) if kind == "str" else field for field, kind in zip(fields, kinds, strict=False))
     return f"[{','.join(encoded)}]"
 
 
 def masked_row(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask]) -> dict[str, Any]:
+    """Return a table row with each value replaced that a masking rule covers or that derives from masked data."""
     for mask in masks:
         for column in row if mask else ():
             origin = table.origins.get(column) or table.origins.get("*")
             if origin and (texts := _replacements(mask, origin)):
                 row = {**row, column: texts[0]}
-        for rule in mask.key:  # a key column does not say which field of the record's key it is
+        for rule in mask.key:  # it is unknown which key field a key column holds, so all are masked
             row = {name: rule.text if name in table.keys else value for name, value in row.items()}
         for rule in mask.value:
             row = dict.fromkeys(row, rule.text) if rule.whole else mask_fields(row, rule.fields, rule.text)
             for column in row.keys() & table.fields.keys():
                 if any(_touches(rule, field) for field in table.fields[column]):
                     row[column] = rule.text
-            for column in row.keys() & {"value", "state"}:  # of a reduce and of a processor: whole values
+            # These columns hold the whole value of a reduce or processor.
+            for column in row.keys() & {"value", "state"}:
                 row[column] = mask_fields(row[column], rule.fields, rule.text)
     return row
 
 
 def _replacements(mask: TopicMask, origin: ColumnOrigin) -> list[str]:
-    """Return the texts of the rules that hide something that a column is computed from."""
+    """Return the replacement texts of the masking rules that cover any input of a column."""
     if origin.is_unknown:
         return [*(rule.text for rule in (*mask.value, *mask.key)), *dict(mask.headers).values()]
     rules = [rule for rule in mask.value if any(_reaches(path, origin) for path in rule.fields)]
@@ -212,6 +220,7 @@ def _replacements(mask: TopicMask, origin: ColumnOrigin) -> list[str]:
 
 
 def _reaches(path: Sequence[str], origin: ColumnOrigin) -> bool:
+    """Return whether a masked field path may cover one of the fields that a column is computed from."""
     if not path:
         return bool(origin.fields)
     name, is_wildcard = path[0].lower(), path[0] in ("*", "**")
@@ -221,13 +230,14 @@ def _reaches(path: Sequence[str], origin: ColumnOrigin) -> bool:
 
 
 def _touches(rule: FieldMask, field: str) -> bool:
-    """Whether the rule hides the field, a part of it, or an object that contains it."""
+    """Return whether a masking rule hides the field, a part of it, or an object that contains it."""
     steps = tuple(field.split("."))
     is_nested = any(path[: len(steps)] == steps[: len(path)] for path in rule.fields)
     return is_nested or mask_fields({field: None}, rule.fields, rule.text)[field] is not None
 
 
 def _cell(value: Any, is_time: bool, is_key: bool) -> TableCell:
+    """Format a value as a table cell: a time, a number, or shortened text."""
     if value is None:
         return TableCell(NONE)
     if type(value) is int and is_time:

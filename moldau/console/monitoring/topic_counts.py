@@ -1,14 +1,7 @@
-"""The console counts records as a `read_committed` consumer gets them. So do `moldau up` and `moldau group`.
+"""Counts the records in topics for the console's pages, as a `read_committed` consumer would get them.
 
-Transaction markers, aborted records and records that compaction has removed do not count. Brokers know only offsets, so
-the console fetches record batches to count them. Offsets that were not fetched count as records, and the number then
-reads `≤ 1 200` or "at most". A rate is extrapolated from the fetched batches.
-
-Batches are not fetched without READ on the topic, or after the start of an open transaction. The environment variable
-`MOLDAU_COUNT_BYTES_MAX` limits the bytes from one broker for one set of counts. The default is 2 MiB, of which one
-partition gets an eighth. With 0, nothing is fetched.
-
-A count reflects compaction within a minute. Topics are sorted by their offsets, and not by these counts.
+Counting fetches record batches (see `moldau.client.consumer.record_counts`), so the progress is cached per login and
+page.
 """
 
 from __future__ import annotations
@@ -23,11 +16,11 @@ from moldau.console.auth.sessions import ClusterLogin
 from moldau.core.base.errors import MoldauError
 
 KEY = "counts"
-_VIEWS_MAX = 16  # of one login, whose counts are remembered
+_VIEWS_MAX = 16  # the number of pages per login whose counts are cached
 
 
 class _Counters:
-    """A counter for each view, so that a page that refreshes itself fetches only what is new."""
+    """Keeps a record counter for each recently used page, so that a refresh fetches only new records."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
@@ -50,9 +43,10 @@ def count_records(
     *,
     fetch: bool = True,
 ) -> dict[PartitionKey, RecordCount]:
-    """The records between these offsets, in each partition of `topics` that has both.
+    """Count the records between `starts` and `ends` in each partition of `topics` that has both offsets.
 
-    `view` names the page. Without `fetch`, or if the cluster fails, the counts are the upper bounds that offsets give.
+    `view` names the page whose cache is used. If `fetch` is False or fetching fails, each count is the difference of
+    the offsets, which is an upper bound.
     """
     offsets = [(key, starts[key]) for topic in topics for key in topic.keys if key in starts and key in ends]
     scans = {(key, start): RangeScan(key, start, start) for key, start in offsets}

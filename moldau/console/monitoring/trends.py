@@ -50,8 +50,8 @@ class _Tier:
         for column, value in zip(self.columns, values, strict=True):
             column.append(value)
         if len(self.times) > self._points:
-            for each in (self.times, *self.columns):
-                del each[0]
+            for series in (self.times, *self.columns):
+                del series[0]
 
 
 class TimeSeries:
@@ -66,7 +66,7 @@ class TimeSeries:
         self._coarse.add(now_s, values)
 
     def points(self, since_s: float = -math.inf) -> Iterator[tuple[float, ...]]:
-        """(time, value, ...), the oldest first: the day in large steps, then the last half hour in small ones."""
+        """Yield (time, value, ...), oldest first. Older points have coarse steps, and recent points have fine steps."""
         fine_from = self._fine.times[0] if self._fine.times else math.inf
         for tier, begin, end in ((self._coarse, since_s, fine_from), (self._fine, since_s, math.inf)):
             for time_s, *values in zip(tier.times, *tier.columns, strict=True):
@@ -74,11 +74,11 @@ class TimeSeries:
                     yield (time_s, *values)
 
     def last(self, column: int = 0) -> float:
-        """The newest value; NaN without one."""
+        """Return a column's newest value, or NaN if there is none."""
         return self._fine.columns[column][-1] if self._fine.times else math.nan
 
     def change(self, column: int = 0, over_s: float = EARLIER_S, least_s: float = WINDOW_S / 2) -> float | None:
-        """The change per second over the last `over_s`; None with less than `least_s` of data."""
+        """Return the change per second over the last `over_s`, or None if the data covers less than `least_s`."""
         times, values = self._fine.times, self._fine.columns[column]
         if not times:
             return None
@@ -95,7 +95,7 @@ class TimeSeries:
         return linear_regression([time_s for time_s, _ in known], [value for _, value in known]).slope
 
     def direction(self, column: int = 0) -> TrendDirection | None:
-        """The trend; None if there is too little data."""
+        """Return whether a column is growing, falling or steady, or None if there is too little data."""
         change = self.change(column)
         if change is None:
             return None
@@ -106,7 +106,7 @@ class TimeSeries:
 
 
 class Trends:
-    """A series for each name. The first column decides which are kept at the limit."""
+    """A time series for each name. Beyond `names_max`, the names with the largest first column are kept."""
 
     def __init__(self, columns: int, names_max: int = NAMES_MAX) -> None:
         self._columns = columns
@@ -127,5 +127,5 @@ class Trends:
             self._series[name].add(now_s, *numbers)
 
     def of(self, name: str) -> TimeSeries:
-        """The series of a name; an empty one if the name is unknown."""
+        """Return the series of a name, or an empty series if the name is unknown."""
         return self._series.get(name) or TimeSeries(self._columns)

@@ -20,7 +20,7 @@ MOVES_SHOWN = 10
 
 @PAGE.get("/brokers/balancer")
 def show(context: PageContext) -> Response:
-    """While the balancer is off, the page shows what it would do."""
+    """Show the balancer's status. While the balancer is off, show what it would do."""
     if context.login.tenant or not context.may(AclOperation.DESCRIBE):
         return context.page("balancer.html", balancer=None, is_allowed=False)
     status, age_s, problem = context.login.cached_with_brokers("balancer", balancer_status)
@@ -29,7 +29,10 @@ def show(context: PageContext) -> Response:
 
 
 def status_while_on(context: PageContext) -> BalancerStatus | None:
-    """For the findings. None while the balancer is off, because the controller would plan for each request."""
+    """Return the balancer's status for health findings, or None if it is off or hidden from the user.
+
+    It is not requested while the balancer is off, because the controller would compute a plan for every request.
+    """
     # The quorum is unknown to tenants, to users without DESCRIBE, and while no controller is active.
     if latest_snapshot(context.login).value.quorum is None or not context.may(AclOperation.DESCRIBE_CONFIGS):
         return None
@@ -37,6 +40,7 @@ def status_while_on(context: PageContext) -> BalancerStatus | None:
 
 
 def _status_while_on(brokers: BrokerPool) -> BalancerStatus | None:
+    """Return the balancer's status, or None if the balancer is off or the cluster does not respond."""
     try:
         brokers.refresh()
         node = min(brokers.nodes(), default=None)

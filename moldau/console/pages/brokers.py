@@ -23,63 +23,67 @@ PAGE = ConsolePage("/brokers", "Brokers")
 COLUMNS = ("id", "address", "rack", "leads", "replicas", "behind", "bytes")
 
 
-def rows_of(found: ClusterSnapshot, copies: Copies) -> list[dict[str, Any]]:
-    """A row for every broker, including those that are down. `copies` do not count as out of sync."""
+def rows_of(snapshot: ClusterSnapshot, copies: Copies) -> list[dict[str, Any]]:
+    """Return a table row for every broker, even if it is down.
+
+    The new replicas in `copies` do not count as out of sync.
+    """
     leads: Counter[int] = Counter()
     replicas: Counter[int] = Counter()
     behind: Counter[int] = Counter()
-    for topic, part in found.state.partitions():
+    for topic, part in snapshot.state.partitions():
         leads[part.leader] += 1
         replicas.update(part.replicas)
         behind.update(lagging_replicas((topic, part.id), part.replicas, part.isr, copies))
     size: Counter[int] = Counter()
-    for each in found.directories or ():
-        size[each.broker] += each.bytes
-    there = {broker.id: broker for broker in found.state.brokers}
+    for directory in snapshot.directories or ():
+        size[directory.broker] += directory.bytes
+    running = {broker.id: broker for broker in snapshot.state.brokers}
     return [
         {
             "id": node,
-            "address": f"{there[node].host}:{there[node].port}" if node in there else None,
-            "rack": there[node].rack if node in there else None,
+            "address": f"{running[node].host}:{running[node].port}" if node in running else None,
+            "rack": running[node].rack if node in running else None,
             "leads": leads[node],
             "replicas": replicas[node],
             "behind": behind[node],
             "bytes": size.get(node),
         }
-        for node in sorted(there.keys() | found.state.missing)
+        for node in sorted(running.keys() | snapshot.state.missing)
     ]
 
 
-def _copies(context: PageContext, found: ClusterSnapshot) -> Copies:
-    return new_replicas(context.login, (part for _, part in found.state.partitions()), found)
+def _copies(context: PageContext, snapshot: ClusterSnapshot) -> Copies:
+    """Return the replicas that reassignments are still adding anywhere in the cluster."""
+    return new_replicas(context.login, (part for _, part in snapshot.state.partitions()), snapshot)
 
 
 @PAGE.get("/brokers")
 def show(context: PageContext) -> Response:
-    """The list, the disks and the controllers."""
-    found, age_s, problem = latest_snapshot(context.login)
+    """Show the brokers, their disks and the controllers."""
+    snapshot, age_s, problem = latest_snapshot(context.login)
     return context.page(
         "brokers.html",
         age_s=age_s,
         problem=problem,
-        page=paginate(rows_of(found, _copies(context, found)), context.query, "id", COLUMNS),
-        seen=found,
-        may_move=context.may_change_cluster(found.state.operations, AclOperation.ALTER),
+        page=paginate(rows_of(snapshot, _copies(context, snapshot)), context.query, "id", COLUMNS),
+        seen=snapshot,
+        may_move=context.may_change_cluster(snapshot.state.operations, AclOperation.ALTER),
     )
 
 
 @PAGE.get("/brokers/show")
 def show_one(context: PageContext) -> Response:
-    """A broker's directories and settings."""
+    """Show one broker's log directories and configs."""
     node = parse_id(context.query.get("id", ""), "broker id")
-    found, age_s, problem = latest_snapshot(context.login)
-    rows = {row["id"]: row for row in rows_of(found, _copies(context, found))}
+    snapshot, age_s, problem = latest_snapshot(context.login)
+    rows = {row["id"]: row for row in rows_of(snapshot, _copies(context, snapshot))}
     if node not in rows:
         raise NotFound(f"Broker {node} is not in the cluster.")
     q, everything = context.query.get("q", ""), context.query.get("all") == "1"
     settings: list[ConfigDescription] = []
     refused = ""
-    if node in found.state.alive:
+    if node in snapshot.state.alive:
         settings, _, refused = context.login.cached_with_brokers(
             f"settings {node}", lambda brokers: _settings(brokers, node)
         )
@@ -88,11 +92,11 @@ def show_one(context: PageContext) -> Response:
         age_s=age_s,
         problem=problem or refused,
         row=rows[node],
-        directories=[each for each in found.directories or () if each.broker == node],
-        settings=[each for each in settings if (everything or q or not each.is_default) and q.lower() in each.name],
+        directories=[log_dir for log_dir in snapshot.directories or () if log_dir.broker == node],
+        settings=[row for row in settings if (everything or q or not row.is_default) and q.lower() in row.name],
         q=q,
         everything=everything,
-        may_alter=context.may_change_cluster(found.state.operations, AclOperation.ALTER_CONFIGS),
+        may_alter=context.may_change_cluster(snapshot.state.operations, AclOperation.ALTER_CONFIGS),
     )
 
 

@@ -1,7 +1,7 @@
 """The connector pages, for `moldau connect` and Kafka Connect: status, errors, configs and actions.
 
-A worker may have no logins, so the console authorizes too: changes need ALTER on the cluster, and viewing configs
-needs DESCRIBE_CONFIGS.
+A worker may run without authentication, so the console checks permissions itself. Changes need ALTER on the cluster,
+and viewing configs needs DESCRIBE_CONFIGS.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ def _require(context: PageContext, operation: AclOperation) -> None:
 
 @PAGE.get("/connectors")
 def show(context: PageContext) -> Response:
+    """Show the list of connectors, or explain how to configure a worker if there is none."""
     if not context.options.connect:
         return context.page(
             "absent.html",
@@ -50,21 +51,21 @@ def show(context: PageContext) -> Response:
             example=context.service_option("connect", "http://localhost:8083"),
         )
     client = connect(context)
-    found, age_s, problem = cached_connectors(context)
+    connectors, age_s, problem = cached_connectors(context)
     q = context.query.get("q", "")
     rows = [
         {
-            "name": each.name,
-            "kind": each.kind,
-            "state": each.state,
-            "tasks": len(each.tasks),
-            "running": sum(task.state == "RUNNING" for task in each.tasks),
-            "failed": each.failed,
-            "waiting": each.waiting,
-            "what": each.config.get("connector.class", "").rpartition(".")[2],
+            "name": connector.name,
+            "kind": connector.kind,
+            "state": connector.state,
+            "tasks": len(connector.tasks),
+            "running": sum(task.state == "RUNNING" for task in connector.tasks),
+            "failed": connector.failed,
+            "waiting": connector.waiting,
+            "what": connector.config.get("connector.class", "").rpartition(".")[2],
         }
-        for each in found
-        if q.lower() in each.name.lower()
+        for connector in connectors
+        if q.lower() in connector.name.lower()
     ]
     return context.page(
         "connectors.html",
@@ -79,37 +80,37 @@ def show(context: PageContext) -> Response:
 
 @PAGE.get("/connectors/show")
 def show_one(context: PageContext) -> Response:
-    """One connector: its tasks with their errors, its config and its offsets."""
+    """Show one connector: its tasks with their errors, its config and its offsets."""
     client, name = connect(context), context.query.get("connector", "")
     try:
-        found = client.connector(name)
+        connector = client.connector(name)
     except ConnectRejected as error:
         if error.status == 404:
             raise NotFound(f"Connector {name} does not exist.") from None
         raise
     view = latest_snapshot(context.login).value
-    if not visible_connectors([found], view.state, view.groups):
+    if not visible_connectors([connector], view.state, view.groups):
         raise NotFound(f"Connector {name} does not exist.")
     try:
         offsets = client.offsets(name)
     except ConnectRejected:
         offsets = []  # an older worker, or one that is just starting
     may_see = context.may(AclOperation.DESCRIBE_CONFIGS)
-    if not may_see or context.options.masking.touches(connector_topics(found.config)):
-        found = _without_error_messages(found)
+    if not may_see or context.options.masking.touches(connector_topics(connector.config)):
+        connector = _without_error_messages(connector)
     return context.page(
         "connector.html",
-        connector=found,
-        config=redacted_config(found.config) if may_see else None,
+        connector=connector,
+        config=redacted_config(connector.config) if may_see else None,
         offsets=offsets[:100] if may_see else [],
         reason=reason,
-        lag=sink_lag(context, found) if found.kind == "sink" else None,
+        lag=sink_lag(context, connector) if connector.kind == "sink" else None,
         may_alter=context.may(AclOperation.ALTER),
     )
 
 
 class SinkLag(NamedTuple):
-    """`records` is None where it is not known; `group` is empty where the user sees no such group."""
+    """A sink connector's lag. `records` is None if unknown, and `group` is empty if the user sees no group."""
 
     records: int | None
     group: str
@@ -117,28 +118,28 @@ class SinkLag(NamedTuple):
 
 
 def sink_lag(context: PageContext, sink: ConnectorStatus) -> SinkLag:
-    """A sink's lag in the topics that the user may see, even if it failed before its first commit and has no group.
+    """Return a sink connector's lag in the topics that the user may see, even if the sink has no group yet.
 
     Without a committed offset, a sink starts at the oldest record.
     """
     name = sink_group(sink)
     group = latest_snapshot(context.login).value.groups.get(name)
-    found, _, problem = context.login.cached_with_brokers("topics", load_topics)
-    keys = [key for topic in subscribed(sink.config, found.topics) for key in found.topics[topic].keys]
+    listing, _, problem = context.login.cached_with_brokers("topics", load_topics)
+    keys = [key for topic in subscribed(sink.config, listing.topics) for key in listing.topics[topic].keys]
     committed = {} if group is None else group.group.committed
     # A group that the user may not see looks like one that does not exist.
-    if not keys or any(key not in found.ends for key in keys) or (group is None and not sink.failed):
+    if not keys or any(key not in listing.ends for key in keys) or (group is None and not sink.failed):
         return SinkLag(None, name if group else "")
-    starts = {key: max(committed.get(key, 0), found.starts.get(key, 0)) for key in keys}
-    topics = [found.topics[topic] for topic in {topic for topic, _ in keys}]
-    counts = count_records(context.login, f"sink:{sink.name}", topics, starts, found.ends, fetch=not problem)
+    starts = {key: max(committed.get(key, 0), listing.starts.get(key, 0)) for key in keys}
+    topics = [listing.topics[topic] for topic in {topic for topic, _ in keys}]
+    counts = count_records(context.login, f"sink:{sink.name}", topics, starts, listing.ends, fetch=not problem)
     unread = total_count(counts.values())
     return SinkLag(unread.records, name if group else "", unread.is_exact)
 
 
 def subscribed(config: Mapping[str, str], topics: Collection[str]) -> list[str]:
-    """Those of `topics` that a sink with this configuration reads."""
-    named = {each.strip() for each in config.get("topics", "").split(",")}
+    """Return the names in `topics` that a sink connector with this config reads."""
+    named = {name.strip() for name in config.get("topics", "").split(",")}
     try:
         pattern = compile_java(config.get("topics.regex", ""))
     except ValueError:  # a Java worker accepts a few expressions that Moldau does not
@@ -147,19 +148,20 @@ def subscribed(config: Mapping[str, str], topics: Collection[str]) -> list[str]:
     return [topic for topic in topics if topic in named or (topic not in omitted and pattern.fullmatch(topic))]
 
 
-def _without_error_messages(found: ConnectorStatus) -> ConnectorStatus:
-    """Keep only the error classes: error messages may quote masked record fields."""
-    tasks = tuple(replace(task, trace=_kind(task.trace)) for task in found.tasks)
-    return replace(found, trace=_kind(found.trace), tasks=tasks)
+def _without_error_messages(status: ConnectorStatus) -> ConnectorStatus:
+    """Return a connector's status with each error reduced to its class, since messages may quote records."""
+    tasks = tuple(replace(task, trace=_kind(task.trace)) for task in status.tasks)
+    return replace(status, trace=_kind(status.trace), tasks=tasks)
 
 
 def _kind(trace: str) -> str:
+    """Reduce a stack trace to its exception class and a note that the message is hidden."""
     name = reason(trace).partition(":")[0]
     return f"{name if _CLASS.fullmatch(name) else 'Error'}: {HIDDEN_TEXT}" if trace else ""
 
 
 def reason(trace: str) -> str:
-    """The line of a stack trace with the error: the last in Python, the first in Java."""
+    """Return the line of a stack trace that names the error: the last in Python, the first in Java."""
     lines = [line.strip() for line in trace.splitlines() if line.strip()]
     return (lines[-1] if trace.startswith("Traceback") else lines[0]) if lines else ""
 
@@ -176,7 +178,7 @@ _ACTIONS: Mapping[str, tuple[str, Callable[[ConnectClient, str], None]]] = {
 
 @PAGE.post("/connectors/act")
 def act(context: PageContext) -> Response:
-    """Pause, resume, stop, restart or delete; or restart one task."""
+    """Run the form's action on a connector: pause, resume, stop, restart, reset, delete, or restart a task."""
     _require(context, AclOperation.ALTER)
     client, name, action = connect(context), context.form.get("connector", ""), context.form.get("action", "")
     where = context.url("connectors", "show", connector=name)
@@ -193,11 +195,11 @@ def act(context: PageContext) -> Response:
 
 @PAGE.get("/connectors/edit")
 def edit(context: PageContext) -> Response:
-    """The form for an existing connector, or for a new one once its class is chosen."""
+    """Show the config form of a connector. For a new connector, first let the user choose its class."""
     _require(context, AclOperation.ALTER)
     client, name, plugin = connect(context), context.query.get("connector", ""), context.query.get("class", "")
     if not name and not plugin:
-        return context.page("connector_new.html", plugins=sorted(client.plugins(), key=lambda each: each.name))
+        return context.page("connector_new.html", plugins=sorted(client.plugins(), key=lambda item: item.name))
     config = dict(client.connector(name).config) if name else {"connector.class": plugin}
     return _form(context, client, name, config, config if name else {}, is_first=not name)
 
@@ -211,15 +213,15 @@ def _form(
     *,
     is_first: bool,
 ) -> Response:
-    """`is_first`: the form has not been submitted yet, so missing values are not errors."""
+    """Validate a connector's config and render its form. `is_first` suppresses errors before the first submit."""
     checks = client.validate(config)
-    every = fields(config, checks, before)
+    all_fields = fields(config, checks, before)
     return context.page(
         "connector_edit.html",
         name=name,
         plugin=config.get("connector.class", ""),
-        first=[field for field in every if field.is_first],
-        others=[field for field in every if not field.is_first],
+        first=[field for field in all_fields if field.is_first],
+        others=[field for field in all_fields if not field.is_first],
         errors=0 if is_first else sum(bool(check.errors) for check in checks),
         is_first=is_first,
     )
@@ -227,7 +229,7 @@ def _form(
 
 @PAGE.post("/connectors/edit")
 def save(context: PageContext) -> Response:
-    """Validate the config on the worker and save it, or show the form with the errors."""
+    """Validate a connector's config on the worker and save it, or show the form again with the errors."""
     _require(context, AclOperation.ALTER)
     client, name = connect(context), context.form.get("connector", "")
     before = client.connector(name).config if name else {}

@@ -38,15 +38,19 @@ from moldau.security.acl import AclOperation
 
 PAGE = ConsolePage("/groups")
 COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "member", "members", "in_flight")
-# One request retries so long, and until so many jobs cannot be recovered: each of those is reported only once.
+# A request stops retrying dead letters after this time, or after this many unrecoverable jobs. Each such job is
+# reported only once, so all of them must fit on the page.
 RETRY_S, RETRY_PROBLEMS_MAX = 10, 20
 
-_retrying: set[tuple[str, str]] = set()  # clusters and groups
+_retrying: set[tuple[str, str]] = set()  # (cluster, group) of each running retry
 _retrying_lock = threading.Lock()
 
 
 class DeadLetters(NamedTuple):
-    """`topic` is empty if the group has none. `records` is None if the user sees no such topic, or it is offline."""
+    """A share group's dead-letter topic and its record count.
+
+    `topic` is empty if the group has none. `records` is None if the topic is missing, hidden or offline.
+    """
 
     topic: str
     records: RecordCount | None = None
@@ -54,22 +58,22 @@ class DeadLetters(NamedTuple):
 
 
 def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot, float, str]:
-    """The group that the query selects. Raises NotFound."""
+    """Return the lag of the group in the query, and the snapshot with its age and problem, or raise NotFound."""
     name = context.query.get("group", "")
-    found, age_s, problem = latest_snapshot(context.login)
-    if name not in found.groups:  # it may be newer than the cached list
+    snapshot, age_s, problem = latest_snapshot(context.login)
+    if name not in snapshot.groups:  # it may be newer than the cached list
         context.login.forget()
-        found, age_s, problem = latest_snapshot(context.login)
-    if name not in found.groups:
+        snapshot, age_s, problem = latest_snapshot(context.login)
+    if name not in snapshot.groups:
         raise NotFound(f"Group {name} does not exist, or you may not see it.")
-    return found.groups[name], found, age_s, problem
+    return snapshot.groups[name], snapshot, age_s, problem
 
 
 @PAGE.get("/groups/show")
 def show(context: PageContext) -> Response:
-    """Everything about one group."""
-    lag, found, age_s, problem = _find(context)
-    owners, in_flight = lag.group.owners, found.in_flight.get(lag.group.name)
+    """Show one group with its lag, partitions, members and dead letters."""
+    lag, snapshot, age_s, problem = _find(context)
+    owners, in_flight = lag.group.owners, snapshot.in_flight.get(lag.group.name)
     members = Counter(key for member in lag.group.members for key in member.assignment)
     rows = [
         {
@@ -78,7 +82,7 @@ def show(context: PageContext) -> Response:
             "committed": part.committed,
             "end": part.end,
             "records": part.records,
-            "seconds": None if part.waiting_since_ms is None else max(0, found.at_ms - part.waiting_since_ms) / 1000,
+            "seconds": None if part.waiting_since_ms is None else max(0, snapshot.at_ms - part.waiting_since_ms) / 1000,
             "is_exact": part.is_exact,
             "lost": part.lost,
             "is_after_end": part.is_after_end,
@@ -94,20 +98,20 @@ def show(context: PageContext) -> Response:
         problem=problem,
         group=lag.group,
         lag=lag,
-        row=group_row(monitor_of(context.login), found, lag),
+        row=group_row(monitor_of(context.login), snapshot, lag),
         page=paginate(rows, context.query, "-records", COLUMNS),
         topics=sorted({topic for topic, _ in (*lag.group.committed, *lag.group.share_lag)}),
         dead_letters=_dead_letters(context, lag.group) if lag.group.kind == SHARE and not problem else None,
-        retry_lag=found.groups.get(lag.group.name + PROGRESS_SUFFIX),
+        retry_lag=snapshot.groups.get(lag.group.name + PROGRESS_SUFFIX),
         expired_hint=EXPIRED_LOCKS_HINT,
-        is_program=lag.group.name in _program_groups(context, found),
+        is_program=lag.group.name in _program_groups(context, snapshot),
         may_reset=is_authorized(lag.group.operations, AclOperation.READ),
         may_delete=is_authorized(lag.group.operations, AclOperation.DELETE),
     )
 
 
 def _dead_letters(context: PageContext, group: GroupDescription) -> DeadLetters | None:
-    """None if the group's configs cannot be read."""
+    """Return a share group's dead-letter topic and its size, or None if the group's configs cannot be read."""
     if not is_authorized(group.operations, AclOperation.DESCRIBE_CONFIGS):
         return None
     try:
@@ -123,15 +127,16 @@ def _dead_letters(context: PageContext, group: GroupDescription) -> DeadLetters 
     return DeadLetters(topic, counted_records(context, f"topic:{topic}", listing, [topic]).get(topic), partitions)
 
 
-def _program_groups(context: PageContext, found: ClusterSnapshot) -> set[str]:
-    groups = {name: each.group for name, each in found.groups.items()}
-    configured = {each.name for each in context.options.programs}
-    return configured | discover_programs(groups, [topic.name for topic in found.state.topics]).keys()
+def _program_groups(context: PageContext, snapshot: ClusterSnapshot) -> set[str]:
+    """Return the names of the groups that belong to configured or discovered stream programs."""
+    groups = {name: lag.group for name, lag in snapshot.groups.items()}
+    configured = {program.name for program in context.options.programs}
+    return configured | discover_programs(groups, [topic.name for topic in snapshot.state.topics]).keys()
 
 
 @PAGE.get("/groups/chart")
 def show_chart(context: PageContext) -> Response:
-    """The lag of the last day, for the chart."""
+    """Return a group's lag over the last day as JSON for its chart."""
     points = list(monitor_of(context.login).groups.of(context.query.get("group", "")).points())
     return JSONResponse(
         {
@@ -146,8 +151,8 @@ def show_chart(context: PageContext) -> Response:
 
 @PAGE.get("/groups/reset")
 def show_reset(context: PageContext) -> Response:
-    """The reset form, with a preview of the changes. Nothing is committed."""
-    name, kind, value = (context.query.get(each, "") for each in ("group", "to", "value"))
+    """Show the form for resetting a group's offsets, with a preview of the changes. Nothing is committed."""
+    name, kind, value = (context.query.get(key, "") for key in ("group", "to", "value"))
     steps, wrong = [], ""
     group: GroupDescription | None = None
     with context.login.brokers() as brokers:
@@ -182,7 +187,7 @@ def show_reset(context: PageContext) -> Response:
 
 @PAGE.post("/groups/reset")
 def reset(context: PageContext) -> Response:
-    """Commit the plan that was shown."""
+    """Reset a group's offsets to the plan that the preview showed."""
     name = context.form.get("group", "")
     with context.login.brokers() as brokers:
         count = apply(brokers, name, context.form.get("plan", ""))
@@ -224,7 +229,7 @@ def retry(context: PageContext) -> Response:
 
 @contextmanager
 def _only_retry(context: PageContext, group: str) -> Iterator[None]:
-    """Reject a second retry of the same group. After a double click, both would queue every job."""
+    """Allow only one dead-letter retry per group at a time, so that a double click does not queue jobs twice."""
     login = context.login
     key = (login.target.name, f"{login.tenant}.{group}" if login.tenant else group)
     with _retrying_lock:

@@ -1,12 +1,4 @@
-"""A consumer group's lag is the number of records after its committed offsets.
-
-A committed offset after the end of the log counts as no lag. The console warns of it, because the group may skip
-records. The lag of a sink connector without committed offsets is counted from the oldest record.
-
-A share group's lag is the number of records that it has not finished. Its records in flight are those that members hold
-now. Apache Kafka does not report them, so they are shown as unknown there. Its dead letters are counted as all records
-of its dead-letter topic, which other groups may use too. That needs DESCRIBE_CONFIGS on the group.
-"""
+"""The page that lists consumer groups and share groups with their lag and its trend."""
 
 from __future__ import annotations
 
@@ -25,14 +17,14 @@ COLUMNS = ("name", "state", "members", "records", "seconds")
 TREND_S = 3600.0
 
 
-def group_row(watch: ClusterMonitor, found: ClusterSnapshot, lag: GroupLag) -> dict[str, Any]:
-    """A group as tables show it."""
-    series, now_s = watch.groups.of(lag.group.name), found.at_ms / 1000
+def group_row(watch: ClusterMonitor, snapshot: ClusterSnapshot, lag: GroupLag) -> dict[str, Any]:
+    """Return a group's table row, including the trend and sparkline of its lag."""
+    series, now_s = watch.groups.of(lag.group.name), snapshot.at_ms / 1000
     change = series.change()
     points = [(time, value) for time, value, _ in series.points(now_s - TREND_S)]
-    return _sortable_row(found, lag) | {
+    return _sortable_row(snapshot, lag) | {
         "kind": lag.group.kind,
-        "in_flight": found.in_flight.get(lag.group.name),
+        "in_flight": snapshot.in_flight.get(lag.group.name),
         "is_exact": lag.is_exact,
         "offline": lag.offline,
         "lost": lag.lost,
@@ -43,38 +35,38 @@ def group_row(watch: ClusterMonitor, found: ClusterSnapshot, lag: GroupLag) -> d
     }
 
 
-def _sortable_row(found: ClusterSnapshot, lag: GroupLag) -> dict[str, Any]:
+def _sortable_row(snapshot: ClusterSnapshot, lag: GroupLag) -> dict[str, Any]:
     return {
         "name": lag.group.name,
         "state": lag.group.state,
         "members": len(lag.group.members),
         "records": lag.records,
-        "seconds": lag.seconds(found.at_ms),
+        "seconds": lag.seconds(snapshot.at_ms),
     }
 
 
 @PAGE.get("/groups")
 def show(context: PageContext) -> Response:
-    """The list, filtered and sorted; the largest lag first."""
-    found, age_s, problem = latest_snapshot(context.login)
+    """Show the groups that match the filters, by default with the largest lag first."""
+    snapshot, age_s, problem = latest_snapshot(context.login)
     q, state = context.query.get("q", ""), context.query.get("state", "")
     lags = [
         lag
-        for name, lag in found.groups.items()
+        for name, lag in snapshot.groups.items()
         if q.lower() in name.lower() and (not state or lag.group.state == state)
     ]
     watch = monitor_of(context.login)
     # Sparklines are the most expensive part, so they are drawn only for the visible rows.
-    page = paginate([_sortable_row(found, lag) for lag in lags], context.query, "-records", COLUMNS)
+    page = paginate([_sortable_row(snapshot, lag) for lag in lags], context.query, "-records", COLUMNS)
     return context.page(
         "groups.html",
         age_s=age_s,
         problem=problem,
         page=page,
-        rows=[group_row(watch, found, found.groups[row["name"]]) for row in page.rows],
+        rows=[group_row(watch, snapshot, snapshot.groups[row["name"]]) for row in page.rows],
         q=q,
         state=state,
-        states=sorted({lag.group.state for lag in found.groups.values()}),
-        has_share_groups=bool(found.in_flight),
-        silent=found.silent,
+        states=sorted({lag.group.state for lag in snapshot.groups.values()}),
+        has_share_groups=bool(snapshot.in_flight),
+        silent=snapshot.silent,
     )

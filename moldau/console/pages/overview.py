@@ -30,29 +30,29 @@ TOPICS_SHOWN = 8
 
 @PAGE.get("/overview")
 def show(context: PageContext) -> Response:
-    """Findings with their next steps; the groups that are furthest behind; the busiest topics."""
-    found, age_s, problem = latest_snapshot(context.login)
+    """Show the health findings, the groups that are furthest behind, and the busiest topics."""
+    snapshot, age_s, problem = latest_snapshot(context.login)
     watch = monitor_of(context.login)
     nodes = () if problem else pipeline_graph(context).value.nodes
-    wrong = all_findings(context, {node.group for node in nodes if node.group and node.shown_state == "blocked"})
+    issues = all_findings(context, {node.group for node in nodes if node.group and node.shown_state == "blocked"})
     # A finding about a connector is more specific than the fact that it is degraded.
-    named = {finding.query.get("connector") for finding in wrong}
-    wrong += health_findings(node for node in nodes if node.name not in named or node.shown_state == "blocked")
-    wrong.sort(key=lambda finding: -finding.severity)
-    behind = [group_row(watch, found, lag) for lag in found.groups.values() if lag.records]
+    named = {finding.query.get("connector") for finding in issues}
+    issues += health_findings(node for node in nodes if node.name not in named or node.shown_state == "blocked")
+    issues.sort(key=lambda finding: -finding.severity)
+    behind = [group_row(watch, snapshot, lag) for lag in snapshot.groups.values() if lag.records]
     behind.sort(key=lambda row: (row["members"] == 0, -(row["seconds"] or 0), -row["records"]))
-    own_topics = [topic for topic in found.state.topics if topic.name not in found.internal]
+    own_topics = [topic for topic in snapshot.state.topics if topic.name not in snapshot.internal]
     return context.page(
         "overview.html",
         age_s=age_s,
         problem=problem,
-        seen=found,
-        findings=wrong,
-        worst=max((each.severity for each in wrong), default=Severity.NOTE),
+        seen=snapshot,
+        findings=issues,
+        worst=max((finding.severity for finding in issues), default=Severity.NOTE),
         Severity=Severity,
         behind=behind[:BEHIND_SHOWN],
         more_behind=max(0, len(behind) - BEHIND_SHOWN),
-        topics=[rate for rate in found.rates if rate.name not in found.internal][:TOPICS_SHOWN],
+        topics=[rate for rate in snapshot.rates if rate.name not in snapshot.internal][:TOPICS_SHOWN],
         topic_count=len(own_topics),
         partitions=sum(len(topic.partitions) for topic in own_topics),
         connectors=cached_connectors(context).value,
@@ -60,15 +60,15 @@ def show(context: PageContext) -> Response:
 
 
 def all_findings(context: PageContext, blocked_groups: Names = ()) -> list[HealthFinding]:
-    """The findings about the cluster, its connectors and its registry, the most severe first."""
-    found, watch = latest_snapshot(context.login).value, monitor_of(context.login)
+    """Return the health findings about the cluster, its connectors and its registry, the most severe first."""
+    snapshot, watch = latest_snapshot(context.login).value, monitor_of(context.login)
     connectors, _, connect_problem = cached_connectors(context)
     away = {
         page: why for page, why in (("connectors", connect_problem), ("schemas", _registry_problem(context))) if why
     }
-    of_cluster = findings(found, watch.groups, watch.disks, status_while_on(context), blocked_groups)
-    wrong = [*of_cluster, *connector_findings(connectors), *service_findings(away)]
-    return sorted(wrong, key=lambda each: -each.severity)
+    of_cluster = findings(snapshot, watch.groups, watch.disks, status_while_on(context), blocked_groups)
+    issues = [*of_cluster, *connector_findings(connectors), *service_findings(away)]
+    return sorted(issues, key=lambda finding: -finding.severity)
 
 
 def _registry_problem(context: PageContext) -> str:
@@ -84,7 +84,7 @@ def _registry_problem(context: PageContext) -> str:
 
 @PAGE.get("/overview/chart")
 def show_chart(context: PageContext) -> Response:
-    """Records produced per second, over the last day."""
+    """Return the cluster's produced records per second over the last day, as JSON for the chart."""
     points = list(monitor_of(context.login).rate.points())
     return JSONResponse(
         {"times": [round(time) for time, _ in points], "values": [[round(rate, 2) for _, rate in points]]}

@@ -1,18 +1,6 @@
-"""The pipeline map refreshes every two seconds. Its nodes move only when the graph itself changes.
+"""The pipeline map page, which draws connectors, topics, programs, projections and groups as a live graph.
 
-On any cluster, the map finds topics and consumer groups. It recognizes sink connectors, stream programs (also those of
-Kafka Streams), subscriptions and process managers by their groups. Source connectors, projections, the outputs of
-programs and all errors need `--connect`, `--program` or `--projection`, which `moldau up` sets for you. A connector
-keeps its topics across restarts, until `PUT /connectors/NAME/topics/reset`.
-
-- The filter (key `/`) and a node's focus button show a node with everything upstream and downstream of it. Pointing at
-  a node highlights the same nodes.
-- To zoom, use the buttons, or Ctrl with the mouse wheel. To move, drag the map or use the arrow keys.
-- **Table** shows the same data for a screen reader.
-- The line above the map has the overview's most severe finding, and the nodes with a problem.
-- Recent errors are listed below the map, followed by topics without a known reader or writer. An error message may
-  quote a record, so it is shown only if you may read the topic and no masking rule applies to it.
-- The map has at most `--max-map-nodes` nodes, and ten times as many edges. It says how many are left out.
+This module collects the data. `moldau.console.pipeline_map` filters and lays out the graph.
 """
 
 from __future__ import annotations
@@ -37,6 +25,7 @@ LOOSE_TOPICS_SHOWN = 60
 
 @PAGE.get("/map")
 def show(context: PageContext) -> Response:
+    """Show the pipeline map, or its table view, filtered by the query."""
     query = context.query
     wanted = MapFilter(
         query.get("q", "").strip(), query.get("focus", ""), query.get("problems") == "1", query.get("internal") == "1"
@@ -45,9 +34,9 @@ def show(context: PageContext) -> Response:
     snapshot = latest_snapshot(context.login).value
     topics = snapshot.state.topics
     if wanted.internal:
-        graph = with_internal_topics(graph, {each.name: 0.0 for each in topics} | dict(snapshot.rates))
-    findings = [each for each in all_findings(context) if each.severity > Severity.NOTE]
-    lagging = {each.query["group"] for each in findings if "group" in each.query}
+        graph = with_internal_topics(graph, {topic.name: 0.0 for topic in topics} | dict(snapshot.rates))
+    findings = [finding for finding in all_findings(context) if finding.severity > Severity.NOTE]
+    lagging = {finding.query["group"] for finding in findings if "group" in finding.query}
     options = context.options
     stores = stores_with_subscriptions(topics)
     parked = {} if problem else parked_by_group(context.login, stores)
@@ -70,7 +59,8 @@ def show(context: PageContext) -> Response:
         age_s=age_s,
         problem=problem,
         gaps=graph.problems,
-        findings=[each for each in findings if "connector" not in each.query],  # a failed connector is a node
+        # A failed connector already shows as a node.
+        findings=[item for item in findings if "connector" not in item.query],
         Severity=Severity,
         wanted=wanted,
         as_table=query.get("view") == "table",

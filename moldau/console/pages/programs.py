@@ -1,15 +1,7 @@
-"""Stream programs are found by their consumer groups, and shown with their input topics, instances and lag.
+"""The pages for stream programs and projections: topology, lag, errors, dropped records and tables.
 
-Give `--program [NAME=]URL` for the `--http` address of each instance, unless `moldau up` starts the console. `NAME`
-defaults to the program's own name. The page of a Moldau program then also shows:
-
-- The topology, with each step's watermark and the records that the step has read and written.
-- The error that stopped the program, and its dropped records by reason, with links to the most recent ones.
-- The tables that can be queried: aggregates, sessions, topics read as tables, joins of tables, and the state of
-  processors. You can choose a window, sort by a column, or look up a key. Separate the fields of a key with commas.
-
-A user sees a program if they may describe its consumer group, and a projection if they may describe its topic. A table
-needs READ on its changelog topic, even if the program has no logins. A topic that is joined as a table has no lag.
+Programs are found by their consumer groups. Their topologies, errors and tables need the HTTP address of each instance
+(`--program`). Reading a table needs READ on its changelog topic, even if the program itself has no logins.
 """
 
 from __future__ import annotations
@@ -38,7 +30,7 @@ PARTITION_COLUMNS = ("topic", "partition", "committed", "end", "lag", "member")
 
 
 class StepChain(NamedTuple):
-    """Steps that follow each other, and the chains into which the last one branches."""
+    """A linear run of steps in a program's topology, and the chains into which its last step branches."""
 
     steps: list[TopologyStep]
     branches: list[StepChain]
@@ -66,7 +58,10 @@ def show_list(context: PageContext) -> Response:
 
 @PAGE.get("/programs/show")
 def show_program(context: PageContext) -> Response:
-    """Topology, dropped records, instances and partitions. Without a URL, what the cluster knows."""
+    """Show a stream program's topology, dropped records, instances and partitions.
+
+    If the program's URL is not configured, only what its consumer group reveals is shown.
+    """
     view, age_s, problem = pipeline_view(context)
     node = _find(context, view, NodeKind.PROGRAM)
     parts = [part for part in view.sample.programs if part.name == node.name]
@@ -96,13 +91,13 @@ def show_program(context: PageContext) -> Response:
 
 @PAGE.get("/programs/table")
 def show_table(context: PageContext) -> Response:
-    """The rows of one table, from the program itself."""
+    """Query a stream program for the rows of one of its tables, and show them."""
     view = pipeline_view(context).value
     node, name = _find(context, view, NodeKind.PROGRAM), context.query.get("table", "")
     parts = [part for part in view.sample.programs if part.name == node.name and part.report and part.report.steps]
-    part = min(parts, key=lambda each: bool(each.problem), default=None)  # any process serves the whole table
+    part = min(parts, key=lambda status: bool(status.problem), default=None)  # any process serves the whole table
     plan = None if part is None else part.report
-    table = next((each for each in plan.tables if each.name == name), None) if plan else None
+    table = next((candidate for candidate in plan.tables if candidate.name == name), None) if plan else None
     if part is None or plan is None or table is None:
         option = context.service_option("program")
         raise NotFound(f"Program {node.name} has no table {name}, or the console has no {option} for it.")
@@ -120,7 +115,7 @@ def show_projection(context: PageContext) -> Response:
     node = _find(context, view, NodeKind.PROJECTION)
     parts = [part for part in view.sample.projections if part.name == node.name]
     reports = [part.report for part in parts if part.report is not None and part.report.topic]
-    report = max(reports, key=lambda each: sum(each.position), default=None)
+    report = max(reports, key=lambda status: sum(status.position), default=None)
     extents = view.sample.extents
     position = {(report.topic, at): offset for at, offset in enumerate(report.position)} if report else {}
     rows = [
@@ -134,7 +129,7 @@ def show_projection(context: PageContext) -> Response:
 
 
 def _find(context: PageContext, view: PipelineView, kind: NodeKind) -> PipelineNode:
-    """By its name, or else by its group. Raises NotFound."""
+    """Return the pipeline node whose name, or else whose group, the query gives. Raise NotFound if there is none."""
     name = context.query.get(kind, "")
     by_group = (node for node in view.graph.nodes if node.kind is kind and node.group == name)
     node = view.graph.node(kind, name) or next(by_group, None)
@@ -144,22 +139,23 @@ def _find(context: PageContext, view: PipelineView, kind: NodeKind) -> PipelineN
 
 
 def chains(steps: Sequence[TopologyStep], parent: int | None = None) -> list[StepChain]:
-    """The steps after `parent`. A step comes after its parent in `steps`."""
+    """Arrange the topology steps after `parent` as a tree of linear chains. `steps` lists parents first."""
 
     def following(index: int | None) -> list[int]:
         return [at for at in range(0 if index is None else index + 1, len(steps)) if steps[at].parent == index]
 
-    found = []
+    branches = []
     for first in following(parent):
         chain = [first]
         while len(after := following(chain[-1])) == 1:
             chain += after
-        found.append(StepChain([steps[at] for at in chain], chains(steps, chain[-1])))
-    return sorted(found, key=lambda each: len(each.steps[0].inputs) > 1)  # sources before the operators that join them
+        branches.append(StepChain([steps[at] for at in chain], chains(steps, chain[-1])))
+    # Sources come before the operators that join them.
+    return sorted(branches, key=lambda branch: len(branch.steps[0].inputs) > 1)
 
 
 def origin(steps: Sequence[TopologyStep], at: int) -> str:
-    """The nearest topic, table or operator from which the records of a step come."""
+    """Return the name of the nearest topic, table or operator that the records of step `at` come from."""
     step = steps[at]
     while step.kind not in ("source", "aggregate", "operator") and step.parent is not None:
         step = steps[step.parent]
@@ -167,13 +163,14 @@ def origin(steps: Sequence[TopologyStep], at: int) -> str:
 
 
 def _drops(reports: Sequence[ProgramReport]) -> list[DropReason]:
+    """Sum up a program's dropped records by reason, with examples. Unexpected reasons come first."""
     totals = sum((Counter(report.dropped) for report in reports), Counter[str]())
-    errors = sorted((error for each in reports for error in each.errors), key=lambda error: -(error.time_ms or 0))
-    found = [
+    errors = sorted((error for report in reports for error in report.errors), key=lambda error: -(error.time_ms or 0))
+    drops = [
         DropReason(reason, total, reason in EXPECTED_DROPS, [error for error in errors if error.reason == reason])
         for reason, total in totals.most_common()
     ]
-    return sorted(found, key=lambda drop: drop.is_expected)
+    return sorted(drops, key=lambda drop: drop.is_expected)
 
 
 def _lag(unread: RecordCount | None) -> dict[str, Any]:
@@ -183,6 +180,7 @@ def _lag(unread: RecordCount | None) -> dict[str, Any]:
 def _partitions(
     view: PipelineView, topics: Sequence[str], group: GroupDescription | None, plan: ProgramReport | None
 ) -> Iterator[dict[str, Any]]:
+    """Yield a table row with the offsets, lag and owner of each input partition of a program."""
     inputs = (key for topic in view.sample.cluster.topics if topic.name in topics for key in topic.keys)
     committed, owners = (group.committed, group.owners_of(inputs)) if group else ({}, {})
     extents, lookups = view.sample.extents, plan.lookups if plan else ()

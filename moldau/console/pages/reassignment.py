@@ -25,8 +25,8 @@ SHOWN = 500
 
 @PAGE.get("/brokers/moves")
 def show(context: PageContext) -> Response:
-    """The reassignments in progress, and a plan if the query requests one. Nothing is changed."""
-    found, _, _ = latest_snapshot(context.login)
+    """Show the running reassignments, and a proposed plan if the query asks for one. Nothing is changed."""
+    snapshot, _, _ = latest_snapshot(context.login)
     moving, age_s, problem = context.login.cached("moves", list_reassignments)
     plan, wrong = Plan(), ""
     if context.query.get("plan"):
@@ -40,7 +40,7 @@ def show(context: PageContext) -> Response:
         age_s=age_s,
         problem=problem,
         moving=moving,
-        brokers=found.state.brokers,
+        brokers=snapshot.state.brokers,
         asked=context.query,
         without=context.lists.get("without", ()),
         moves=moves[:SHOWN],
@@ -49,12 +49,12 @@ def show(context: PageContext) -> Response:
         copied=plan.copied_bytes,
         warnings=plan.warnings,
         wrong=wrong,
-        may_alter=context.may_change_cluster(found.state.operations, AclOperation.ALTER),
+        may_alter=context.may_change_cluster(snapshot.state.operations, AclOperation.ALTER),
     )
 
 
 def _planned(context: PageContext) -> Plan:
-    """Raises PlacementImpossible, PageError."""
+    """Plan a reassignment from the query's parameters. Raise PageError or PlacementImpossible if that fails."""
     wanted, text = context.query.get("topic", "").strip(), context.query.get("factor", "").strip()
     if text and not (text.isascii() and text.isdigit() and 0 < int(text[:9]) <= FACTOR_MAX):
         raise PageError(f"{text[:40]!r} is not a valid replication factor.")
@@ -67,7 +67,7 @@ def _planned(context: PageContext) -> Plan:
 
 @PAGE.post("/brokers/moves")
 def begin(context: PageContext) -> Response:
-    """Start the plan that was shown."""
+    """Start the reassignment plan that the page showed."""
     with input_errors("The plan cannot be read: "):
         targets = decode_plan(context.form.get("plan", ""))
     reassign(context.login.connection, targets)
@@ -79,6 +79,6 @@ def begin(context: PageContext) -> Response:
 def cancel(context: PageContext) -> Response:
     moving = list_reassignments(context.login.connection)
     if moving:
-        reassign(context.login.connection, {(each.topic, each.partition): None for each in moving})
+        reassign(context.login.connection, {(move.topic, move.partition): None for move in moving})
     text = f"{count_text(len(moving), 'reassignment')} cancelled."
     return context.done(text, context.url("brokers", "moves"))

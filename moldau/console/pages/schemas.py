@@ -41,7 +41,7 @@ class _SubjectListing(NamedTuple):
 
 
 def subjects(context: PageContext) -> CachedValue[_SubjectListing]:
-    """Every subject that the user may see. Raises what the client raises."""
+    """Return the cached list of subjects that the user may see, with the global compatibility level."""
 
     def load(_: Connection) -> _SubjectListing:
         with registry(context) as client:
@@ -52,6 +52,7 @@ def subjects(context: PageContext) -> CachedValue[_SubjectListing]:
 
 @PAGE.get("/schemas")
 def show(context: PageContext) -> Response:
+    """Show the registry's subjects, or explain how to configure a registry if there is none."""
     if not context.registry:
         return context.page(
             "absent.html",
@@ -60,10 +61,10 @@ def show(context: PageContext) -> Response:
             step="Start the console with its address:",
             example="--registry http://localhost:8081",
         )
-    found, age_s, problem = subjects(context)
+    listing, age_s, problem = subjects(context)
     q = context.query.get("q", "")
     topics = _topics(context)
-    rows = [{"name": name, **_topic_link(name, topics)} for name in found.subjects if q.lower() in name.lower()]
+    rows = [{"name": name, **_topic_link(name, topics)} for name in listing.subjects if q.lower() in name.lower()]
     return context.page(
         "schemas.html",
         age_s=age_s,
@@ -72,12 +73,12 @@ def show(context: PageContext) -> Response:
         q=q,
         kinds=KINDS,
         levels=LEVELS,
-        level=found.level,
+        level=listing.level,
     )
 
 
 def _topics(context: PageContext) -> Mapping[str, TopicDescription]:
-    """The topics that the user may see; none while the brokers are down, because schemas do not need them."""
+    """Return the topics that the user may see, or none if the brokers are down. Schema pages work without them."""
     try:
         return context.login.cached_with_brokers("topics", load_topics).value.topics
     except MoldauError:
@@ -85,7 +86,7 @@ def _topics(context: PageContext) -> Mapping[str, TopicDescription]:
 
 
 def _topic_link(subject: str, topics: Mapping[str, TopicDescription]) -> dict[str, Any]:
-    """The topic that a subject is named after, if it exists, and whether the subject is for its keys or values."""
+    """Return the topic that a subject is named after, if any, and whether the subject is for keys or values."""
     named = topic_of(subject)
     is_key = named is not None and named.part == "key"
     return {"topic": topics.get(named.topic) if named else None, "part": "key" if is_key else "value"}
@@ -93,13 +94,13 @@ def _topic_link(subject: str, topics: Mapping[str, TopicDescription]) -> dict[st
 
 @PAGE.get("/schemas/show")
 def show_one(context: PageContext) -> Response:
-    """One version of a subject, or its diff with another."""
+    """Show one version of a subject, or its differences from another version."""
     with registry(context) as client:
         return _subject(context, client, context.query.get("subject", ""))
 
 
 def _subject(context: PageContext, client: RegistryClient, subject: str, **more: Any) -> Response:
-    """`more` overrides template values."""
+    """Render a subject's page for the versions in the query. `more` overrides template values."""
     versions = client.versions(subject)
     chosen, other = context.query.get("version", ""), context.query.get("with", "")
     version = parse_id(chosen, "version") if chosen else versions[-1]
@@ -126,12 +127,12 @@ def _subject(context: PageContext, client: RegistryClient, subject: str, **more:
 
 
 def _used_by(client: RegistryClient, subject: str, version: int) -> list[tuple[str, int]]:
-    """The subjects and versions that refer to this one."""
-    return [use for each in client.referenced_by(subject, version)[:USES_MAX] for use in client.uses(each)]
+    """Return the (subject, version) of the schemas that refer to this version of a subject."""
+    return [use for schema_id in client.referenced_by(subject, version)[:USES_MAX] for use in client.uses(schema_id)]
 
 
 def _given(context: PageContext) -> tuple[str, str, str, list[SchemaReference]]:
-    """Subject, text, kind and references of a form. Raises PageError."""
+    """Return the subject, schema text, schema type and references in the form, or raise PageError."""
     form = context.form
     subject, text, kind = form.get("subject", "").strip(), form.get("text", ""), form.get("kind", "AVRO")
     if not subject or not text.strip():
@@ -150,7 +151,7 @@ def _given(context: PageContext) -> tuple[str, str, str, list[SchemaReference]]:
 
 @PAGE.post("/schemas")
 def register(context: PageContext) -> Response:
-    """Check or register a schema, depending on the button."""
+    """Register the form's schema, or only check its compatibility, depending on the button that was pressed."""
     subject, text, kind, references = _given(context)
     is_invalid = False
     with registry(context) as client:
@@ -167,8 +168,8 @@ def register(context: PageContext) -> Response:
             verdict, is_invalid = [str(refused)], refused.status != INCOMPATIBLE
         if not is_invalid:
             verdict = explain_rejection(client, verdict, subject, text, kind, references)
-        given = context.form.get("references", "")
-        return _subject(context, client, subject, draft=text, references=given, verdict=verdict, is_invalid=is_invalid)
+        typed = context.form.get("references", "")
+        return _subject(context, client, subject, draft=text, references=typed, verdict=verdict, is_invalid=is_invalid)
 
 
 def _is_known(client: RegistryClient, subject: str) -> bool:
@@ -192,7 +193,7 @@ def set_level(context: PageContext) -> Response:
 
 @PAGE.post("/schemas/delete")
 def delete(context: PageContext) -> Response:
-    """Delete a version, or all of a subject. Records that were written with it can still be read."""
+    """Delete one version of a subject, or the whole subject. Records that use the schema can still be read."""
     subject, version = context.form.get("subject", ""), context.form.get("version", "")
     with registry(context) as client:
         client.delete(subject, parse_id(version, "version") if version else None)
@@ -202,5 +203,5 @@ def delete(context: PageContext) -> Response:
 
 
 def references_text(schema: RegisteredSchema) -> str:
-    """References as the text of a form field."""
-    return "\n".join(f"{each.name} {each.subject} {each.version}" for each in schema.references)
+    """Format a schema's references as NAME SUBJECT VERSION lines for a form field."""
+    return "\n".join(f"{ref.name} {ref.subject} {ref.version}" for ref in schema.references)

@@ -27,7 +27,10 @@ _PROGRESS_EVERY_S = 0.25
 
 @PAGE.get("/sql")
 def show(context: PageContext) -> Response:
-    """`q` fills the editor. A link never runs a query."""
+    """Show the SQL editor and the sources that the user may query.
+
+    The parameter `q` only fills the editor, so that following a link never runs a query.
+    """
     if problem := _why_unavailable(context):
         return context.page("sql.html", problem=problem)
     snapshot = latest_snapshot(context.login).value
@@ -48,7 +51,7 @@ def show(context: PageContext) -> Response:
 
 @PAGE.post("/sql/run")
 def run(context: PageContext) -> Response:
-    """Stream the query's events, one on each line. The query is cancelled if the browser disconnects."""
+    """Run the form's SQL query, and stream its progress and result as NDJSON. A disconnect cancels the query."""
     if problem := _why_unavailable(context):
         raise PageError(problem, 404)
     if not (text := context.form.get("q", "")).strip():
@@ -70,6 +73,7 @@ def run(context: PageContext) -> Response:
 
 
 async def _events(context: PageContext, job: QueryJob) -> AsyncIterator[bytes]:
+    """Run a SQL query in a child process, and yield its progress and then its outcome as JSON lines."""
     login, due_s = context.login, 0.0
     process = QueryProcess(job, context.site.sql_processes, login.ended.is_set)
     process.start(context.site.sql_slots, f"{login.tenant}/" if login.tenant else login.user)
@@ -93,7 +97,7 @@ def _why_unavailable(context: PageContext) -> str:
 
 
 def _topic_source(topic: str) -> str:
-    """SQL's names ignore case, and those of topics do not."""
+    """Return the SQL that names a topic. SQL names ignore case, so a name with capitals needs `topic(...)`."""
     return f'"{topic}"' if topic == topic.lower() else f"topic({_literal(topic)})"
 
 

@@ -1,4 +1,4 @@
-"""The texts on a node of the map, and the room that they need."""
+"""Formats the labels of the pipeline map's nodes, and estimates their widths."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _NARROW, _WIDE = frozenset("fijlrtI.,:;-/ '"), frozenset("mwMW@%")
 
 
 def node_label(name: str) -> tuple[str, int]:
-    """A name as it fits on a node, and the node's width in pixels.
+    """Return a name shortened to fit on a map node, and the node's width in pixels.
 
     A long name loses its middle, because names often differ only in a prefix or a suffix.
     """
@@ -37,6 +37,7 @@ def node_label(name: str) -> tuple[str, int]:
 
 
 def _start(text: str, room: float) -> str:
+    """Return the longest prefix of `text` that fits into `room` pixels."""
     for length, character in enumerate(text):
         room -= _width(character)
         if room < 0:
@@ -45,7 +46,7 @@ def _start(text: str, room: float) -> str:
 
 
 def _width(character: str) -> float:
-    """A generous estimate, since the browser chooses the font. It truncates a name that is still too long."""
+    """Estimate a character's width in pixels. The estimate is generous, because the browser chooses the font."""
     if unicodedata.combining(character):
         return 0.0
     if character in _WIDE or unicodedata.east_asian_width(character) in "WF":
@@ -54,7 +55,7 @@ def _width(character: str) -> float:
 
 
 def compact(value: float) -> str:
-    """A number in at most five characters: 0.4, 12, 1.2k, 340k, 12M."""
+    """Format a number in at most five characters, such as 0.4, 12, 1.2k, 340k or 12M."""
     if 0 < value < 9.95 and value != int(value):
         return f"{max(value, 0.1):.1f}"
     for unit in ("", "k", "M", "G", "T", "P"):

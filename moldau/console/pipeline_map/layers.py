@@ -20,10 +20,11 @@ SWEEP_BUDGET = 60_000  # segments visited in all sweeps; a dense graph gets fewe
 
 @dataclass(frozen=True, slots=True)
 class LayeredGraph:
-    """`layers` holds the nodes of each layer from top to bottom. Numbers from N on are waypoints of long edges.
+    """A graph whose nodes are arranged in layers from left to right.
 
-    `routes` has the node or waypoint in each layer that an edge passes, from left to right. The route of an edge that
-    leads back therefore starts at its target. `left` and `right` are the neighbours in the adjacent layers.
+    `layers` lists the nodes of each layer from top to bottom. Numbers beyond the real nodes are waypoints, where a long
+    edge crosses a layer. `routes` lists the nodes and waypoints of each edge from left to right, so the route of a
+    backward edge starts at its target. `left` and `right` have each node's neighbours in the adjacent layers.
     """
 
     layers: list[list[int]]
@@ -33,7 +34,10 @@ class LayeredGraph:
 
 
 def layered(count: int, edges: Sequence[Arc], wide: Collection[int] = ()) -> LayeredGraph:
-    """Lay out a connected graph without self-loops. A `wide` node at an end goes to the first or the last layer."""
+    """Arrange a connected graph without self-loops in layers.
+
+    A `wide` node goes to the first layer if it has no incoming edges, and to the last if it has no outgoing edges.
+    """
     for ranks in (_topological_ranks, _breadth_first_ranks):
         rank = ranks(count, edges)
         forward = [(a, b) if rank[a] < rank[b] else (b, a) for a, b in edges]
@@ -45,7 +49,7 @@ def layered(count: int, edges: Sequence[Arc], wide: Collection[int] = ()) -> Lay
     routes: dict[Arc, list[int]] = {}
     for edge, (start, end) in zip(edges, forward, strict=True):
         between = range(layer_of[start] + 1, layer_of[end])
-        passed = [waypoints.setdefault((start, edge[0] == start, each), count + len(waypoints)) for each in between]
+        passed = [waypoints.setdefault((start, edge[0] == start, layer), count + len(waypoints)) for layer in between]
         routes[edge] = [start, *passed, end]
     layer_of += [layer for _, _, layer in waypoints]
     left: list[list[int]] = [[] for _ in layer_of]
@@ -57,7 +61,7 @@ def layered(count: int, edges: Sequence[Arc], wide: Collection[int] = ()) -> Lay
 
 
 def _topological_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
-    """The rank of each node in an order in which only the edges that close a cycle lead backwards."""
+    """Return each node's rank in an order in which only the edges that close a cycle lead backwards."""
     successors: list[list[int]] = [[] for _ in range(count)]
     for source, target in edges:
         successors[source].append(target)
@@ -68,7 +72,7 @@ def _topological_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
         stack = [] if root in seen else [(root, iter(successors[root]))]
         seen.add(root)
         while stack:
-            following = next((each for each in stack[-1][1] if each not in seen), None)
+            following = next((successor for successor in stack[-1][1] if successor not in seen), None)
             if following is None:
                 finished.append(stack.pop()[0])
             else:
@@ -81,7 +85,7 @@ def _topological_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
 
 
 def _breadth_first_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
-    """Ranks that ignore the direction of edges. They keep the drawing of a tangled graph small."""
+    """Return each node's breadth-first rank, ignoring edge directions. This keeps a tangled drawing small."""
     neighbours: list[set[int]] = [set() for _ in range(count)]
     for source, target in edges:
         neighbours[source].add(target)
@@ -89,14 +93,14 @@ def _breadth_first_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
     rank = {0: 0}
     order = [0]
     for node in order:
-        for each in sorted(neighbours[node].difference(rank)):
-            rank[each] = len(order)
-            order.append(each)
+        for neighbour in sorted(neighbours[node].difference(rank)):
+            rank[neighbour] = len(order)
+            order.append(neighbour)
     return [rank[node] for node in range(count)]
 
 
 def _layer_numbers(rank: Sequence[int], edges: Sequence[Arc], wide: Collection[int]) -> list[int]:
-    """Each node goes as far left as possible, and then to the right if that shortens its edges."""
+    """Return each node's layer. A node starts as far left as possible, and moves right if that shortens its edges."""
     before: list[list[int]] = [[] for _ in rank]
     after: list[list[int]] = [[] for _ in rank]
     for source, target in edges:
@@ -105,16 +109,16 @@ def _layer_numbers(rank: Sequence[int], edges: Sequence[Arc], wide: Collection[i
     order = sorted(range(len(rank)), key=rank.__getitem__)
     layer = [0] * len(rank)
     for node in order:
-        layer[node] = max((layer[each] + 1 for each in before[node]), default=0)
+        layer[node] = max((layer[parent] + 1 for parent in before[node]), default=0)
     for node in reversed(order):
         if node not in wide and len(after[node]) >= max(1, len(before[node])):
-            layer[node] = min(layer[each] for each in after[node]) - 1
+            layer[node] = min(layer[child] for child in after[node]) - 1
     last = max(layer)
-    return [last if node in wide and not after[node] else each for node, each in enumerate(layer)]
+    return [last if node in wide and not after[node] else number for node, number in enumerate(layer)]
 
 
 def _first_order(layer_of: Sequence[int], left: list[list[int]], right: list[list[int]]) -> list[list[int]]:
-    """The layers in depth-first order, which draws a tree without crossings."""
+    """Return the nodes of each layer in depth-first order, which draws a tree without crossings."""
     layers: list[list[int]] = [[] for _ in range(max(layer_of) + 1)]
     seen: set[int] = set()
     stack = [layer_of.index(0)]
@@ -128,7 +132,10 @@ def _first_order(layer_of: Sequence[int], left: list[list[int]], right: list[lis
 
 
 def _ordered(layers: list[list[int]], left: list[list[int]], right: list[list[int]]) -> list[list[int]]:
-    """Sort each layer by the mean position of its neighbours, back and forth, and keep the best result."""
+    """Reorder the layers to reduce edge crossings.
+
+    Each sweep sorts the nodes by the mean position of their neighbours. The order with the fewest crossings is kept.
+    """
     best, fewest = [list(layer) for layer in layers], crossings(layers, right)
     position = {node: number for layer in layers for number, node in enumerate(layer)}
     for sweep in range(min(SWEEPS, SWEEP_BUDGET // max(1, sum(map(len, right))))):
@@ -137,26 +144,26 @@ def _ordered(layers: list[list[int]], left: list[list[int]], right: list[list[in
         neighbours, turn = (right, layers[-2::-1]) if sweep % 2 else (left, layers[1:])
         for layer in turn:
             mean = {
-                node: sum(position[each] for each in neighbours[node]) / len(neighbours[node])
+                node: sum(position[neighbour] for neighbour in neighbours[node]) / len(neighbours[node])
                 for node in layer
                 if neighbours[node]
             }
             moved = iter(sorted(mean, key=mean.__getitem__))
             layer[:] = [next(moved) if node in mean else node for node in layer]
             position.update((node, number) for number, node in enumerate(layer))
-        if (found := crossings(layers, right)) < fewest:
-            best, fewest = [list(layer) for layer in layers], found
+        if (count := crossings(layers, right)) < fewest:
+            best, fewest = [list(layer) for layer in layers], count
     return best
 
 
 def crossings(layers: Sequence[Sequence[int]], right: Sequence[Sequence[int]]) -> int:
-    """The number of pairs of edge segments that cross."""
+    """Count the pairs of edge segments that cross between adjacent layers."""
     total = 0
     for layer, following in pairwise(layers):
         position = {node: number for number, node in enumerate(following)}
         ends: list[int] = []
         for node in layer:
-            for end in sorted(position[each] for each in right[node]):
+            for end in sorted(position[neighbour] for neighbour in right[node]):
                 total += len(ends) - bisect_right(ends, end)
                 insort(ends, end)
     return total

@@ -54,7 +54,10 @@ class Line:
 
     @property
     def path(self) -> str:
-        """The SVG path data. Each curve ends level and early, so that the last one leaves room for the arrowhead."""
+        """The line's SVG path data.
+
+        Each curve ends horizontally and a little early, to leave room for the arrowhead.
+        """
         early = -ARROW if self.points[0] < self.points[-1] else ARROW
         steps = ["M{} {}".format(*self.points[0])]
         for (x0, y0), (x1, y1) in zip(self.points[1::2], self.points[2::2], strict=False):
@@ -64,7 +67,7 @@ class Line:
 
     @property
     def arrow(self) -> str:
-        """The SVG path data of its arrowhead."""
+        """The SVG path data of the line's arrowhead."""
         (before, _), (x, y) = self.points[-3], self.points[-1]
         return f"M{x} {y}l{-ARROW if before < x else ARROW} -{ARROW // 2}v{ARROW}z"
 
@@ -81,14 +84,14 @@ class Drawing:
 
 
 class _Extent(NamedTuple):
-    """The room that a block takes above and below its port, where its lines end. A waypoint takes none."""
+    """The space that a block takes above and below its port, the point where its lines attach."""
 
     above: int = 0
     below: int = 0
 
 
 class _Block(NamedTuple):
-    """A node, or a bundle of nodes."""
+    """A unit of the layout: one node, or a bundle of nodes that is drawn as a grid."""
 
     members: tuple[str, ...]
     columns: int
@@ -108,7 +111,10 @@ class _Block(NamedTuple):
 
     @property
     def extent(self) -> _Extent:
-        """Lines end at the first row of a bundle, so that a long bundle does not push its neighbours out of view."""
+        """The space above and below the point where lines attach.
+
+        Lines attach to a bundle's first row, so that a tall bundle does not push its neighbours out of view.
+        """
         above = self.padding + NODE_HEIGHT // 2
         return _Extent(above, self.height - above)
 
@@ -121,7 +127,10 @@ class _Block(NamedTuple):
 
 
 def layout(widths: Mapping[str, int], edges: Iterable[EdgeKey]) -> tuple[Drawing, ...]:
-    """The drawings of a graph without self-loops, the longest pipeline first. `widths` has every node."""
+    """Return a drawing of each connected component of a graph, the widest first.
+
+    `widths` must have every node, and the graph must have no self-loops.
+    """
     return _layout(tuple(sorted(widths.items())), tuple(sorted(set(edges))))
 
 
@@ -134,31 +143,32 @@ def _layout(nodes: tuple[tuple[str, int], ...], edges: tuple[EdgeKey, ...]) -> t
     for edge in edges:
         edges_of[part_of[edge[0]]].append(edge)
     drawings = [_drawing(_blocks(part, edges_of[n], widths), edges_of[n]) for n, part in enumerate(parts)]
-    return tuple(sorted(drawings, key=lambda each: -each.width))
+    return tuple(sorted(drawings, key=lambda drawing: -drawing.width))
 
 
 def components(nodes: Iterable[str], edges: Iterable[EdgeKey]) -> list[list[str]]:
-    """The connected components, in the order of `nodes`. Each lists its nodes breadth first."""
+    """Return the connected components in the order of `nodes`. Each lists its nodes breadth first."""
     neighbours: dict[str, list[str]] = {node: [] for node in nodes}
     for source, target in edges:
         neighbours[source].append(target)
         neighbours[target].append(source)
     seen: set[str] = set()
-    found = []
+    parts = []
     for first in neighbours:
         if first in seen:
             continue
         seen.add(first)
         part = [first]
         for node in part:
-            new = [each for each in dict.fromkeys(neighbours[node]) if each not in seen]
+            new = [neighbour for neighbour in dict.fromkeys(neighbours[node]) if neighbour not in seen]
             seen.update(new)
             part += new  # the list is the queue of the search
-        found.append(part)
-    return found
+        parts.append(part)
+    return parts
 
 
 def _blocks(nodes: Sequence[str], edges: Sequence[EdgeKey], widths: Mapping[str, int]) -> list[_Block]:
+    """Group nodes into layout blocks. Many nodes with the same neighbours form one bundle, and the rest stay single."""
     before: dict[str, list[str]] = defaultdict(list)
     after: dict[str, list[str]] = defaultdict(list)
     for source, target in edges:
@@ -170,15 +180,16 @@ def _blocks(nodes: Sequence[str], edges: Sequence[EdgeKey], widths: Mapping[str,
     blocks = []
     for members in alike.values():
         if len(members) < BUNDLE_MIN:
-            blocks += [_Block((each,), 1, widths[each]) for each in members]
+            blocks += [_Block((member,), 1, widths[member]) for member in members]
         else:
-            width = max(widths[each] for each in members)
+            width = max(widths[member] for member in members)
             columns = min(BUNDLE_WIDTH // (width + BUNDLE_PADDING), math.ceil(len(members) / 4))
             blocks.append(_Block(tuple(members), max(1, columns), width))
     return sorted(blocks)
 
 
 def _drawing(blocks: list[_Block], edges: Sequence[EdgeKey]) -> Drawing:
+    """Compute the positions of the blocks and lines of one connected component."""
     number_of = {member: number for number, block in enumerate(blocks) for member in block.members}
     arcs: dict[Arc, list[EdgeKey]] = defaultdict(list)
     for source, target in edges:
@@ -211,13 +222,13 @@ def _drawing(blocks: list[_Block], edges: Sequence[EdgeKey]) -> Drawing:
 
 
 def _spans(graph: LayeredGraph, blocks: Sequence[_Block], ports: Sequence[int]) -> dict[int, Point]:
-    """The left and right border of each node's layer. Steep edges get a wider gap between two layers."""
+    """Return the left and right x of each node's layer. Layers with steep edges between them get a wider gap."""
     spans: dict[int, Point] = {}
     x = MARGIN
     for layer in graph.layers:
         width = max((blocks[node].width for node in layer if node < len(blocks)), default=0)
         spans.update(dict.fromkeys(layer, (x, x + width)))
-        rise = max((abs(ports[node] - ports[each]) for node in layer for each in graph.right[node]), default=0)
+        rise = max((abs(ports[node] - ports[child]) for node in layer for child in graph.right[node]), default=0)
         x += width + min(COLUMN_GAP_MAX, COLUMN_GAP + rise // 6)
     return spans
 
@@ -225,6 +236,7 @@ def _spans(graph: LayeredGraph, blocks: Sequence[_Block], ports: Sequence[int]) 
 def _points(
     route: Sequence[int], returns: bool, outlines: Mapping[int, Box], spans: Mapping[int, Point], ports: Sequence[int]
 ) -> tuple[Point, ...]:
+    """Return the points of an edge's line along `route`. `returns` marks an edge that leads from right to left."""
     points = []
     for node in route:
         left, right = spans[node]
@@ -238,7 +250,7 @@ def _points(
 
 
 def _ports(graph: LayeredGraph, extents: Sequence[_Extent]) -> list[int]:
-    """The y of each node's port: as close to its neighbours as the order of its layer allows."""
+    """Return the y at which lines attach to each node, as close to its neighbours as the layer's order allows."""
     y = [0.0] * len(extents)
     both = [left + right for left, right in zip(graph.left, graph.right, strict=True)]
     for layer in graph.layers:

@@ -38,9 +38,9 @@ LOCAL = "127.0.0.1"
 
 @PAGE.get("/acls")
 def show(context: PageContext) -> Response:
-    """The list of ACLs, and the result of an access check if the query requests one."""
+    """Show the ACLs, and the result of an access check if the query asks for one."""
     try:
-        found, age_s, problem = context.login.cached("acls", acls)
+        bindings, age_s, problem = context.login.cached("acls", acls)
     except KafkaError as error:
         if error.code != ErrorCode.SECURITY_DISABLED:
             raise
@@ -52,11 +52,11 @@ def show(context: PageContext) -> Response:
             example="authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         )
     q = context.query.get("q", "").lower()
-    rows = [acl_row(acl) | {"sentence": format_acl(acl)} for acl in found if q in format_acl(acl).lower()]
+    rows = [acl_row(acl) | {"sentence": format_acl(acl)} for acl in bindings if q in format_acl(acl).lower()]
     answer, wrong = None, ""
     if context.query.get("principal"):
         try:
-            answer = check_access(context, found)
+            answer = check_access(context, bindings)
         except AclSyntaxError as error:
             wrong = str(error)
     return context.page(
@@ -65,8 +65,8 @@ def show(context: PageContext) -> Response:
         problem=problem,
         page=paginate(rows, context.query, "principal", COLUMNS),
         q=context.query.get("q", ""),
-        kinds=[word(each) for each in RESOURCE_TYPES],
-        operations=[word(each) for each in OPERATIONS],
+        kinds=[word(kind) for kind in RESOURCE_TYPES],
+        operations=[word(operation) for operation in OPERATIONS],
         answer=answer,
         rule=format_acl(answer.acl) if answer and answer.acl else "",
         wrong=wrong,
@@ -76,16 +76,16 @@ def show(context: PageContext) -> Response:
     )
 
 
-def check_access(context: PageContext, found: list[AclBinding]) -> AuthorizationResult:
-    """Run the access check of the query. Raises AclSyntaxError."""
-    asked = context.query
-    principal = asked["principal"].strip()
-    kind = value_of(asked.get("kind", "topic"), RESOURCE_TYPES, "resource type")
-    operation = value_of(asked.get("operation", "read"), OPERATIONS, "operation")
-    name = CLUSTER_NAME if kind is AclResourceType.CLUSTER else asked.get("name", "")
-    told = context.login.cached("acl rules", authorizer_settings).value
+def check_access(context: PageContext, bindings: list[AclBinding]) -> AuthorizationResult:
+    """Evaluate the ACLs for the principal, operation and resource in the query, or raise AclSyntaxError."""
+    query = context.query
+    principal = query["principal"].strip()
+    kind = value_of(query.get("kind", "topic"), RESOURCE_TYPES, "resource type")
+    operation = value_of(query.get("operation", "read"), OPERATIONS, "operation")
+    name = CLUSTER_NAME if kind is AclResourceType.CLUSTER else query.get("name", "")
+    settings = context.login.cached("acl rules", authorizer_settings).value
     who = principal if ":" in principal else f"User:{principal}"
-    return told.authorizer(found).explain(who, asked.get("host", "").strip() or LOCAL, operation, kind, name)
+    return settings.authorizer(bindings).explain(who, query.get("host", "").strip() or LOCAL, operation, kind, name)
 
 
 @PAGE.post("/acls")
@@ -100,7 +100,7 @@ def create(context: PageContext) -> Response:
     pattern = PatternType.PREFIXED if form.get("prefixed") else PatternType.LITERAL
 
     def allow(kind: AclResourceType, on: str, *operations: AclOperation) -> list[AclBinding]:
-        return [AclBinding(kind, on, pattern, who, ANY_HOST, each, AclPermissionType.ALLOW) for each in operations]
+        return [AclBinding(kind, on, pattern, who, ANY_HOST, op, AclPermissionType.ALLOW) for op in operations]
 
     preset = form.get("preset", "")
     if preset and (not name or (preset == "consumer" and not group)):
@@ -124,6 +124,6 @@ def delete(context: PageContext) -> Response:
     wanted = parse(context.form.get("entry", ""))
     if not wanted:
         raise PageError("No ACL was selected.")
-    count = delete_acls(context.login.connection, [AclFilter(*each) for each in wanted])
+    count = delete_acls(context.login.connection, [AclFilter(*acl) for acl in wanted])
     text = f"Deleted: {'; '.join(map(format_acl, wanted))}" if count else "The ACL was already deleted."
     return context.done(text, context.url("acls"))

@@ -19,6 +19,7 @@ KINDS = ("authentication", "authorization", "administration", "limit", "move")
 
 
 def _topic(brokers: BrokerPool) -> str | None:
+    """Return the name of the audit topic, or None if there is none or it cannot be looked up."""
     brokers.refresh()
     try:
         return audit_topic(brokers)
@@ -28,7 +29,7 @@ def _topic(brokers: BrokerPool) -> str | None:
 
 @PAGE.get("/audit")
 def show(context: PageContext) -> Response:
-    """The newest events, filtered; `before` leads to older ones."""
+    """Show the newest audit events that match the filters. The query's `before` offset selects older events."""
     if context.login.tenant:
         raise PageError("The audit log covers the whole cluster. An operator can give you your tenant's events.", 403)
     topic = context.login.cached_with_brokers("audit topic", _topic).value
@@ -36,16 +37,16 @@ def show(context: PageContext) -> Response:
     refused = context.query.get("refused") == "1"
     if before and not (before.isascii() and before.isdigit() and len(before) < 19):
         raise PageError(f"{before[:40]!r} is not an offset.")
-    found, age_s, problem = AuditPage([], 0, 0), None, ""
+    page, age_s, problem = AuditPage([], 0, 0), None, ""
     if topic and before:
-        found = newest(context.login.connection, topic, COUNT, int(before))
+        page = newest(context.login.connection, topic, COUNT, int(before))
     elif topic:
         name = topic
-        found, age_s, problem = context.login.cached("audit", lambda connection: newest(connection, name, COUNT))
+        page, age_s, problem = context.login.cached("audit", lambda connection: newest(connection, name, COUNT))
     events = [
-        each
-        for each in found.events
-        if (not kind or each.kind == kind) and (not refused or not each.allowed) and (not q or each.matches(q))
+        event
+        for event in page.events
+        if (not kind or event.kind == kind) and (not refused or not event.allowed) and (not q or event.matches(q))
     ]
     return context.page(
         "audit.html",
@@ -54,8 +55,8 @@ def show(context: PageContext) -> Response:
         topic=topic,
         setting=SETTING,
         events=events,
-        details=[json.dumps(each.data, indent=1, ensure_ascii=False) for each in events],
-        found=found,
+        details=[json.dumps(event.data, indent=1, ensure_ascii=False) for event in events],
+        found=page,
         kinds=KINDS,
         kind=kind,
         refused=refused,

@@ -27,15 +27,15 @@ COLUMNS = ("user", "client-id", "ip", "key", "value")
 
 @PAGE.get("/quotas")
 def show(context: PageContext) -> Response:
-    """The list, with a form for new ones."""
-    found, age_s, problem = context.login.cached("quotas", quotas)
+    """Show the client quotas, with a form for adding one."""
+    existing, age_s, problem = context.login.cached("quotas", quotas)
     rows = [
         {
-            **{kind: (each.entity[kind] or DEFAULT) if kind in each.entity else None for kind in KINDS},
-            "key": each.key,
-            "value": each.value,
+            **{kind: (quota.entity[kind] or DEFAULT) if kind in quota.entity else None for kind in KINDS},
+            "key": quota.key,
+            "value": quota.value,
         }
-        for each in found
+        for quota in existing
     ]
     return context.page(
         "quotas.html",
@@ -50,8 +50,9 @@ def show(context: PageContext) -> Response:
 
 
 def _entity(context: PageContext) -> dict[str, str | None]:
-    given = {kind: context.form.get(kind, "").strip() for kind in KINDS}
-    entity = {kind: None if name == DEFAULT else name for kind, name in given.items() if name}
+    """Return the quota entity that the form names. Raise PageError if it names none."""
+    names = {kind: context.form.get(kind, "").strip() for kind in KINDS}
+    entity = {kind: None if name == DEFAULT else name for kind, name in names.items() if name}
     if not entity:
         raise PageError(f"Enter a user, a client id or an IP address; {DEFAULT} applies to all others.")
     return entity
@@ -59,6 +60,7 @@ def _entity(context: PageContext) -> dict[str, str | None]:
 
 @PAGE.post("/quotas")
 def change(context: PageContext) -> Response:
+    """Set the quota that the form describes."""
     key, text = context.form.get("key", ""), context.form.get("value", "").strip()
     try:
         value = float(text)

@@ -1,12 +1,4 @@
-"""In the console, **Tenants** shows every tenant to an operator, and **Limits** shows a tenant's user its own usage.
-
-- **Limits** needs `describe-configs` on the virtual cluster.
-- The audit log, reassignments and changes to brokers are only for operators.
-- Suspending or deleting a tenant logs its users out.
-- Masking rules match both `orders` and `red.orders`. A shared topic needs its own rule.
-- The services of `--connect`, `--program` and `--projection` are shown to operators, and to the tenant in the console's
-  own `sasl.username`. `--tenant-service` names the services of other tenants.
-"""
+"""The tenant pages. "Tenants" shows all tenants to an operator, and "Limits" shows a tenant its own usage."""
 
 from __future__ import annotations
 
@@ -27,7 +19,7 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 PAGE = ConsolePage("/tenants", "Tenants", needs=AclOperation.DESCRIBE_CONFIGS, audience=Audience.OPERATORS)
 OWN_PAGE = ConsolePage("/limits", "Limits", needs=AclOperation.DESCRIBE_CONFIGS, audience=Audience.TENANTS)
-NEAR = 0.8  # of a limit, as in the alert rules
+NEAR = 0.8  # the fraction of a limit that is highlighted, as in the alert rules
 TITLES = {
     "max.partitions": "Partitions",
     "max.storage.bytes": "Storage",
@@ -44,7 +36,7 @@ COLUMNS = ("name", "state", "fullest", "shares_in", "shares_out", *LISTED)
 
 
 class LimitUsage(NamedTuple):
-    """`limit` is None if there is none. Rejections and throttling count from the start of each broker."""
+    """A tenant's usage of one limit. `limit` is None if unlimited. The counters restart with each broker."""
 
     setting: str
     title: str
@@ -61,42 +53,43 @@ class LimitUsage(NamedTuple):
         return self.used / self.limit if self.limit else 1.0
 
 
-def limit_usage(found: TenantDescription) -> dict[str, LimitUsage]:
-    """By setting."""
-    limits = found.tenant.limits
+def limit_usage(described: TenantDescription) -> dict[str, LimitUsage]:
+    """Return a tenant's usage of each limit, keyed by the limit's setting."""
+    limits = described.tenant.limits
     return {
         setting: LimitUsage(
             setting,
             TITLES[setting],
-            float(found.usage.get(setting.removeprefix("max."), 0)),
+            float(described.usage.get(setting.removeprefix("max."), 0)),
             getattr(limits, field),
-            int(found.usage.get(f"rejections.{setting}", 0)),
-            int(found.usage.get(f"throttle.ms.{setting}", 0)) / 1000,
-            setting.removeprefix("max.") in found.usage,
+            int(described.usage.get(f"rejections.{setting}", 0)),
+            int(described.usage.get(f"throttle.ms.{setting}", 0)) / 1000,
+            setting.removeprefix("max.") in described.usage,
         )
         for setting, field in LIMITS.items()
     }
 
 
 def _all(connection: Connection) -> list[TenantDescription] | None:
-    """None if the cluster does not support tenants."""
+    """Return all tenants, or None if the cluster does not support tenants."""
     try:
         return list_tenants(connection)
     except TenantsUnsupported:
         return None
 
 
-def _row(found: TenantDescription, shares_out: int) -> dict[str, Any]:
-    usage = limit_usage(found)
-    limited = (each for each in usage.values() if each.limit is not None and each.is_known)
+def _row(described: TenantDescription, shares_out: int) -> dict[str, Any]:
+    """Return a tenant's row for the list of tenants. `shares_out` counts the shares of its topics."""
+    usage = limit_usage(described)
+    limited = (entry for entry in usage.values() if entry.limit is not None and entry.is_known)
     fullest = max(limited, key=lambda limit: limit.fraction or 0.0, default=None)
     return {
-        "name": found.name,
-        "state": found.state,
+        "name": described.name,
+        "state": described.state,
         "usage": usage,
         "fullest": None if fullest is None else fullest.fraction,
         "fullest_limit": fullest,
-        "shares_in": len(found.tenant.shares),
+        "shares_in": len(described.tenant.shares),
         "shares_out": shares_out,
         **{setting: usage[setting].used for setting in LISTED},
     }
@@ -104,18 +97,18 @@ def _row(found: TenantDescription, shares_out: int) -> dict[str, Any]:
 
 @PAGE.get("/tenants")
 def show(context: PageContext) -> Response:
-    """Every tenant with its state and the limit that it is closest to."""
+    """Show every tenant with its state and the limit that it is closest to."""
     if context.login.tenant:
         return show_own(context)
-    found, age_s, problem = context.login.cached("tenants", _all)
+    tenants, age_s, problem = context.login.cached("tenants", _all)
     q = context.query.get("q", "")
-    owners = Counter(name.partition(NAME_SEPARATOR)[0] for each in found or () for name in each.tenant.shares.values())
-    rows = [_row(each, owners[each.name]) for each in found or () if q.lower() in each.name]
+    owners = Counter(name.partition(NAME_SEPARATOR)[0] for row in tenants or () for name in row.tenant.shares.values())
+    rows = [_row(tenant, owners[tenant.name]) for tenant in tenants or () if q.lower() in tenant.name]
     return context.page(
         "tenants.html",
         age_s=age_s,
         problem=problem,
-        supported=found is not None,
+        supported=tenants is not None,
         page=paginate(rows, context.query, "name", COLUMNS),
         listed={setting: TITLES[setting] for setting in LISTED},
         near=NEAR,
@@ -125,42 +118,48 @@ def show(context: PageContext) -> Response:
 
 @PAGE.get("/tenants/{tenant}")
 def show_one(context: PageContext) -> Response:
+    """Show one tenant's limits and shared topics. A tenant's user always gets its own tenant."""
     if context.login.tenant:
         return show_own(context)
     name = context.params["tenant"]
-    every, age_s, problem = context.login.cached("tenants", _all)
-    found = next((each for each in every or () if each.name == name), None)
-    if found is None:
+    tenants, age_s, problem = context.login.cached("tenants", _all)
+    selected = next((tenant for tenant in tenants or () if tenant.name == name), None)
+    if selected is None:
         raise PageError(f"There is no tenant named {name[:100]!r}.", 404)
     readers = [
-        (stored.removeprefix(found.tenant.prefix), each.name, alias)
-        for each in every or ()
-        for alias, stored in each.tenant.shares.items()
+        (stored.removeprefix(selected.tenant.prefix), reader.name, alias)
+        for reader in tenants or ()
+        for alias, stored in reader.tenant.shares.items()
         if stored.partition(NAME_SEPARATOR)[0] == name
     ]
-    return _details(context, found, sorted(readers), age_s, problem)
+    return _details(context, selected, sorted(readers), age_s, problem)
 
 
 @OWN_PAGE.get("/limits")
 def show_own(context: PageContext) -> Response:
+    """Show the limits of the user's own tenant. An operator gets the list of tenants instead."""
     name = context.login.tenant
     if not name:
         return show(context)
-    found, age_s, problem = context.login.cached("own tenant", lambda connection: describe_tenant(connection, name))
-    return _details(context, found, (), age_s, problem)
+    tenant, age_s, problem = context.login.cached("own tenant", lambda connection: describe_tenant(connection, name))
+    return _details(context, tenant, (), age_s, problem)
 
 
 def _details(
-    context: PageContext, found: TenantDescription, readers: Sequence[tuple[str, str, str]], age_s: float, problem: str
+    context: PageContext,
+    described: TenantDescription,
+    readers: Sequence[tuple[str, str, str]],
+    age_s: float,
+    problem: str,
 ) -> Response:
-    """`readers`: topic, tenant and alias of each topic that others read."""
+    """Render a tenant's page. `readers` has (topic, reading tenant, alias) for each topic that it shares."""
     return context.page(
         "tenant.html",
         age_s=age_s,
         problem=problem,
-        found=found,
-        tenant=found.tenant,
-        usage=limit_usage(found).values(),
+        found=described,
+        tenant=described.tenant,
+        usage=limit_usage(described).values(),
         readers=readers,
         near=NEAR,
     )

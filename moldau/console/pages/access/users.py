@@ -14,16 +14,16 @@ from moldau.security.acl import AclOperation
 from moldau.security.sasl.scram import ScramMechanism
 
 PAGE = ConsolePage("/users", "Users", needs=AclOperation.DESCRIBE)
-MECHANISMS = {each.sasl_name: each for each in reversed(ScramMechanism)}
+MECHANISMS = {mechanism.sasl_name: mechanism for mechanism in reversed(ScramMechanism)}
 GENERATED_BYTES = 18
 
 
 @PAGE.get("/users")
 def show(context: PageContext) -> Response:
-    """The list, with a form for new ones."""
-    found, age_s, problem = context.login.cached("users", users)
+    """Show the SCRAM users, with a form for adding one."""
+    accounts, age_s, problem = context.login.cached("users", users)
     q = context.query.get("q", "")
-    rows = [{"name": user.name, "mechanisms": user.mechanisms} for user in found if q.lower() in user.name.lower()]
+    rows = [{"name": user.name, "mechanisms": user.mechanisms} for user in accounts if q.lower() in user.name.lower()]
     return context.page(
         "users.html",
         age_s=age_s,
@@ -37,18 +37,18 @@ def show(context: PageContext) -> Response:
 
 @PAGE.post("/users")
 def change(context: PageContext) -> Response:
-    """Create a user or change a password. An empty password is generated and shown once."""
+    """Create a user or change a password. If the password is left empty, one is generated and shown once."""
     name, password = context.form.get("name", "").strip(), context.form.get("password", "")
     mechanism = MECHANISMS.get(context.form.get("mechanism", ""))
     if not name:
         raise PageError("A user needs a name.")
     if mechanism is None:
         raise PageError(f"Choose one of {', '.join(MECHANISMS)}.")
-    made = "" if password else secrets.token_urlsafe(GENERATED_BYTES)
-    set_password(context.login.connection, name, password or made, [mechanism])
+    generated = "" if password else secrets.token_urlsafe(GENERATED_BYTES)
+    set_password(context.login.connection, name, password or generated, [mechanism])
     text = f"{name} can log in by {mechanism.sasl_name}."
-    if made:
-        text = f"{text} The password is {made} and is shown this once."
+    if generated:
+        text = f"{text} The password is {generated} and is shown this once."
     return context.done(text, context.url("users"))
 
 
@@ -57,5 +57,5 @@ def delete(context: PageContext) -> Response:
     """Delete all SCRAM credentials of a user."""
     name = context.form.get("name", "")
     (user,) = users(context.login.connection, [name])
-    delete_user(context.login.connection, name, [MECHANISMS[each] for each in user.mechanisms])
+    delete_user(context.login.connection, name, [MECHANISMS[mechanism] for mechanism in user.mechanisms])
     return context.done(f"{name} cannot log in by SCRAM any more.", context.url("users"))

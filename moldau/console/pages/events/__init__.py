@@ -1,1 +1,1 @@
-"""The pages of event stores. All but their list are tabs of a topic."""
+"""The event store pages: the list of stores, and the event tabs of a topic's page."""

@@ -1,4 +1,4 @@
-"""The list of event stores."""
+"""The page that lists event stores."""
 
 from __future__ import annotations
 
@@ -15,32 +15,32 @@ COLUMNS = ("name", "partitions", "records")
 
 @PAGE.get("/event-stores")
 def show(context: PageContext) -> Response:
-    """The topics that a store creates beside its own are listed in its row."""
-    found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
+    """Show the event stores, each with its companion topics for snapshots, keys and so on."""
+    listing, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     empty = {
         name
-        for name, topic in found.topics.items()
-        if not any(map(found.ends.get, topic.keys)) or found.records(topic) == 0
+        for name, topic in listing.topics.items()
+        if not any(map(listing.ends.get, topic.keys)) or listing.records(topic) == 0
     }
-    kinds, unchecked = topic_kinds(context.login, found.topics.values(), empty)
+    kinds, unchecked = topic_kinds(context.login, listing.topics.values(), empty)
     stores = {name for name, kind in kinds.items() if kind is not TopicKind.OTHER}
     beside: dict[str, list[str]] = {}
-    for name in sorted(found.topics):
+    for name in sorted(listing.topics):
         beside.setdefault(owner_of(name, stores), []).append(name)
     wanted = context.query.get("q", "").strip()
     rows = [
         {
             "name": name,
             "partitions": len(topic.partitions),
-            "records": found.records(topic),
+            "records": listing.records(topic),
             "beside": beside.get(name, []),
             "may_read": "READ" in topic.may,
         }
-        for name, topic in found.topics.items()
+        for name, topic in listing.topics.items()
         if name in stores and not owner_of(name, stores) and wanted.lower() in name.lower()
     ]
     page = paginate(rows, context.query, "name", COLUMNS)
-    counts = counted_records(context, "event-stores", found, [row["name"] for row in page.rows], fetch=not problem)
+    counts = counted_records(context, "event-stores", listing, [row["name"] for row in page.rows], fetch=not problem)
     return context.page(
         "event_stores.html", page=page, counts=counts, q=wanted, unchecked=unchecked, age_s=age_s, problem=problem
     )

@@ -1,13 +1,7 @@
-"""The Streams tab of an event topic needs READ and DESCRIBE_CONFIGS on the topic.
+"""The Streams tab of an event topic: recent streams, a stream's timeline, and correlated events.
 
-- The list has the 100 most recently written streams, optionally with a prefix. It is built from the newest 20,000
-  records, but you can open any stream by its full name.
-- A stream's timeline has 50 events per page, newest first. "Caused by" assumes that the cause is in the same store.
-- A correlation id leads to up to 200 events that follow from the same command, in all streams. The console searches
-  50,000 records around the event that you came from.
-
-Apache Kafka has no index of streams. There, each page of a timeline searches up to 50,000 records of the partition
-backwards, and links to the next search.
+These pages need READ and DESCRIBE_CONFIGS on the topic. Every search reads a bounded number of records. Apache Kafka
+has no index of streams, so a timeline there is built by scanning the partition backwards.
 """
 
 from __future__ import annotations
@@ -35,7 +29,10 @@ RELATED_SHOWN = 200
 
 
 def event_topic(context: PageContext) -> tuple[TopicDescription, TopicKind]:
-    """The topic that the path selects, if the user may read its events. Raises PageError, NotFound."""
+    """Return the event topic that the URL names, and its kind.
+
+    Raise NotFound if the topic is missing, and PageError if it has no events or the user may not read them.
+    """
     topic = find(context)[0]
     if missing := sorted({"READ", "DESCRIBE_CONFIGS"} - topic.may):
         raise PageError(f"Reading the events of {topic.name} needs {' and '.join(missing)} on that topic.", 403)
@@ -46,7 +43,10 @@ def event_topic(context: PageContext) -> tuple[TopicDescription, TopicKind]:
 
 
 def _display(context: PageContext, topic: TopicDescription) -> EventDisplay:
-    """Raises PageError if the keys are masked: a lookup would tell which names exist."""
+    """Return the formatter for a topic's events.
+
+    Raise PageError if the topic's keys are masked, because looking up streams would reveal which names exist.
+    """
     mask = context.options.masking.of(topic.name)
     if mask.key:
         raise PageError(f"The keys of {topic.name} are masked, and they name its streams. Use its Messages tab.", 403)
@@ -55,35 +55,39 @@ def _display(context: PageContext, topic: TopicDescription) -> EventDisplay:
 
 @PAGE.get("/topics/{topic}/streams")
 def show_streams(context: PageContext) -> Response:
+    """Show the most recently written streams of an event topic."""
     topic, _ = event_topic(context)
     display, prefix = _display(context, topic), context.query.get("prefix", "")
-    found = with_log(context.login, topic.name, lambda log: recent_streams(log, STREAMS_SHOWN, prefix=prefix))
-    rows = [each._replace(type=display.type_of(each.type)) for each in found.streams]
+    recent = with_log(context.login, topic.name, lambda log: recent_streams(log, STREAMS_SHOWN, prefix=prefix))
+    rows = [stream._replace(type=display.type_of(stream.type)) for stream in recent.streams]
     return topic_page(
-        context, "event_streams.html", "streams", topic=topic, rows=rows, found=found, prefix=prefix, scan=SCAN_OFFSETS
+        context, "event_streams.html", "streams", topic=topic, rows=rows, found=recent, prefix=prefix, scan=SCAN_OFFSETS
     )
 
 
 @PAGE.get("/topics/{topic}/timeline")
 def show_stream(context: PageContext) -> Response:
-    """The name is in the query, where slashes and dots survive proxies."""
+    """Show one page of a stream's events.
+
+    The stream's name is a query parameter, because proxies may alter slashes and dots in a path.
+    """
     topic, kind = event_topic(context)
     display, stream = _display(context, topic), context.query.get("name", "")
     if not stream:
         raise PageError("Type the name of a stream.")
     upto, before = _optional(context, "upto"), _optional(context, "before")
     if kind is TopicKind.INDEXED:
-        found = with_log(context.login, topic.name, lambda log: timelines.indexed_page(log, stream, upto))
+        timeline = with_log(context.login, topic.name, lambda log: timelines.indexed_page(log, stream, upto))
     else:
-        found = with_log(context.login, topic.name, lambda log: timelines.scanned_page(log, stream, upto, before))
+        timeline = with_log(context.login, topic.name, lambda log: timelines.scanned_page(log, stream, upto, before))
     return topic_page(
         context,
         "event_stream.html",
         "streams",
         topic=topic,
         stream=stream,
-        found=found,
-        events=[display.shown(each) for each in found.events],
+        found=timeline,
+        events=[display.shown(event) for event in timeline.events],
         upto=upto,
         is_latest=upto is None and before is None,
         scan=timelines.SCAN_OFFSETS,
@@ -92,7 +96,7 @@ def show_stream(context: PageContext) -> Response:
 
 @PAGE.get("/topics/{topic}/correlation")
 def show_correlation(context: PageContext) -> Response:
-    """Correlation ids have no index, so the records around the time `at` are searched."""
+    """Show the events with one correlation id. There is no index, so the records near the time `at` are searched."""
     topic, _ = event_topic(context)
     display, wanted, at = _display(context, topic), context.query.get("id", ""), _optional(context, "at")
     if not wanted:
@@ -107,7 +111,7 @@ def show_correlation(context: PageContext) -> Response:
     def is_wanted(event: StoredEvent) -> bool:
         return not event.stream.startswith(RECEIPT_PREFIX) and display.correlation_of(event) == wanted
 
-    found = with_log(
+    related = with_log(
         context.login, topic.name, lambda log: timelines.events_around(log, offsets, is_wanted, RELATED_SHOWN)
     )
     return topic_page(
@@ -117,8 +121,8 @@ def show_correlation(context: PageContext) -> Response:
         topic=topic,
         id=wanted,
         at=at,
-        events=[display.shown(each) for each in found.events],
-        is_complete=found.is_complete,
+        events=[display.shown(event) for event in related.events],
+        is_complete=related.is_complete,
         scan=timelines.SCAN_OFFSETS,
         most=RELATED_SHOWN,
     )

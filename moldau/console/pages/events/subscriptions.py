@@ -1,8 +1,7 @@
-"""The Subscriptions tab shows the lag of subscriptions, process managers and projections, and parked events.
+"""The Subscriptions tab of an event topic: the lag of subscriptions and projections, and parked events.
 
-It needs READ and DESCRIBE_CONFIGS on the event topic and on `TOPIC-parked`. Lag needs DESCRIBE on the consumer groups,
-and projections need `--projection`. **Replay** and **Discard** need WRITE on `TOPIC-parked`. The subscription carries
-them out when it runs.
+Replaying or discarding a parked event only writes a request to `TOPIC-parked`. The subscription carries it out when it
+runs.
 """
 
 from __future__ import annotations
@@ -42,7 +41,11 @@ def _lag(node: PipelineNode) -> dict[str, Any]:
 
 
 def _subscription_lag(offsets: int | None, group: PipelineNode | None, *, is_whole: bool) -> dict[str, Any]:
-    """The store counts offsets. The map counts records, but only in partitions with a commit: all, if `is_whole`."""
+    """Return a subscription's lag for its table row, using the better of two measurements.
+
+    `offsets` is the lag in offsets, which is an upper bound. The pipeline node `group` counts records, but only in
+    partitions with a committed offset. `is_whole` says that this covers all non-empty partitions.
+    """
     if offsets and group is not None and group.lag is not None and is_whole and group.lag < offsets:
         return _lag(group)
     is_confirmed = group is not None and group.is_lag_exact and group.lag == offsets
@@ -51,6 +54,7 @@ def _subscription_lag(offsets: int | None, group: PipelineNode | None, *, is_who
 
 @PAGE.get("/topics/{topic}/subscriptions")
 def show(context: PageContext) -> Response:
+    """Show the subscriptions and projections of an event topic, with their lag and parked events."""
     topic, _ = event_topic(context)
     view, age_s, problem = pipeline_view(context)
     names = {part.name for part in view.sample.projections if part.report and part.report.topic == topic.name}
@@ -61,14 +65,14 @@ def show(context: PageContext) -> Response:
     ]
     denied = ""
     try:
-        found = summaries(context.login, topic.name)
+        cached = summaries(context.login, topic.name)
     except KafkaError as error:
         if (describe_error(error) or (0, ""))[0] != 403:
             raise
         denied = f"{topic.name}-{PARKED_SUFFIX}"
     else:
-        age_s, problem = max(age_s, found.age_s), problem or found.problem
-        for summary in found.value:
+        age_s, problem = max(age_s, cached.age_s), problem or cached.problem
+        for summary in cached.value:
             row = {**summary._asdict(), "state": "running" if summary.members else "stopped"}
             group, node = view.sample.groups.get(summary.group), view.graph.node(NodeKind.GROUP, summary.group)
             written = [key for key in topic.keys if view.sample.extents.ends.get(key)]
@@ -90,20 +94,21 @@ def show(context: PageContext) -> Response:
 
 @PAGE.get("/topics/{topic}/parked")
 def show_parked(context: PageContext) -> Response:
+    """Show the parked events of one subscription."""
     topic, _ = event_topic(context)
     name = context.query.get("subscription", "")
     mask = context.options.masking.of(topic.name)
     display = EventDisplay(topic.name, mask)
     rows = [
         {
-            "time": each.time_ms,
-            "entry": each,
-            "token": _token(each),
-            "stream": HIDDEN if mask.key else each.stream,
-            "type": display.type_of(each.type),
-            "error": MASKED if mask else each.error,
+            "time": entry.time_ms,
+            "entry": entry,
+            "token": _token(entry),
+            "stream": HIDDEN if mask.key else entry.stream,
+            "type": display.type_of(entry.type),
+            "error": MASKED if mask else entry.error,
         }
-        for each in parked_events(context.login.connection, topic.name, name)
+        for entry in parked_events(context.login.connection, topic.name, name)
     ]
     return topic_page(
         context,
@@ -131,7 +136,7 @@ def request(context: PageContext) -> Response:
     if token == "all":
         count = request_parked(connection, topic.name, name, action)
     else:
-        entry = next((each for each in parked_events(connection, topic.name, name) if _token(each) == token), None)
+        entry = next((event for event in parked_events(connection, topic.name, name) if _token(event) == token), None)
         count = request_parked(connection, topic.name, name, action, entry.stream, entry.version) if entry else 0
     if not count:
         raise PageError("Nothing was changed: that event is no longer parked, or the page is out of date.", 404)
@@ -140,11 +145,15 @@ def request(context: PageContext) -> Response:
 
 
 def _token(entry: Parked) -> str:
-    """Stands for an entry in forms. Its stream's name may be masked, and browsers change line ends in fields."""
+    """Return an opaque id for a parked event, for use in forms.
+
+    The stream's name cannot be used: it may be masked, and browsers change line endings in fields.
+    """
     return hmac.new(_TOKEN_KEY, entry.key.encode(), "sha256").hexdigest()[:32]
 
 
 def _may_write(context: PageContext, topic: TopicDescription) -> bool:
+    """Return whether the user may write to the topic that holds this store's parked events."""
     name = f"{topic.name}-{PARKED_SUFFIX}"
     if name not in context.login.cached_with_brokers("topics", load_topics).value.topics:
         context.login.forget()  # it may be newer than the cached list

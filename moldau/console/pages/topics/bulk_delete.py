@@ -18,21 +18,21 @@ RECORDS, TOPICS = "records", "topics"
 
 
 def _selected_topics(context: PageContext) -> list[TopicDescription]:
-    """The selected topics that exist and may be deleted. Raises PageError."""
+    """Return the selected topics that exist and that the user may delete. Raise PageError if there are none."""
     known = context.login.cached_with_brokers("topics", load_topics).value.topics
-    found = [known[name] for name in dict.fromkeys(context.lists.get("topic", ())) if name in known]
-    found = [topic for topic in found if "DELETE" in topic.may and not topic.internal]
-    if not found:
+    topics = [known[name] for name in dict.fromkeys(context.lists.get("topic", ())) if name in known]
+    topics = [topic for topic in topics if "DELETE" in topic.may and not topic.internal]
+    if not topics:
         raise PageError("Select topics first: those that you may delete have a checkbox.")
-    return found
+    return topics
 
 
 @PAGE.post("/chosen-topics")
 def review(context: PageContext) -> Response:
-    """What would be deleted. Nothing is deleted yet."""
-    found = context.login.cached_with_brokers("topics", load_topics).value
+    """Show the selected topics and their record counts for confirmation. Nothing is deleted yet."""
+    listing = context.login.cached_with_brokers("topics", load_topics).value
     chosen = _selected_topics(context)
-    counts = counted_records(context, "chosen-topics", found, [topic.name for topic in chosen])
+    counts = counted_records(context, "chosen-topics", listing, [topic.name for topic in chosen])
     return context.page(
         "chosen_topics.html",
         what=_what(context),
@@ -43,12 +43,16 @@ def review(context: PageContext) -> Response:
 
 
 def _what(context: PageContext) -> str:
+    """Return what the form asks to delete: RECORDS or TOPICS."""
     return RECORDS if context.form.get("what") == RECORDS else TOPICS
 
 
 @PAGE.post("/chosen-topics/delete")
 def delete(context: PageContext) -> Response:
-    """Delete them one by one. A failure for one topic does not stop the others."""
+    """Delete the selected topics, or their records.
+
+    Event topics are skipped, and one failure does not stop the rest.
+    """
     chosen, what, refused = _selected_topics(context), _what(context), []
     admin = context.login.admin()
     for topic in chosen:

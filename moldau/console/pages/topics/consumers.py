@@ -18,11 +18,11 @@ COLUMNS = ("name", "members", "records", "seconds")
 
 @PAGE.get("/topics/{topic}/consumers")
 def show(context: PageContext) -> Response:
-    """Each group with its lag in this topic alone."""
+    """Show the groups that consume a topic, with their lag in that topic."""
     topic, _, _, _ = find(context)
-    found, age_s, problem = latest_snapshot(context.login)
+    snapshot, age_s, problem = latest_snapshot(context.login)
     rows = []
-    for name, lag in found.groups.items():
+    for name, lag in snapshot.groups.items():
         here = replace(lag, partitions=tuple(part for part in lag.partitions if part.topic == topic.name))
         if here.partitions:
             readers = {member.id for (of, _), member in lag.group.owners.items() if of == topic.name}
@@ -36,7 +36,7 @@ def show(context: PageContext) -> Response:
                     "members": len(readers),
                     "records": here.records,
                     "is_exact": here.is_exact,
-                    "seconds": here.seconds(found.at_ms),
+                    "seconds": here.seconds(snapshot.at_ms),
                     "unknown": here.unknown,
                     "after_end": here.after_end,
                 }

@@ -1,4 +1,4 @@
-"""The list of topics, and what a topic's tabs share."""
+"""The page that lists and creates topics, and the cached topic listing that other pages use too."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ COLUMNS = ("name", "partitions", "replicas", "records", "bytes", "remote_bytes")
 
 
 class TopicListing(NamedTuple):
-    """All topics that one login can see. `bytes` is None if it may not describe log directories."""
+    """The offsets and sizes of all topics that a login can see.
+
+    `bytes` is None if the user may not describe log directories.
+    """
 
     topics: dict[str, TopicDescription]
     starts: dict[PartitionKey, int]
@@ -44,22 +47,22 @@ class TopicListing(NamedTuple):
         return bool(self.tiered) and any(key in self.tiered for key in topic.keys)
 
     def remote_bytes(self, topic: TopicDescription) -> int | None:
-        """None if the topic is not tiered, or the size of a partition is unknown."""
+        """Return a topic's size in remote storage, or None if it is not tiered or a partition's size is unknown."""
         sizes = (self.tiered[key].remote_bytes for key in topic.keys if key in self.tiered)
         known = [size for size in sizes if size is not None]
         return sum(known) if len(known) == len(topic.partitions) else None
 
     def records(self, topic: TopicDescription) -> int | None:
-        """An upper bound of the record count: compaction and transactions leave gaps in the offsets.
+        """Return an upper bound on a topic's record count, or None if a partition's offsets are unknown.
 
-        None if a partition has not responded.
+        It is only a bound because compaction and transactions leave gaps in the offsets.
         """
         known = [self.ends[key] - self.starts[key] for key in topic.keys if key in self.ends and key in self.starts]
         return sum(known) if len(known) == len(topic.partitions) else None
 
 
 def load_topics(brokers: BrokerPool) -> TopicListing:
-    """Load all topics with a few requests."""
+    """Load all topics with their offsets and sizes, in a few requests."""
     topics = all_topics(brokers)
     starts, ends = topic_offsets(brokers, topics.values(), EARLIEST), topic_offsets(brokers, topics.values(), LATEST)
     try:
@@ -76,7 +79,7 @@ def load_topics(brokers: BrokerPool) -> TopicListing:
 def counted_records(
     context: PageContext, view: str, listing: TopicListing, names: Collection[str], *, fetch: bool = True
 ) -> dict[str, RecordCount]:
-    """The records of those topics of which all partitions have responded. See `count_records`."""
+    """Return the record count of each named topic. Omit topics with a partition whose offsets are unknown."""
     topics = [listing.topics[name] for name in names if name in listing.topics]
     counts = count_records(context.login, view, topics, listing.starts, listing.ends, fetch=fetch)
     return {
@@ -87,7 +90,10 @@ def counted_records(
 
 
 def internal_names(context: PageContext, listing: TopicListing) -> set[str]:
-    """The internal topics. Only the groups tell which are a program's; without them, those are not recognized."""
+    """Return the names of the internal topics.
+
+    The internal topics of stream programs are recognized only if the groups can be read.
+    """
     try:
         groups = {name: lag.group for name, lag in latest_snapshot(context.login).value.groups.items()}
     except MoldauError:
@@ -97,25 +103,25 @@ def internal_names(context: PageContext, listing: TopicListing) -> set[str]:
 
 @PAGE.get("/topics")
 def show(context: PageContext) -> Response:
-    """The list, filtered and sorted."""
-    found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
+    """Show the list of topics, filtered and sorted by the query."""
+    listing, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     q, internal = context.query.get("q", ""), context.query.get("internal") == "1"
-    internal_topics = internal_names(context, found)
-    copies = new_replicas(context.login, (part for topic in found.topics.values() for part in topic.partitions))
+    internal_topics = internal_names(context, listing)
+    copies = new_replicas(context.login, (part for topic in listing.topics.values() for part in topic.partitions))
     rows = [
-        _row(found, topic, topic.name in internal_topics, copies)
-        for topic in found.topics.values()
+        _row(listing, topic, topic.name in internal_topics, copies)
+        for topic in listing.topics.values()
         if q.lower() in topic.name.lower() and (internal or topic.name not in internal_topics)
     ]
     page = paginate(rows, context.query, "name", COLUMNS)
-    counts = counted_records(context, "topics", found, [row["name"] for row in page.rows], fetch=not problem)
+    counts = counted_records(context, "topics", listing, [row["name"] for row in page.rows], fetch=not problem)
     hidden = 0 if internal else sum(q.lower() in name.lower() for name in internal_topics)
     return context.page(
         "topics.html",
         page=page,
         counts=counts,
-        may=found.may,
-        has_tiered=bool(found.tiered),
+        may=listing.may,
+        has_tiered=bool(listing.tiered),
         age_s=age_s,
         problem=problem,
         internal=internal,
@@ -124,22 +130,22 @@ def show(context: PageContext) -> Response:
     )
 
 
-def _row(found: TopicListing, topic: TopicDescription, is_internal: bool, copies: Copies) -> dict[str, Any]:
+def _row(listing: TopicListing, topic: TopicDescription, is_internal: bool, copies: Copies) -> dict[str, Any]:
     return {
         "name": topic.name,
         "internal": is_internal,
         "partitions": len(topic.partitions),
         "replicas": topic.replication_factor,
-        "records": found.records(topic),
-        "bytes": None if found.bytes is None else found.bytes.get(topic.name, 0),
-        "remote_bytes": found.remote_bytes(topic),
+        "records": listing.records(topic),
+        "bytes": None if listing.bytes is None else listing.bytes.get(topic.name, 0),
+        "remote_bytes": listing.remote_bytes(topic),
         "trouble": unhealthy_partitions(topic, copies),
         "may_delete": "DELETE" in topic.may and not topic.internal,
     }
 
 
 def unhealthy_partitions(topic: TopicDescription, copies: Copies) -> int:
-    """How many partitions have no leader, or replicas other than `copies` that are not in sync."""
+    """Count a topic's partitions that have no leader or a lagging replica. New replicas in `copies` are ignored."""
     return sum(
         part.leader < 0 or bool(lagging_replicas((topic.name, part.id), part.replicas, part.isr, copies))
         for part in topic.partitions
@@ -157,7 +163,7 @@ def create(context: PageContext) -> Response:
 
 
 def _configs(form: Mapping[str, str]) -> dict[str, str]:
-    """The config overrides of a new topic. Raises PageError."""
+    """Return the configs for a new topic from the form. Raise PageError if they are invalid or contradictory."""
     configs = {"cleanup.policy": form.get("cleanup", ""), "retention.ms": _retention(form.get("retention", "").strip())}
     with input_errors("Further settings: "):
         further = parse_properties(form.get("more", ""))
@@ -169,7 +175,7 @@ def _configs(form: Mapping[str, str]) -> dict[str, str]:
 
 
 def _retention(text: str) -> str:
-    """7 d -> 604800000"""
+    """Convert a duration such as `7 d` to a `retention.ms` value, or raise PageError."""
     if text in ("", "-1"):
         return text
     number, unit = text.rstrip("dhmins "), text.lstrip("0123456789 ")
@@ -179,7 +185,7 @@ def _retention(text: str) -> str:
 
 
 def _count(context: PageContext, field: str) -> int:
-    """A number from a form; -1, the broker's default, where it is empty."""
+    """Return a positive number from a form field, or -1 (the broker's default) if the field is empty."""
     text = context.form.get(field, "").strip()
     if not text:
         return -1

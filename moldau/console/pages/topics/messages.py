@@ -1,19 +1,7 @@
-"""An export contains at most 100,000 records.
+"""A topic's Messages tab: search, live tail, and exports as NDJSON or CSV.
 
-The download fails if its search takes more than five minutes, or has to read more than a million records.
-
-- **NDJSON** is input for `moldau produce --input ndjson`. Keys and values with a schema or a chosen binary format are
-  decoded to JSON. All others keep their bytes.
-- **Undecoded** (`format=raw`) is NDJSON in which every key and value keeps its bytes.
-- **CSV** is for spreadsheets, and includes your chosen columns. `headers` is a JSON object, with a list of values for a
-  repeated name.
-
-In CSV, text that looks like a formula gets a leading apostrophe. Control characters other than tabs and newlines are
-replaced by symbols. If a cell differs from the record's bytes, the column `key_base64` or `value_base64` holds the
-original. Null and empty values are both an empty cell, whereas NDJSON distinguishes them.
-
-Implementation:
-A topic's messages tab: search, live tail and exports.
+An export that hits the time or scan limit fails instead of ending silently. CSV cells are escaped for spreadsheets and
+terminals. If a cell then differs from the record's bytes, `key_base64` or `value_base64` holds the original.
 """
 
 from __future__ import annotations
@@ -54,7 +42,10 @@ UNSAFE = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]")
 
 @PAGE.get("/topics/{topic}")
 def show(context: PageContext) -> Response:
-    """The page without records: the browser loads them from the stream. `and` adds a condition to the filter."""
+    """Show a topic's Messages tab without records, which the browser then loads as an event stream.
+
+    The query parameter `and` adds a condition to the filter, and redirects to the resulting URL.
+    """
     topic, _, _, _ = find(context)
     query = {name: context.query.get(name, "") for name in ("from", "at", "partition", "limit", "q", "filter")}
     view, problem = RecordView(), ""
@@ -83,13 +74,14 @@ def show(context: PageContext) -> Response:
 
 @PAGE.get("/topics/{topic}/stream")
 def stream(context: PageContext) -> Response:
-    """Server-sent events of a search or live tail, until it ends or the browser disconnects."""
+    """Stream a record search or live tail as server-sent events, until it ends or the browser disconnects."""
     asked = parse_search(context.params["topic"], context.query)
     events = _events(context, asked, parse_view(context.lists))
     return StreamingResponse(_in_thread(events), media_type="text/event-stream")
 
 
 def _events(context: PageContext, asked: SearchRequest, view: RecordView) -> Iterator[str]:
+    """Run a record search, and yield server-sent events for its rows, new fields, progress and end."""
     with context.login.stream() as room:
         if not room:
             yield _event("end", {"reason": "Too many searches are open: close another tab.", "complete": False})
@@ -97,16 +89,16 @@ def _events(context: PageContext, asked: SearchRequest, view: RecordView) -> Ite
         seen = SeenFields()
         try:
             with bulk_reader(context, live=asked.start == record_search.LIVE) as reader:
-                for each in search(context, asked, reader).run():
-                    if isinstance(each, SearchRows):
-                        rows = [row_of(record, view.columns) for record in each.rows]
+                for update in search(context, asked, reader).run():
+                    if isinstance(update, SearchRows):
+                        rows = [row_of(record, view.columns) for record in update.rows]
                         yield _event(
                             "rows", context.site.render("message_rows.html", context=context, rows=rows, view=view)
                         )
-                        if fields := seen.new_in(each.rows):
+                        if fields := seen.new_in(update.rows):
                             yield _event("fields", [(path.expression, path.title) for path in fields])
-                    elif isinstance(each, SearchProgress | SearchEnd):
-                        yield _event("end" if isinstance(each, SearchEnd) else "progress", each._asdict())
+                    elif isinstance(update, SearchProgress | SearchEnd):
+                        yield _event("end" if isinstance(update, SearchEnd) else "progress", update._asdict())
         except Exception as error:
             known = describe_error(error)
             if known is None:
@@ -115,21 +107,21 @@ def _events(context: PageContext, asked: SearchRequest, view: RecordView) -> Ite
 
 
 def _event(name: str, data: Any) -> str:
-    """`data` is markup, or a value that is sent as JSON with nothing in it that looks like markup."""
+    """Format a server-sent event. A string is sent as HTML, and any other value as JSON with `<` escaped."""
     text = data if isinstance(data, str) else msgspec.json.encode(data).decode().replace("<", "\\u003c")
     lines = "".join(f"data: {line}\n" for line in text.splitlines()) or "data:\n"
     return f"event: {name}\n{lines}\n"
 
 
 async def _in_thread(items: Iterator[str], *first: str) -> AsyncIterator[str]:
-    """Run a blocking iterator in the thread pool. It is closed when the client disconnects."""
+    """Yield `first`, then the items of a blocking iterator from the thread pool. Close it on a disconnect."""
 
     def take() -> str | None:
         return next(items, None)
 
     try:
-        for each in first:
-            yield each
+        for chunk in first:
+            yield chunk
         while (item := await run_in_threadpool(take)) is not None:
             yield item
     finally:
@@ -139,7 +131,7 @@ async def _in_thread(items: Iterator[str], *first: str) -> AsyncIterator[str]:
 
 @PAGE.get("/topics/{topic}/export")
 def export(context: PageContext) -> Response:
-    """The records that a search finds, as a file."""
+    """Stream the records that a search finds as an NDJSON or CSV download."""
     topic, form = context.params["topic"], context.query.get("format", "ndjson")
     if form not in ("ndjson", "raw", "csv"):
         raise PageError("format must be ndjson, raw or csv")
@@ -147,8 +139,8 @@ def export(context: PageContext) -> Response:
     if asked.start == record_search.LIVE:
         raise PageError("A live tail has no end: choose another start for an export.")
     asked = replace(asked, seconds_max=EXPORT_S)
-    found, columns = _found(context, asked), parse_view(context.lists).columns
-    lines = _csv(found, columns) if form == "csv" else _ndjson(found, raw=form == "raw")
+    batches, columns = _found(context, asked), parse_view(context.lists).columns
+    lines = _csv(batches, columns) if form == "csv" else _ndjson(batches, raw=form == "raw")
     first = next(lines, "")  # so that a missing topic or a denial gives an error page, not a file
     suffix = "csv" if form == "csv" else "ndjson"
     kind = "text/csv; charset=utf-8" if form == "csv" else "application/x-ndjson"
@@ -160,41 +152,45 @@ def export(context: PageContext) -> Response:
 
 
 def _found(context: PageContext, asked: SearchRequest) -> Iterator[list[DisplayRecord]]:
+    """Yield batches of the records to export. Raise PageError if the search stops before it is complete."""
     with bulk_reader(context) as reader:
-        for each in search(context, asked, reader).run():
-            if isinstance(each, SearchEnd) and not each.complete and each.reason != record_search.MORE:
-                raise PageError(f"The export is not complete: {each.reason}")  # aborts the download
-            yield each.rows if isinstance(each, SearchRows) else []
+        for update in search(context, asked, reader).run():
+            if isinstance(update, SearchEnd) and not update.complete and update.reason != record_search.MORE:
+                raise PageError(f"The export is not complete: {update.reason}")  # aborts the download
+            yield update.rows if isinstance(update, SearchRows) else []
 
 
-def _ndjson(found: Iterator[list[DisplayRecord]], *, raw: bool) -> Iterator[str]:
-    for rows in found:
-        yield "".join(f"{exact_json.dumps(as_object(each, raw=raw)).decode()}\n" for each in rows)
+def _ndjson(batches: Iterator[list[DisplayRecord]], *, raw: bool) -> Iterator[str]:
+    for rows in batches:
+        yield "".join(f"{exact_json.dumps(as_object(record, raw=raw)).decode()}\n" for record in rows)
 
 
-def _csv(found: Iterator[list[DisplayRecord]], columns: Sequence[RecordPath]) -> Iterator[str]:
-    """Fields are named by their full paths, which differ from the names of the other columns."""
+def _csv(batches: Iterator[list[DisplayRecord]], columns: Sequence[RecordPath]) -> Iterator[str]:
+    """Yield CSV text for batches of records, with an extra column for each chosen field.
+
+    The extra columns are named by their full paths, so they cannot clash with the standard columns.
+    """
     columns = [column for column in columns if column.steps]
     head = [[*CSV_COLUMNS, *(column.expression for column in columns)]]
-    for rows in found:
+    for rows in batches:
         text = io.StringIO()
         writer = csv.writer(text)
         writer.writerows(head)
         head = []
-        for each in rows:
-            cells = as_cell(each.key.text), as_cell(each.value.text)
-            exact = _exact(each.key, cells[0]), _exact(each.value, cells[1])
-            fields = [_field_cell(*cell_of(column, each)) for column in columns]
-            writer.writerow([each.partition, each.offset, each.timestamp, *cells, _headers_cell(each), *exact, *fields])
+        for row in rows:
+            cells = as_cell(row.key.text), as_cell(row.value.text)
+            exact = _exact(row.key, cells[0]), _exact(row.value, cells[1])
+            fields = [_field_cell(*cell_of(column, row)) for column in columns]
+            writer.writerow([row.partition, row.offset, row.timestamp, *cells, _headers_cell(row), *exact, *fields])
         yield text.getvalue()
 
 
 def _field_cell(value: Any, text: str) -> str:
-    return text if isinstance(value, int | float) else as_cell(text)  # a negative number is no formula
+    return text if isinstance(value, int | float) else as_cell(text)  # a negative number is not a formula
 
 
 def _exact(content: DisplayContent, cell: str) -> str:
-    """The bytes as Base64, where the cell differs from them."""
+    """Return the original bytes as Base64 if the CSV cell differs from them, or else an empty string."""
     return "" if content.raw is None or content.raw == cell.encode() else _as_base64(content.raw)
 
 
@@ -204,16 +200,19 @@ def _as_base64(data: bytes) -> str:
 
 
 def _headers_cell(record: DisplayRecord) -> str:
-    """A JSON object by name. A repeated name has a list of values; bytes are {"base64": ...}."""
+    """Format a record's headers as a JSON object for CSV.
+
+    A repeated name gets a list, and binary values become {"base64": ...}.
+    """
     values: dict[str, list[Any]] = {}
     for header in as_object(record)["headers"]:
         value = header["value"] if "value" in header else {"base64": header["value_base64"]}
         values.setdefault(header["key"], []).append(value)
-    text = msgspec.json.encode({name: each if len(each) > 1 else each[0] for name, each in values.items()}).decode()
-    return UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", text) if values else ""
+    text = msgspec.json.encode({name: items if len(items) > 1 else items[0] for name, items in values.items()}).decode()
+    return UNSAFE.sub(lambda match: f"\\u{ord(match[0]):04x}", text) if values else ""
 
 
 def as_cell(text: str) -> str:
     """Escape text so that spreadsheets do not run it as a formula, nor terminals as a control sequence."""
-    text = UNSAFE.sub(lambda found: plain(found[0]), text)
+    text = UNSAFE.sub(lambda match: plain(match[0]), text)
     return f"'{text}" if text.startswith(FORMULA) else text

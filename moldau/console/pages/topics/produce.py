@@ -1,7 +1,6 @@
-"""A topic's Produce tab writes a record in any format. You can also resend a record to any topic, unchanged or edited.
+"""A topic's Produce tab, and the route that resends an existing record.
 
-With a schema registry, you type JSON, and the console encodes it with a subject's latest schema or with a schema id.
-Unless you choose a partition, the key determines it, as with the Java producer (murmur2).
+With a schema registry, the user types JSON, which is encoded with a subject's latest schema or with a schema id.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ EXAMPLE = "This is an example made from the schema. Edit it before you produce i
 
 @PAGE.get("/topics/{topic}/produce")
 def show(context: PageContext) -> Response:
-    """The form, filled with the record that the query selects, or with an example of the topic's schemas."""
+    """Show the Produce form, filled with the record that the query selects or with an example from the schemas."""
     topic, _, _, _ = find(context)
     if "offset" in context.query:
         record = _given(context, topic.name)
@@ -53,13 +52,13 @@ def show(context: PageContext) -> Response:
 
 @PAGE.get("/schemas/example")
 def show_example(context: PageContext) -> Response:
-    """An example of the schema that the query names, or why there is none, for the form's script."""
+    """Return an example value for the schema in the query, as JSON for the Produce form's script."""
     text, note = _example(context, context.query.get("schema", ""))
     return JSONResponse({"text": text, "note": note})
 
 
 def _example(context: PageContext, schema: str) -> tuple[str, str]:
-    """The text, and a note on it."""
+    """Return an example value for a schema, and a note. On failure the example is empty and the note says why."""
     try:
         with registry(context) as client:
             return example(client, schema, time.time_ns() // 1_000_000), EXAMPLE
@@ -77,6 +76,7 @@ def _form(
     status: int = 200,
     problem: str = "",
 ) -> Response:
+    """Render the Produce form with the given key, value and headers, and an optional error message."""
     return topic_page(
         context,
         "topic_produce.html",
@@ -98,31 +98,34 @@ def _form(
 
 
 def _field(content: DisplayContent) -> RecordField:
-    """A form field that reproduces the content. Schema-encoded data becomes JSON with the schema's id."""
+    """Return a form field that reproduces a key or value. Schema-encoded data becomes JSON with its schema id."""
     # The form writes the id before the data, so it cannot reproduce a record that has the id in a header.
     framed = frame(content.raw or b"")
     if framed is not None and content.schema.isdigit() and framed.schema == int(content.schema) and not content.problem:
         text = pretty(content) if content.structured else exact_json.dumps(content.value).decode()
         return RecordField(produce_form.SCHEMA, text, content.schema)
     if content.kind in BINARY_FORMATS or content.kind == "hex":
-        with suppress(PageError):  # such as MessagePack with binary data, which JSON cannot express
+        with suppress(PageError):  # fails for MessagePack with binary data, which JSON cannot express
             if produce_form.from_field("", content.kind, pretty(content)) == content.raw:
                 return RecordField(content.kind, pretty(content))
     return produce_form.as_field(_bytes(content))
 
 
 def _usual(context: PageContext, topic: str, part: str, usual: RecordField) -> RecordField:
-    """Preselect the subject that the query names, or else the topic's own if the registry has it."""
-    given = context.query.get(f"{part}_schema", "")
-    subject = given or f"{topic}-{part}"
-    if given or subject in _subjects(context, topic):
+    """Return the initial form field for a key or value.
+
+    If the query names a subject, or the topic has one, the field holds an example of it. Otherwise `usual` is used.
+    """
+    requested = context.query.get(f"{part}_schema", "")
+    subject = requested or f"{topic}-{part}"
+    if requested or subject in _subjects(context, topic):
         text, note = _example(context, subject)
         return RecordField(produce_form.SCHEMA, text, subject, note)
     return usual._replace(schema=subject)
 
 
 def _subjects(context: PageContext, topic: str) -> list[str]:
-    """Subjects to suggest, the topic's own first."""
+    """Return the subjects to suggest in the form, with the topic's own subjects first."""
     with suppress(MoldauError, PageError):
         names = subjects(context).value.subjects if context.registry else []
         return sorted(names, key=lambda name: not (named := topic_of(name)) or named.topic != topic)[:SUGGESTED_MAX]
@@ -130,6 +133,7 @@ def _subjects(context: PageContext, topic: str) -> list[str]:
 
 
 def _given(context: PageContext, topic: str) -> DisplayRecord:
+    """Read the record that the request names, in order to resend it. Raise PageError if it is masked."""
     record = read_record(context, topic, *requested_place(context)).record
     if record.masked:
         raise PageError(MASKED, 403)
@@ -169,14 +173,15 @@ def produce(context: PageContext) -> Response:
         if known is None or known[0] == 401:
             raise
         return _form(context, topic, key, value, headers, status=known[0], problem=known[1])
-    # A binary format cannot be detected, so the record's page is told.
+    # A binary format cannot be detected from the bytes, so it is passed to the record's page.
     formats = {
-        f"{name}_format": each.form for name, each in (("key", key), ("value", value)) if each.form in BINARY_FORMATS
+        f"{name}_format": field.form for name, field in (("key", key), ("value", value)) if field.form in BINARY_FORMATS
     }
     return _done(context, topic.name, sent, **formats)
 
 
 def _data(context: PageContext, name: str, field: RecordField) -> bytes | None:
+    """Convert the form's key or value to bytes, using the schema registry if the field names a schema."""
     if field.form != produce_form.SCHEMA:
         return produce_form.from_field(name, field.form, field.text)
     with registry(context) as client:
@@ -184,7 +189,7 @@ def _data(context: PageContext, name: str, field: RecordField) -> bytes | None:
 
 
 def _headers(text: str, key: RecordField, value: RecordField) -> produce_form.Headers:
-    """The form's headers. A schema id in one is left out where the form writes the id before the data."""
+    """Parse the form's headers. Drop the old schema headers of a key or value that is encoded with a schema anew."""
     fields = ((True, key), (False, value))
     stale = {header_name(is_key=is_key) for is_key, field in fields if field.form == produce_form.SCHEMA}
     headers = [header for header in produce_form.headers_from(text) if header[0] not in stale]

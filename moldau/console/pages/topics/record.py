@@ -1,14 +1,4 @@
-"""Each record has a page, at `/c/CLUSTER/topics/TOPIC/record?partition=0&offset=42`.
-
-- JSON keeps its digits, escapes and key order. It can be folded, up to about 10,000 fields and 64 levels.
-- A key or value longer than `--max-characters` is truncated, with a notice. **Download** saves all its bytes. **Copy**
-  takes the original text, without added indentation.
-- A record with a schema id links to its subject and version.
-- A dead letter of a connector or stream program shows its error, and links to the original record. A connector needs
-  `errors.deadletterqueue.context.headers.enable=true` for that.
-- A record of an aborted or open transaction is shown with a notice. Lists have only committed records.
-- If the record was deleted or compacted, the page links to the nearest offsets.
-"""
+"""The page of a single record, and the download of its key or value."""
 
 from __future__ import annotations
 
@@ -35,6 +25,7 @@ _PRINTABLE = bytes(code if 0x20 <= code < 0x7F else ord(".") for code in range(2
 
 @PAGE.get("/topics/{topic}/record")
 def show(context: PageContext) -> Response:
+    """Show one record, or a page with the nearest offsets if the record no longer exists."""
     topic, _, _, _ = find(context)
     partition, offset = requested_place(context)
     view = parse_view(context.lists)
@@ -63,7 +54,11 @@ def show(context: PageContext) -> Response:
 
 
 def _part(name: str, content: DisplayContent, most: int) -> dict[str, Any]:
-    """`copied` is JSON, because HTML changes line ends and control characters; empty where the text is too large."""
+    """Return the template values for showing a record's key or value in at most `most` characters.
+
+    The text for the Copy button is JSON-encoded, because HTML would change line endings and control characters. It is
+    empty if the text is too long.
+    """
     fits = len(content.text) <= most
     tree = json_markup.tree(content.text) if content.structured and fits else None
     text = pretty(content) if fits and tree is None else content.text
@@ -82,13 +77,16 @@ def _part(name: str, content: DisplayContent, most: int) -> dict[str, Any]:
 
 
 def _hex_dump(data: bytes) -> str:
-    """Lines of 16 bytes: their position, their digits, and those that are printable ASCII."""
+    """Return a hex dump with 16 bytes per line: the position, the hex digits, and the printable characters."""
     lines = ((at, data[at : at + 16]) for at in range(0, len(data), 16))
     return "\n".join(f"{at:06x}  {line.hex(' '):47}  {line.translate(_PRINTABLE).decode()}" for at, line in lines)
 
 
 def _headers(record: DisplayRecord) -> list[tuple[str, DisplayContent, str, str]]:
-    """Name, content, path and literal. Filters see only the last header of a name."""
+    """Return (name, content, filter path, filter literal) for each header of a record.
+
+    Filters see only the last header with a given name, so earlier ones get no literal.
+    """
     last = dict(record.headers)
     return [
         (name, content, RecordPath("headers", (name,)).expression, literal_of(content) if last[name] is content else "")
@@ -98,7 +96,7 @@ def _headers(record: DisplayRecord) -> list[tuple[str, DisplayContent, str, str]
 
 @PAGE.get("/topics/{topic}/download")
 def download(context: PageContext) -> Response:
-    """The bytes of one key or value, whatever its format; of a masked one, the text that the page shows."""
+    """Send the bytes of a record's key or value as a file. If it is masked, send the masked text instead."""
     topic, part = context.params["topic"], context.query.get("part", "value")
     if part not in ("key", "value"):
         raise PageError("part must be key or value")
@@ -115,7 +113,10 @@ def download(context: PageContext) -> Response:
 
 
 def _origin(context: PageContext, record: DisplayRecord) -> DeadLetterOrigin | None:
-    """A share group's headers have the names that its tenant uses."""
+    """Return where a dead letter came from, or None for an ordinary record.
+
+    A share group's headers lack the tenant prefix, so it is added for an operator.
+    """
     origin = origin_of(record)
     if origin is None or not origin.group:
         return origin

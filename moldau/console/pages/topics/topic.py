@@ -1,4 +1,4 @@
-"""One topic: its heading and tabs, and the tab of its partitions."""
+"""The heading and tabs that all pages of a topic share, and the Partitions tab."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ COLUMNS = ("id", "leader", "start", "end", "records", "local_start", "local_byte
 
 
 def find(context: PageContext) -> tuple[TopicDescription, TopicListing, float, str]:
-    """The topic that the path selects. Raises NotFound."""
+    """Return the topic in the URL, and the topic listing with its age and problem, or raise NotFound."""
     name = context.params["topic"]
-    found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
-    if name not in found.topics:  # it may be newer than the cached list
+    listing, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
+    if name not in listing.topics:  # it may be newer than the cached list
         context.login.forget()
-        found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
-    if name not in found.topics:
+        listing, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
+    if name not in listing.topics:
         raise NotFound(f"Topic {name} does not exist, or you may not see it.")
-    return found.topics[name], found, age_s, problem
+    return listing.topics[name], listing, age_s, problem
 
 
 # key, title, path suffix, and the operation that the user must be allowed
@@ -47,7 +47,7 @@ TABS = (
 
 def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDescription, **values: Any) -> Response:
     """Render a topic's tab, adding the values that all tabs share."""
-    found, sum_age_s, problem = context.login.cached_with_brokers("topics", load_topics)
+    listing, sum_age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     hidden = set() if context.registry else {"schemas"}
     has_events = not problem and _has_events(context, topic)  # do not wait again for a cluster that does not respond
     if not has_events:
@@ -65,13 +65,13 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
         tabs=tabs,
         has_events=has_events,
         topic=topic,
-        record_count=counted_records(context, f"topic:{topic.name}", found, [topic.name], fetch=not problem).get(
+        record_count=counted_records(context, f"topic:{topic.name}", listing, [topic.name], fetch=not problem).get(
             topic.name
         ),
-        size=None if found.bytes is None else found.bytes.get(topic.name, 0),
+        size=None if listing.bytes is None else listing.bytes.get(topic.name, 0),
         sum_age_s=sum_age_s,
-        is_tiered=found.is_tiered(topic),
-        remote_size=found.remote_bytes(topic),
+        is_tiered=listing.is_tiered(topic),
+        remote_size=listing.remote_bytes(topic),
         trouble=unhealthy_partitions(topic, new_replicas(context.login, topic.partitions)),
         **values,
     )
@@ -86,16 +86,18 @@ def _has_events(context: PageContext, topic: TopicDescription) -> bool:
 
 @PAGE.get("/topics/{topic}/partitions")
 def show_partitions(context: PageContext) -> Response:
-    """Leaders, replicas and offsets."""
-    topic, found, age_s, problem = find(context)
-    counts = count_records(context.login, f"topic:{topic.name}", [topic], found.starts, found.ends, fetch=not problem)
+    """Show the leader, replicas, offsets and size of each partition of a topic."""
+    topic, listing, age_s, problem = find(context)
+    counts = count_records(
+        context.login, f"topic:{topic.name}", [topic], listing.starts, listing.ends, fetch=not problem
+    )
     copies = new_replicas(context.login, topic.partitions)
     rows = []
     for part in topic.partitions:
-        start, end = found.starts.get((topic.name, part.id)), found.ends.get((topic.name, part.id))
+        start, end = listing.starts.get((topic.name, part.id)), listing.ends.get((topic.name, part.id))
         records, is_exact = counts.get((topic.name, part.id), (None, True))
         offsets = {"start": start, "end": end, "records": records, "is_exact": is_exact}
-        size, adding = found.tiered.get((topic.name, part.id)), copies.get((topic.name, part.id), ())
+        size, adding = listing.tiered.get((topic.name, part.id)), copies.get((topic.name, part.id), ())
         sizes = {
             "local_start": size and size.local_starts.get(part.leader),
             "local_bytes": size and size.local_bytes,

@@ -1,4 +1,4 @@
-"""A topic's Schemas tab lists the subjects that are named after the topic, and those of its newest 50 records."""
+"""A topic's Schemas tab: the subjects that are named after the topic or used by its newest records."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ from moldau.console.services import registry
 from moldau.serialization.registry_client import RegistryRejected
 
 PAGE = ConsolePage("/topics")
-RECORDS = 50  # that are examined
+RECORDS = 50  # the number of newest records whose schemas are looked up
 SUBJECTS_MAX = 50  # each needs a request
 
 
 @PAGE.get("/topics/{topic}/schemas")
 def show(context: PageContext) -> Response:
+    """Show the subjects that are named after a topic or used by its newest records."""
     topic, _, _, _ = find(context)
     listing, age_s, problem = subjects(context)
     parts = {name: named.part for name in listing.subjects if (named := topic_of(name)) and named.topic == topic.name}
@@ -52,14 +53,17 @@ def show(context: PageContext) -> Response:
 
 
 def _used_versions(context: PageContext, topic: str) -> dict[str, list[int]]:
-    """By subject. Only the records tell which subjects a topic uses under RecordNameStrategy."""
+    """Return the schema versions that a topic's newest records use, by subject.
+
+    With RecordNameStrategy, only the records show which subjects belong to a topic.
+    """
     with bulk_reader(context) as reader:
         events = search(context, SearchRequest(topic, limit=RECORDS, seconds_max=5.0), reader).run()
-        records = [record for each in events if isinstance(each, SearchRows) for record in each.rows]
-    found: dict[str, list[int]] = {}
+        records = [record for event in events if isinstance(event, SearchRows) for record in event.rows]
+    versions: dict[str, list[int]] = {}
     for uses in versions_of(
-        context, topic, (each for record in records for each in (record.key, record.value))
+        context, topic, (part for record in records for part in (record.key, record.value))
     ).values():
         for subject, version in uses:
-            found.setdefault(subject, []).append(version)
-    return found
+            versions.setdefault(subject, []).append(version)
+    return versions

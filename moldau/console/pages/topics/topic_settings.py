@@ -19,12 +19,12 @@ PREFIX = "set."
 
 @PAGE.get("/topics/{topic}/settings")
 def show(context: PageContext) -> Response:
-    """All settings; those that were set on the topic come first."""
+    """Show a topic's configs, with the topic's own overrides first."""
     topic, _, _, _ = find(context)
-    found = _settings(context, topic.name)
-    shown = context.query.get("q", "").lower()
-    rows = [each for each in found if shown in each.name or shown in each.documentation.lower()]
-    rows.sort(key=lambda each: (not each.own, each.name))
+    configs = _settings(context, topic.name)
+    term = context.query.get("q", "").lower()
+    rows = [config for config in configs if term in config.name or term in config.documentation.lower()]
+    rows.sort(key=lambda config: (not config.own, config.name))
     return topic_page(
         context, "topic_settings.html", "settings", topic=topic, rows=rows, q=context.query.get("q", ""), PREFIX=PREFIX
     )
@@ -43,7 +43,7 @@ def review(context: PageContext) -> Response:
     setting, removing = _changes(context, current)
     if not setting and not removing:
         raise PageError("Nothing was changed: give a setting another value, or empty it for the default.")
-    before = {each.name: each for each in current}
+    before = {config.name: config for config in current}
     context.login.admin().alter_topic(topic.name, setting, removing, validate_only=True)
     return topic_page(
         context,
@@ -57,7 +57,7 @@ def review(context: PageContext) -> Response:
 
 @PAGE.post("/topics/{topic}/settings")
 def change(context: PageContext) -> Response:
-    """Apply the reviewed changes."""
+    """Apply the changes to a topic's configs that the user has confirmed."""
     name = context.params["topic"]
     setting = {key[len(PREFIX) :]: value for key, value in context.form.items() if key.startswith(PREFIX)}
     removing = list(context.lists.get("unset", ()))
@@ -68,18 +68,21 @@ def change(context: PageContext) -> Response:
     return context.done(f"Changed: {changed}.", context.url("topics", name, "settings"))
 
 
-def _changes(context: PageContext, found: list[ConfigDescription]) -> tuple[dict[str, str], list[str]]:
-    """The configs to set and to remove. An empty field resets a config to its default."""
+def _changes(context: PageContext, current: list[ConfigDescription]) -> tuple[dict[str, str], list[str]]:
+    """Compare the form with the current configs, and return those to set and to remove.
+
+    An empty field resets a config to its default.
+    """
     setting: dict[str, str] = {}
     removing: list[str] = []
-    for each in found:
-        given = context.form.get(f"{PREFIX}{each.name}")
-        if given is None or given.strip() == (each.value or "" if each.own else ""):
+    for config in current:
+        text = context.form.get(f"{PREFIX}{config.name}")
+        if text is None or text.strip() == (config.value or "" if config.own else ""):
             continue
-        if given.strip():
-            setting[each.name] = given.strip()
+        if text.strip():
+            setting[config.name] = text.strip()
         else:
-            removing.append(each.name)
+            removing.append(config.name)
     return setting, removing
 
 

@@ -26,7 +26,7 @@ MAYBE_EVENTS = "You may not read this topic's settings, so it may be an event to
 
 @PAGE.post("/topics/{topic}/trim")
 def trim(context: PageContext) -> Response:
-    """Delete the records before an offset, or all current records."""
+    """Delete a topic's records before an offset, or all of them. An event topic needs a confirmation first."""
     topic, _, _, _ = find(context)
     chosen = _chosen(context, topic)
     with context.login.brokers() as brokers:
@@ -63,16 +63,17 @@ def trim(context: PageContext) -> Response:
 
 
 def event_warning(context: PageContext, topic: TopicDescription) -> str:
-    """Why the topic's name must be typed first; empty for an ordinary topic."""
+    """Return a warning if the topic is or may be an event topic, or else an empty string."""
     if "DESCRIBE_CONFIGS" not in topic.may:
         return MAYBE_EVENTS
     with context.login.brokers() as brokers:
-        found = describe_topic_configs(brokers, topic.name)
-    is_conditional = any(each.name == APPEND_CONDITION and each.value != "none" for each in found)
+        configs = describe_topic_configs(brokers, topic.name)
+    is_conditional = any(config.name == APPEND_CONDITION and config.value != "none" for config in configs)
     return EVENTS if is_conditional or is_event_topic(context.login, topic) else ""
 
 
 def _chosen(context: PageContext, topic: TopicDescription) -> list[PartitionKey]:
+    """Return the partition that the form selects, or all of the topic's partitions if it selects none."""
     if not context.form.get("partition", ""):
         return topic.keys
     key = topic.name, int_field(context.form, "partition", 0, 1 << 31)
