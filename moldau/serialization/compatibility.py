@@ -1,8 +1,8 @@
-"""Moldau's commands, console and serializers explain why a registry rejects a schema as incompatible.
+"""Explains why a registry rejected a schema as incompatible.
 
-Registries word their reasons differently, and some give none. Moldau therefore fetches the old version and compares the
-schemas itself. If it finds no difference, or may not read the subject's compatibility level, it shows the registry's
-messages. With `--output json`, `explanations` has Moldau's sentences and `reasons` has the registry's messages.
+Registries word their reasons differently, and some give none. This module therefore fetches the old version and
+compares the schemas itself. It falls back to the registry's messages if it finds no difference or may not read the
+compatibility level.
 """
 
 from __future__ import annotations
@@ -41,9 +41,10 @@ def explain_rejection(
     *,
     version: int | str | None = None,
 ) -> list[str]:
-    """Sentences for the `messages` of `client.check`, or of the error of `client.register`. Never raises.
+    """Return sentences that explain why the registry found a schema incompatible. Never raise.
 
-    `version`: the only one that the schema was compared with.
+    `messages` come from `client.check` or from the error of `client.register`. Pass `version` if the schema was
+    compared with only that version.
     """
     lines = plain_lines(messages)
     if not lines:
@@ -57,20 +58,21 @@ def explain_rejection(
 
 
 def _compared(client: RegistryClient, subject: str, new: ParsedSchema, version: int | str | None) -> list[str]:
+    """Explain the conflicts between `new` and the newest checked version that is incompatible with it."""
     level, policy = client.compatibility(subject)
     versions = [version or "latest"] if version or not level.endswith("_TRANSITIVE") else client.versions(subject)
-    for each in reversed(versions):
-        old = client.version(subject, each)
+    for candidate in reversed(versions):
+        old = client.version(subject, candidate)
         if sentences := explain(new, parse_registered(client, old), level, old.version, lenient=policy == "LENIENT"):
             return sentences
     return []
 
 
 def plain_lines(messages: Sequence[str]) -> list[str]:
-    """One plain line per difference in Confluent's messages. Messages in another format are returned unchanged."""
+    """Return one line per difference in Confluent's messages. Return other messages unchanged."""
     text = "\n".join(messages)
-    found = [f"{each['kind']}: {each['why']}" for each in _DIFFERENCE.finditer(text)]
-    if not found:
+    lines = [f"{match['kind']}: {match['why']}" for match in _DIFFERENCE.finditer(text)]
+    if not lines:
         return list(messages)
     version = _VERSION.search(text)
-    return [*found, f"compared with version {version[1]}"] if version else found
+    return [*lines, f"compared with version {version[1]}"] if version else lines

@@ -1,16 +1,7 @@
-"""Serialization can fail in three ways.
+"""Defines the three ways in which serialization can fail.
 
-**The registry is unavailable.** It is down or slow, it responds with 5xx, 429, 401 or 403, or a proxy sends its own
-page. The connector or program retries without limit, and skips no record.
-
-**A record is bad.** It has no schema id, an unknown id, another schema type, damaged data or trailing bytes. A value
-that does not fit the writer's schema is bad too. The error handling of the connector or program applies.
-
-**The configuration is wrong.** The writer's schema is incompatible, invalid or not registered, a registered schema
-cannot be parsed, or the extra `schema` is missing. The connector or program stops.
-
-Implementation:
-Callers treat each error differently, so none is a subclass of another.
+Callers retry after RegistryUnavailable, apply their policy for bad records to InvalidData, and stop at SchemaRejected.
+Because each is handled differently, none is a subclass of another.
 """
 
 from __future__ import annotations

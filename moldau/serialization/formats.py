@@ -1,20 +1,6 @@
-"""Keys and values can have these formats. A null key or value is null in every format.
+"""Lists the formats of keys and values, and implements the formats that need no schema.
 
-| Name | Bytes in the record | As text |
-|---|---|---|
-| `json` | JSON without a schema | JSON, with all its digits |
-| `text` (or `string`) | UTF-8 | the text |
-| `bytes` | anything | unchanged; Base64 inside JSON |
-| `hex`, `base64` | anything | `00ff`, `AP8=` |
-| `short`, `int`, `long` | 2, 4 or 8 bytes, big-endian, as Kafka's serializers write them | `-7` |
-| `float`, `double` | 4 or 8 bytes, IEEE 754, big-endian | `0.1`, `NaN`, `-Infinity` |
-| `boolean` | one byte, 0 or 1 | `true` |
-| `uuid` | its text, as Kafka's `UUIDSerializer` writes it | `123e4567-e89b-12d3-a456-426614174000` |
-| `msgpack` | MessagePack | JSON; binary data is shown as Base64 and timestamps as text |
-| `avro`, `protobuf`, `json-schema` | a zero byte, the schema id in 4 bytes, the data | JSON |
-
-Implementation:
-Formats without a schema are implemented here. Numbers, booleans and UUIDs have the bytes of Kafka's serializers.
+Numbers, booleans and UUIDs have the same bytes as with Kafka's serializers.
 """
 
 from __future__ import annotations
@@ -51,7 +37,9 @@ def _needs_schema(_value: Any) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class DataFormat:
-    """One format. Its methods raise InvalidData. A null key or value is null in every format and never gets here.
+    """A format of keys and values, with its conversions between bytes, Python values and text.
+
+    The methods raise InvalidData. Callers handle null themselves, because it is the same in every format.
 
     A format with a `schema_type` (AVRO, PROTOBUF or JSON) is read and written by `serdes` and `schema_decoder`.
     """
@@ -66,18 +54,18 @@ class DataFormat:
     is_structured: bool = False  # people read and type it as JSON, so a string has quotes
 
     def decode(self, data: bytes) -> Any:
-        """The Python value."""
+        """Decode a key or value into a Python value."""
         return self._checked(self._decode, data)
 
     def encode(self, value: Any) -> bytes:
         return self._checked(self._encode, value)
 
     def to_json(self, data: bytes) -> Any:
-        """The value for display, as `exact_json.dumps` can write it."""
+        """Decode a key or value for display, into a value that `exact_json.dumps` accepts."""
         return self._checked(self._to_json, data)
 
     def from_text(self, text: bytes) -> bytes:
-        """The bytes of a value that a person typed, in UTF-8."""
+        """Convert UTF-8 text that a user typed to the bytes of a key or value."""
         return self._checked(self._from_text, text)
 
     def _checked(self, convert: Callable[[Any], _T], given: Any) -> _T:
@@ -94,7 +82,7 @@ def _expect(value: Any, *kinds: type) -> Any:
 
 
 def _json_value(value: Any) -> Any:
-    """Bytes become Base64, keys become strings, and NaN and the infinities are named."""
+    """Convert a value to JSON types: bytes to Base64, and map keys, NaN and infinities to strings."""
     match value:
         case float() if not math.isfinite(value):
             return json.dumps(value)
@@ -136,10 +124,12 @@ def _msgpack_number(value: Any) -> Any:
 
 
 def _binary(name: str, description: str, show: Callable[[bytes], str], parse: Callable[[bytes], bytes]) -> DataFormat:
+    """Create a format for raw bytes, which `show` displays and `parse` reads from typed text."""
     return DataFormat(name, description, _same, lambda value: bytes(_expect(value, bytes, bytearray)), show, parse)
 
 
 def _number(name: str, code: str, kind: type) -> DataFormat:
+    """Create the format for big-endian numbers with the `struct` format character `code`."""
     layout = struct.Struct(f">{code}")
 
     def decode(data: bytes) -> Any:
@@ -176,7 +166,7 @@ def _number(name: str, code: str, kind: type) -> DataFormat:
 
 
 def _shortest_float(value: float, data: bytes) -> float:
-    """The number with the fewest digits that has these 32 bits: 0.1, not 0.10000000149011612."""
+    """Return the shortest number that packs to the 32-bit float `data`: 0.1, not 0.10000000149011612."""
     for digits in range(1, 10):
         short = float(f"{value:.{digits}g}")
         if abs(short) <= 3.4028235e38 and struct.pack(">f", short) == data:
@@ -257,13 +247,13 @@ _TABLE: Final = (
     DataFormat("json-schema", "JSON, with a JSON Schema in the registry", schema_type="JSON", is_structured=True),
 )
 
-FORMATS: Final = {each.name: each for each in _TABLE}
+FORMATS: Final = {data_format.name: data_format for data_format in _TABLE}
 ALIASES: Final = {"string": "text", "integer": "int", "jsonschema": "json-schema"}
 
 
 def format_named(name: str) -> DataFormat:
-    """Raises ConfigError for an unknown name."""
-    found = FORMATS.get(ALIASES.get(name.lower(), name.lower()))
-    if found is None:
+    """Return the format with this name or alias. Raise ConfigError if it is unknown."""
+    data_format = FORMATS.get(ALIASES.get(name.lower(), name.lower()))
+    if data_format is None:
         raise ConfigError(f"unknown format {excerpt(name)!r}; the formats are {', '.join(FORMATS)}")
-    return found
+    return data_format

@@ -1,7 +1,7 @@
-"""The header that names the fields of a record whose type is JSON and whose value is a string.
+"""Writes and reads the header `moldau.json.strings`, which names the JSON fields that hold a string.
 
-Without it, `{"doc": "123"}` could have the string "123" or the JSON text of a number, as captured tables write it.
-Its value is a JSON array of the names. A record without such a field does not have the header.
+Captured tables write JSON columns as text, so `{"doc": "123"}` could mean the string "123" or the number 123. The
+header resolves this with a JSON array of field names. Records without such a field have no header.
 
 A string in a list, struct or map is named by a path, such as `/order/doc`. That is a JSON Pointer without the indexes
 of lists, in which `*` matches every key.
@@ -24,12 +24,15 @@ _Headers = Sequence[tuple[str, Any]]
 
 
 def path_of(field: str) -> str:
-    """Return the path of a top-level field, which is also the suffix for a nested one."""
+    """Return a field name as one escaped JSON Pointer segment, with its leading slash."""
     return "/" + field.replace("~", "~0").replace("/", "~1")
 
 
 def json_strings_header(value: bytes, json_fields: Sequence[str]) -> tuple[str, bytes] | None:
-    """Return the header for a JSON object, or None if it needs none. `json_fields` are names or paths."""
+    """Return the header that lists which `json_fields` hold a string, or None if none does.
+
+    `value` is a JSON object. `json_fields` are names or paths.
+    """
     fields = _FIELDS.decode(value)
     names = [
         name
@@ -40,7 +43,10 @@ def json_strings_header(value: bytes, json_fields: Sequence[str]) -> tuple[str, 
 
 
 def marked_fields(value: Any, headers: _Headers) -> dict[str, Any]:
-    """Return the top-level strings and lists of a record's value that its header names. Raises ValueError."""
+    """Return the top-level strings and lists that the header `moldau.json.strings` names, by field.
+
+    Raise ValueError if the header is invalid.
+    """
     if not (names := _names(value, headers)):
         return {}
     strings = {name: value[name] for name in names if type(value.get(name)) is str}
@@ -52,13 +58,19 @@ def marked_fields(value: Any, headers: _Headers) -> dict[str, Any]:
 
 
 def marked_values(value: Any, headers: _Headers) -> list[Any]:
-    """Return the strings and lists at any depth of a record's value that its header names. Raises ValueError."""
+    """Return the strings and lists, at any depth, that the header `moldau.json.strings` names.
+
+    Raise ValueError if the header is invalid.
+    """
     paths = [name for name in _names(value, headers) if name.startswith("/") and name not in value]
     return [*marked_fields(value, headers).values(), *(item for path in paths for item in _at(value, _keys(path)))]
 
 
 def with_renamed_marks(headers: _Headers, before: dict[str, Any], marked: Sequence[Any], after: Any) -> _Headers:
-    """Return the headers of a transformed value. A `marked` value that moved to a field is known by its identity."""
+    """Return the headers with `moldau.json.strings` updated for the fields that a transform has moved.
+
+    `marked` holds the values that the header named in `before`. They are found in `after` by object identity.
+    """
     if not (names := _names(after, headers)):
         return headers
     identities = set(map(id, marked))
@@ -87,7 +99,10 @@ def _matching(fields: Mapping[str, Any], key: str) -> list[Any]:
 
 
 def _has_string(text: bytes | msgspec.Raw, keys: Sequence[str]) -> bool:
-    """Numbers stay undecoded, because JSON may have some that Python rejects."""
+    """Return whether the JSON text may have a string at the path `keys`.
+
+    Numbers stay undecoded, because Python rejects some valid JSON numbers.
+    """
     first = chr(memoryview(text)[0])
     if not keys:
         return first != "{" and b'"' in bytes(text)  # a list of objects is marked needlessly, which changes no value
@@ -97,6 +112,7 @@ def _has_string(text: bytes | msgspec.Raw, keys: Sequence[str]) -> bool:
 
 
 def _at(root: Any, path: Sequence[str]) -> Iterator[Any]:
+    """Yield the strings and lists at a path of keys, descending into every list on the way."""
     pending = [(root, path)]
     while pending:
         value, keys = pending.pop()

@@ -1,4 +1,4 @@
-"""Requests to a registry with a cache, failover and back-off. It knows nothing of schemas.
+"""Runs requests to a schema registry with caching, failover and back-off.
 
 A request runs on a thread of its own, so a registry that hangs delays the caller by `BLOCK_S` at most. The caller
 then gets RegistryUnavailable, keeps its consumer group or transaction alive, and finds the result on a later call.
@@ -23,7 +23,7 @@ from moldau.serialization.settings import SerializerSettings
 logger = logging.getLogger("moldau.registry")
 
 BLOCK_S: Final = 2.0
-_POLL_S: Final = 0.1  # the delay that callers are told while a request is running
+_POLL_S: Final = 0.1  # the retry delay for callers while a request is running
 _VERDICT_S: Final = 10.0  # how long a schema that is known to be missing needs no second check
 _MISSING: Final = (40401, 40402, 40403)  # subject, version, schema
 _FINAL: Final = (409, 413, 422)  # HTTP statuses that say that the request itself is wrong
@@ -33,7 +33,7 @@ _T = TypeVar("_T")
 
 
 class SchemaNotFound(MoldauError):
-    """No registry has the subject, version or id, and still none had it after a delay."""
+    """No registry has the subject, version or id, even when asked again after a delay."""
 
     def __init__(self, response: RegistryRejected) -> None:
         super().__init__(str(response))
@@ -42,6 +42,8 @@ class SchemaNotFound(MoldauError):
 
 @dataclass(slots=True)
 class _Lookup:
+    """The cached result and the retry state of one registry request."""
+
     value: Any = _NOTHING
     error: Exception | None = None
     valid_until_s: float = -math.inf  # of the error if there is one, else of the value
@@ -52,7 +54,10 @@ class _Lookup:
 
 
 class RegistryLookups:
-    """Thread-safe. `problem` says why the last request failed, and is empty after one that succeeded."""
+    """A thread-safe cache of schema registry requests, which run in background threads.
+
+    `problem` says why the last request failed, and is empty after a success.
+    """
 
     def __init__(
         self, settings: SerializerSettings, clients: Sequence[RegistryClient], now_s: Callable[[], float]
@@ -66,9 +71,10 @@ class RegistryLookups:
         self.problem = ""
 
     def get(self, key: Hashable, request: Callable[[RegistryClient], _T], ttl_s: float = math.inf) -> _T:
-        """The cached result of `request`. An expired result is still used while the registry is unavailable.
+        """Return the cached result of `request`, and run the request if the result is missing or expired.
 
-        Raises RegistryUnavailable, SchemaNotFound, and RegistryRejected for a request that is wrong.
+        An expired result is still used while the registry is unavailable. Raise RegistryUnavailable, SchemaNotFound, or
+        RegistryRejected if the request itself is invalid.
         """
         with self._lock:
             lookup = self._lookups.get(key) or self._add(key)
@@ -89,7 +95,7 @@ class RegistryLookups:
         return result
 
     def forget(self, is_outdated: Callable[[Hashable], bool]) -> None:
-        """Drop the results of these keys, so that not even an outage brings them back."""
+        """Drop the results whose keys match `is_outdated`, so that they are not used even in an outage."""
         with self._lock:
             for key in list(filter(is_outdated, self._lookups)):
                 del self._lookups[key]
@@ -106,6 +112,7 @@ class RegistryLookups:
         return self._lookups.setdefault(key, _Lookup())
 
     def _result(self, lookup: _Lookup) -> Any:
+        """Return a lookup's value or raise its error. A stale value is preferred to RegistryUnavailable."""
         error = lookup.error
         if lookup.value is not _NOTHING and (error is None or isinstance(error, RegistryUnavailable)):
             return lookup.value
@@ -129,6 +136,7 @@ class RegistryLookups:
             lookup.done.set()
 
     def _record(self, lookup: _Lookup, value: Any, error: Exception | None, ttl_s: float) -> None:
+        """Store the outcome of a request in `lookup`, and set the time when the request is due again."""
         settings, now_s = self._settings, self._now_s()
         if isinstance(error, RegistryUnavailable):
             if not lookup.failures:
@@ -146,7 +154,8 @@ class RegistryLookups:
             else:
                 ttl_s = settings.recheck_ms / 1000
         if isinstance(error, SchemaNotFound):
-            # A follower may not have read the newest registration yet. An old verdict says nothing about that.
+            # A follower may lag behind the newest registration, so a miss is checked twice. A miss from long ago does
+            # not count as the first check.
             is_outdated = isinstance(lookup.error, SchemaNotFound) and now_s > lookup.valid_until_s + _VERDICT_S
             if lookup.missing_since_s is None or is_outdated:
                 lookup.missing_since_s = now_s
@@ -155,7 +164,10 @@ class RegistryLookups:
         lookup.error, lookup.valid_until_s = error, now_s + ttl_s
 
     def _with_failover(self, request: Callable[[RegistryClient], Any]) -> Any:
-        """A schema is missing only if every registry says so: one that is down may be the one that has it."""
+        """Send the request to each registry in turn, and return the first successful result.
+
+        Raise SchemaNotFound only if all registries report a miss, because one that is down may have the schema.
+        """
         problems: list[str] = []
         missing = None
         for client in self._clients:

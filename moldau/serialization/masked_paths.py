@@ -1,4 +1,4 @@
-"""The paths by which a masking rule may mean a field: by its names in other versions, or without what wraps it.
+"""Makes masking rules match a field even if it was renamed or is wrapped in an envelope.
 
 SQL and the console's pages both mask through this module, so that neither shows what the other hides.
 """
@@ -18,17 +18,19 @@ from moldau.serialization.schemas import ParsedSchema
 from moldau.serialization.schemas.avro.codec import is_unambiguous
 from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
 
-# An event store repeats keys and fields where no rule expects them: in its own records, and in these parts of events.
+# An event store copies keys and fields to places that masking rules do not name: its internal records, and these parts
+# of events.
 STORE_PREFIXES = (RECEIPT_PREFIX, "moldau.forgotten.")
 STREAM_HEADERS = ("moldau.metadata", "moldau.expect")
 PERSONAL_ENVELOPE = "moldau.personal"
 
 
 class FieldPaths:
-    """`synonyms` has all names for each name of a renamed field or record, wherever that is nested.
+    """Collects from schemas the alternative names under which masking rules must find a field.
 
-    `branches` has the type names with which the JSON form of an Avro union wraps a value that may have fields.
-    `check` is called between requests, and may raise to end them.
+    `synonyms` maps each name of a renamed field or record, at any depth, to all its names. `branches` has the type
+    names that wrap records, arrays and maps in the JSON form of an Avro union. `check` is called between registry
+    requests, and may raise to cancel them.
     """
 
     def __init__(self, subject: str = "", check: Callable[[], None] = lambda: None) -> None:
@@ -40,7 +42,10 @@ class FieldPaths:
         self._by_number: dict[tuple[str, int], str] = {}
 
     def add_versions(self, registry: RegistryClient, schema: ParsedSchema, schema_id: int, topics: str) -> None:
-        """Add a schema and its other versions. If this raises, the schema's records must not be shown."""
+        """Collect the field names from a schema and its other versions.
+
+        If this raises, masking would be incomplete, so the schema's records must not be shown.
+        """
         if schema.kind == "JSON":
             return
         self._add(schema)
@@ -51,7 +56,7 @@ class FieldPaths:
         self.add_subjects(registry, subjects)
 
     def add_subjects(self, registry: RegistryClient, subjects: Iterable[str]) -> None:
-        """Add all versions of those subjects that exist and that the user may read."""
+        """Collect the field names from all versions of the subjects. Skip missing or forbidden subjects."""
         for subject in sorted(subjects):
             with _unless_invisible():
                 for version in registry.versions(subject, deleted=True):
@@ -61,7 +66,7 @@ class FieldPaths:
                         self._added_versions.add((subject, version))
 
     def _add(self, schema: Any) -> None:
-        """`schema` is a ParsedSchema."""
+        """Collect the alternative field names of an Avro or Protobuf ParsedSchema."""
         if schema.kind == "AVRO":
             self._add_avro(schema.type, set())
         elif schema.kind == "PROTOBUF" and schema.name:
@@ -69,6 +74,7 @@ class FieldPaths:
             self._add_messages(file.message_types_by_name.values(), set())
 
     def _add_avro(self, kind: AvroType, seen: set[AvroType]) -> None:
+        """Collect the aliases and union branch names of an Avro type, recursively."""
         match kind:
             case AvroArray(items=inner) | AvroMap(values=inner):
                 self._add_avro(inner, seen)
@@ -85,6 +91,7 @@ class FieldPaths:
                     self._add_avro(field.type, seen)
 
     def _add_messages(self, messages: Iterable[Any], seen: set[str]) -> None:
+        """Record Protobuf field names as synonyms if they have the same number in the same message."""
         for message in messages:
             if message is not None and message.full_name not in seen:
                 seen.add(message.full_name)
@@ -93,6 +100,7 @@ class FieldPaths:
                 self._add_messages([*message.nested_types, *(field.message_type for field in message.fields)], seen)
 
     def _join(self, names: set[str]) -> None:
+        """Merge these names and their known synonyms into one group of synonyms."""
         if len(names) > 1:
             joined = frozenset(names.union(*(self.synonyms.get(name, ()) for name in names)))
             self.synonyms.update(dict.fromkeys(joined, joined))
@@ -100,6 +108,7 @@ class FieldPaths:
 
 @contextmanager
 def _unless_invisible() -> Iterator[None]:
+    """Suppress the registry's responses 403 and 404."""
     try:
         yield
     except RegistryRejected as error:
@@ -108,7 +117,11 @@ def _unless_invisible() -> Iterator[None]:
 
 
 def masked_by_all_paths(value: Any, mask: Callable[[Any], Any], type_names: Collection[str] = ()) -> Any:
-    """Apply `mask` with and without envelopes and `type_names`: Protobuf messages or the branches of Avro unions."""
+    """Apply `mask` to a value both with and without its wrappers, so that rules match either path.
+
+    Wrappers are envelopes and objects of the form {TYPE_NAME: VALUE}. `type_names` has the names of Protobuf messages
+    or of Avro union branches.
+    """
     if value is None:
         return None
     if type_names:
@@ -129,7 +142,7 @@ def _unwrapped(value: Any, type_names: Container[str]) -> Any:
 
 
 def _rewrapped(masked: Any, original: Any, type_names: Container[str]) -> Any:
-    """Undo `_unwrapped(original)`, except in the parts that a mask has replaced."""
+    """Restore the type-name wrappers of `original` in `masked`, except where the mask replaced a value."""
     if type(masked) in (dict, list) and (name := _wrapper(original, type_names)):
         return {name: _rewrapped(masked, original[name], type_names)}
     if type(masked) is type(original) is dict:
@@ -140,6 +153,7 @@ def _rewrapped(masked: Any, original: Any, type_names: Container[str]) -> Any:
 
 
 def _wrapper(value: Any, type_names: Container[str]) -> str:
+    """Return the type name if the value has the form {TYPE_NAME: dict or list}, or else ""."""
     if type(value) is not dict or len(value) != 1:
         return ""
     [(name, inner)] = value.items()

@@ -1,6 +1,6 @@
 """A client for any schema registry with Confluent's REST API: ours, Confluent's, Karapace, Apicurio.
 
-Thread-safe, and without a cache.
+The client is thread-safe and has no cache.
 """
 
 from __future__ import annotations
@@ -85,13 +85,13 @@ class RegisteredSchema:
 
 
 class RegistryClient:
-    """One registry. Close it, or use it as a context manager.
+    """An HTTP client for one schema registry. Close it, or use it as a context manager.
 
-    `url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if it is invalid.
+    `url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. An invalid URL raises ConfigError. Every
+    request may raise RegistryUnreachable or RegistryRejected.
 
-    All calls raise RegistryUnreachable and RegistryRejected. The CAs in `ca_file` and in the text `ca_pem` are trusted
-    in addition to the system's, because the cluster's CA is not always the registry's. `tls` replaces the default
-    context. A `token` that is a function is called for each request.
+    The CAs in `ca_file` and in the text `ca_pem` are trusted in addition to the system's, because the registry may not
+    use the cluster's CA. `tls` replaces the default context. If `token` is a function, it is called for each request.
     """
 
     def __init__(
@@ -129,32 +129,34 @@ class RegistryClient:
         self._headers |= authorization_header(base, user, password, token)
 
     def subjects(self, *, prefix: str = "", deleted: bool = False) -> list[str]:
-        """The names of all subjects; `deleted` includes soft-deleted ones."""
-        found: list[str] = self.request("GET", "/subjects", query=_query(subjectPrefix=prefix, deleted=deleted))
-        return found
+        """Return the names of all subjects. `deleted` includes the soft-deleted ones."""
+        names: list[str] = self.request("GET", "/subjects", query=_query(subjectPrefix=prefix, deleted=deleted))
+        return names
 
     def contexts(self) -> list[str]:
-        """The default context is `.`; it is the only one if the registry does not support contexts."""
+        """Return the names of the schema contexts, or only the default `.` if contexts are unsupported."""
         try:
-            found: list[str] = self.request("GET", "/contexts")
+            names: list[str] = self.request("GET", "/contexts")
         except (RegistryRejected, RegistryUnreachable) as error:
             if isinstance(error, RegistryNotListening) or getattr(error, "status", NOT_FOUND) != NOT_FOUND:
                 raise
             return ["."]
-        return found
+        return names
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[int]:
-        found: list[int] = self.request("GET", f"/subjects/{_quoted(subject)}/versions", query=_query(deleted=deleted))
-        return found
+        numbers: list[int] = self.request(
+            "GET", f"/subjects/{_quoted(subject)}/versions", query=_query(deleted=deleted)
+        )
+        return numbers
 
     def version(self, subject: str, version: int | str = "latest", *, deleted: bool = False) -> RegisteredSchema:
         path = f"/subjects/{_quoted(subject)}/versions/{_quoted(str(version))}"
         return _registered(self.request("GET", path, query=_query(deleted=deleted)))
 
     def schema(self, schema_id: int, *, subject: str = "", form: str = "", topic: str = "") -> RegisteredSchema:
-        """The schema of an id, as records carry it. `form`: see the API's `format`.
+        """Fetch a schema by its id. `form` is sent as the API's `format` parameter.
 
-        `topic`, the record's, tells our registry which tenant's id it is. Other registries ignore it.
+        `topic` is the record's topic, from which Moldau's registry finds the id's tenant. Other registries ignore it.
         """
         query = _query(subject=subject, format=form, topic=topic)
         response = self.request("GET", f"/schemas/ids/{schema_id}", query=query)
@@ -167,14 +169,14 @@ class RegistryClient:
         return _registered({"id": -1, **self.request("GET", path, query=_query(topic=topic))})
 
     def uses(self, schema_id: int, *, deleted: bool = False, topic: str = "") -> list[tuple[str, int]]:
-        """Subject and version of each place where the schema of an id is registered."""
-        found = self.request("GET", f"/schemas/ids/{schema_id}/versions", query=_query(deleted=deleted, topic=topic))
-        return [(each["subject"], each["version"]) for each in found]
+        """Return each (subject, version) under which the schema with this id is registered."""
+        uses = self.request("GET", f"/schemas/ids/{schema_id}/versions", query=_query(deleted=deleted, topic=topic))
+        return [(use["subject"], use["version"]) for use in uses]
 
     def find(
         self, subject: str, text: str, kind: str = "AVRO", references: Sequence[SchemaReference] = (), **options: bool
     ) -> RegisteredSchema:
-        """The version of `subject` that has this schema. `options`: normalize, deleted."""
+        """Return the version of `subject` that has this schema. The options are `normalize` and `deleted`."""
         body = _body(text, kind, references)
         return _registered(self.request("POST", f"/subjects/{_quoted(subject)}", body, _query(**options)))
 
@@ -190,11 +192,11 @@ class RegistryClient:
     ) -> int:
         """Register the schema under `subject` unless it already is, and return its id.
 
-        `migration`: our registry then checks compatibility only if a level was set. Other registries ignore it.
+        With `migration`, Moldau's registry checks compatibility only if a level was set. Other registries ignore it.
         """
         body, query = _body(text, kind, references), _query(normalize=normalize, migration=migration)
-        answer = self.request("POST", f"/subjects/{_quoted(subject)}/versions", body, query)
-        return int(answer["id"])
+        response = self.request("POST", f"/subjects/{_quoted(subject)}/versions", body, query)
+        return int(response["id"])
 
     def check(
         self,
@@ -205,66 +207,73 @@ class RegistryClient:
         *,
         version: int | str | None = None,
     ) -> list[str]:
-        """Why `register` would reject the schema as incompatible; empty if it would accept it.
+        """Return the reasons why the registry would reject the schema as incompatible, if any.
 
-        `version`: compare with that one only.
+        `version` limits the comparison to one version of the subject.
         """
         path = f"/compatibility/subjects/{_quoted(subject)}/versions"
         if version is not None:
             path = f"{path}/{_quoted(str(version))}"
-        answer = self.request("POST", path, _body(text, kind, references), {"verbose": "true"})
-        if answer["is_compatible"]:
+        response = self.request("POST", path, _body(text, kind, references), {"verbose": "true"})
+        if response["is_compatible"]:
             return []
-        return [str(each) for each in answer.get("messages") or ["the registry gave no reason"]]
+        return [str(message) for message in response.get("messages") or ["the registry gave no reason"]]
 
     def referenced_by(self, subject: str, version: int | str) -> list[int]:
-        """The ids of the schemas that refer to a version."""
-        found: list[int] = self.request(
+        """Return the ids of the schemas that refer to a version of a subject."""
+        ids: list[int] = self.request(
             "GET", f"/subjects/{_quoted(subject)}/versions/{_quoted(str(version))}/referencedby"
         )
-        return found
+        return ids
 
     def delete(self, subject: str, version: int | str | None = None, *, permanent: bool = False) -> list[int]:
         """Delete one version or all, and return their numbers. `permanent` requires an earlier soft delete."""
         path = f"/subjects/{_quoted(subject)}"
         if version is not None:
             path = f"{path}/versions/{_quoted(str(version))}"
-        answer = self.request("DELETE", path, query=_query(permanent=permanent))
-        return answer if isinstance(answer, list) else [answer]
+        response = self.request("DELETE", path, query=_query(permanent=permanent))
+        return response if isinstance(response, list) else [response]
 
     def level(self, subject: str | None = None, *, inherited: bool = True) -> str | None:
-        """The compatibility level of a subject, or the global one; None if it has none and `inherited` is off."""
+        """Return the compatibility level of a subject, or the global level without `subject`.
+
+        With `inherited=False`, return None if the subject has no level of its own.
+        """
         return self._setting("config", subject, "compatibilityLevel", LEVEL_NOT_SET, inherited=inherited)
 
     def compatibility(self, subject: str) -> tuple[str, str]:
-        """The compatibility level and policy that apply to a subject. The policy is empty unless one is set."""
+        """Return the compatibility level and policy of a subject. The policy is "" if none is set."""
         try:
-            answer = self.request("GET", _scoped("config", subject), query=_query(defaultToGlobal=True))
+            response = self.request("GET", _scoped("config", subject), query=_query(defaultToGlobal=True))
         except RegistryRejected as refused:
             if refused.status != NOT_FOUND:
                 raise
-            answer = self.request("GET", "/config")  # older registries ignore defaultToGlobal
-        return str(answer.get("compatibilityLevel", "")), str(answer.get("compatibilityPolicy") or "")
+            response = self.request("GET", "/config")  # older registries ignore defaultToGlobal
+        return str(response.get("compatibilityLevel", "")), str(response.get("compatibilityPolicy") or "")
 
     def set_level(self, level: str | None, subject: str | None = None) -> None:
-        """None removes the subject's level, so that the global one applies."""
+        """Set the compatibility level of a subject, or the global level. None removes the setting."""
         if level is None:
             self.request("DELETE", _scoped("config", subject))
         else:
             self.request("PUT", _scoped("config", subject), {"compatibility": level})
 
     def mode(self, subject: str | None = None, *, inherited: bool = True) -> str | None:
-        """READWRITE, READONLY, READONLY_OVERRIDE or IMPORT; as `level`."""
+        """Return the mode of a subject or the registry: READWRITE, READONLY, READONLY_OVERRIDE or IMPORT.
+
+        With `inherited=False`, return None if the subject has no mode of its own.
+        """
         return self._setting("mode", subject, "mode", MODE_NOT_SET, inherited=inherited)
 
     def set_mode(self, mode: str | None, subject: str | None = None, *, force: bool = False) -> None:
-        """None removes the subject's mode, so that the global one applies."""
+        """Set the mode of a subject, or the global mode. None removes the setting."""
         if mode is None:
             self.request("DELETE", _scoped("mode", subject))
         else:
             self.request("PUT", _scoped("mode", subject), {"mode": mode}, _query(force=force))
 
     def _setting(self, what: str, subject: str | None, field: str, missing: int, *, inherited: bool) -> str | None:
+        """Fetch a field of `/config` or `/mode`. Return None if it is unset and `inherited` is false."""
         try:
             answer = self.request(
                 "GET", _scoped(what, subject), query=_query(defaultToGlobal=inherited and bool(subject))
@@ -311,7 +320,7 @@ class RegistryClient:
         self._http.close()
 
     def exchange(self, method: str, target: str, body: bytes | None, headers: dict[str, str]) -> HttpResponse:
-        """Send a request unchanged. Raises RegistryUnreachable."""
+        """Send a request unchanged, and return the raw response. Raise RegistryUnreachable on failure."""
         try:
             return self._http.request(method, target, body, headers)
         except HttpFailure as error:
@@ -326,7 +335,8 @@ def _registered(answer: Mapping[str, Any]) -> RegisteredSchema:
         kind=answer.get("schemaType") or "AVRO",
         text=answer.get("schema") or "",
         references=tuple(
-            SchemaReference(each["name"], each["subject"], each["version"]) for each in answer.get("references") or ()
+            SchemaReference(entry["name"], entry["subject"], entry["version"])
+            for entry in answer.get("references") or ()
         ),
         subject=answer.get("subject") or "",
         version=answer.get("version") or 0,
@@ -339,7 +349,7 @@ def _body(text: str, kind: str, references: Sequence[SchemaReference]) -> dict[s
     if kind != "AVRO":
         body["schemaType"] = kind
     if references:
-        body["references"] = [each.fields() for each in references]
+        body["references"] = [reference.fields() for reference in references]
     return body
 
 

@@ -1,6 +1,7 @@
-"""The header on the records that a capture connector writes by its own decision, and not for a change or a request.
+"""Defines the header `moldau.repeated`, for captured records that no change or user request caused.
 
-They are for consumers that keep one row for each key. One that appends, counts or acts on each record must skip them.
+These records are for consumers that keep one row per key. A consumer that appends, counts or acts on each record must
+skip them.
 """
 
 REPEATED_HEADER = "moldau.repeated"

@@ -1,4 +1,4 @@
-"""The header with which a stream program takes back its result with the same key and value."""
+"""Defines the header with which a stream program retracts an earlier result of equal key and value."""
 
 from __future__ import annotations
 
@@ -15,5 +15,5 @@ def is_retraction(headers: Iterable[tuple[str, Any]]) -> bool:
 
 
 def has_retraction(headers: Iterable[Iterable[tuple[str, Any]]]) -> bool:
-    """`headers` has those of each record in a batch."""
+    """Return whether any record of a batch is a retraction, given the headers of each record."""
     return is_retraction(chain.from_iterable(filter(None, headers)))

@@ -1,14 +1,10 @@
-"""Schemas are cached, so records with known schemas keep flowing while the registry is unavailable.
+"""Caches a registry's schemas for serializers: by id for reading, and by subject for writing.
 
-An expired latest version also stays in use during an outage. Requests run in the background, and a caller waits about
-two seconds at most. It therefore stays in its consumer group, and can shut down at any time.
+Records with cached schemas keep flowing during an outage, even if a cached latest version has expired. Requests run in
+the background and block a caller for about two seconds at most, so that it stays in its consumer group.
 
 An unknown id is checked again after `missing.schema.recheck.ms`, because a follower of the registry may lag. The record
-is bad only when every address confirms that the id is unknown. An empty or different registry at the same address is
-not an outage: its unknown ids make records bad, and writers keep using their cached ids until they restart.
-
-Implementation:
-The schemas of a registry as serializers need them: by id to read, and by subject to write.
+counts as bad only when every address confirms that the id is unknown.
 """
 
 from __future__ import annotations
@@ -53,7 +49,7 @@ class _IdInTopic(NamedTuple):
 
 
 class CachedSchema:
-    """A registered schema with the texts that it references. `id` is a GUID if it was fetched by one."""
+    """A registered schema with the texts that it references. `id` is a number or a GUID."""
 
     def __init__(
         self, schema_id: int | str, registered: RegisteredSchema, referenced: Sequence[ReferencedText]
@@ -65,7 +61,7 @@ class CachedSchema:
 
     @cached_property
     def parsed(self) -> ParsedSchema:
-        """Raises ConfigError, for instance if the `schema` extra is missing: the records are not at fault."""
+        """The parsed schema. A failure raises ConfigError, because the records are not at fault."""
         try:
             return parse(self.kind, self.registered.text, self.referenced, strict=False)
         except SchemaError as error:
@@ -73,10 +69,12 @@ class CachedSchema:
 
 
 class SchemaCache:
-    """Thread-safe. Its methods block for a few seconds at most, and then raise RegistryUnavailable.
+    """A thread-safe cache in front of a schema registry. Close it, or use it as a context manager.
 
-    Creating it sends no request. Close it, or use it as a context manager. `clients` replace those of the settings.
-    With `follows_migrations`, the schemas to write are those of a database, which may change them incompatibly.
+    Methods block for a few seconds at most, and then raise RegistryUnavailable. The constructor sends no request.
+
+    `clients` replaces the clients that the settings describe. `follows_migrations` is for schemas of database tables:
+    an incompatible change is then registered as a migration.
     """
 
     def __init__(
@@ -90,7 +88,7 @@ class SchemaCache:
         self._follows_migrations = follows_migrations
         self.settings = settings
         self._lookups = RegistryLookups(settings, clients or settings.clients(), now_s)
-        self._fresh_reads = 0  # part of a key: an expired result would still be used during an outage
+        self._fresh_reads = 0  # in the cache key, so that a fresh read never gets an expired result
         self._own = lru_cache(settings.cache_size)(self._parse_own)
         self._check: Callable[..., CachedSchema] = lru_cache(settings.cache_size)(_check_compatible)
 
@@ -100,17 +98,17 @@ class SchemaCache:
         return self._lookups.problem
 
     def schema(self, schema_id: int | str, topic: str = "") -> CachedSchema:
-        """The schema of an id or GUID. Raises InvalidData if the registry still does not know it after a delay.
+        """Return the schema with this id or GUID. Raise InvalidData if the registry does not have it.
 
-        Pass the record's `topic`: the same id may mean another schema in another tenant's topic. If the
-        record may be a dead letter, pass `wire_format.schema_topics(topic, headers, data)`.
+        Pass the record's `topic`, because the same id may mean another schema in another tenant's topic. If the record
+        may be a dead letter, pass `wire_format.schema_topics(topic, headers, data)`.
         """
 
         def fetch(client: RegistryClient) -> CachedSchema:
-            found = fetch_schema(client, schema_id, topic)
-            if not found.text:
+            registered = fetch_schema(client, schema_id, topic)
+            if not registered.text:
                 raise RegistryUnreachable(f"{client.url} is not a schema registry: its response has no schema")
-            return CachedSchema(schema_id, found, fetch_references(client, found))
+            return CachedSchema(schema_id, registered, fetch_references(client, registered))
 
         if isinstance(schema_id, int) and schema_id > INT_MAX:
             raise InvalidData(f"{schema_id} is not a schema id: the data was written in another format")
@@ -125,11 +123,14 @@ class SchemaCache:
             raise ConfigError(f"cannot use schema {schema_id}: {error}") from None
 
     def forget(self, topic: str) -> None:
-        """Drop the schemas of a topic whose name now means another topic, which may be another tenant's."""
+        """Drop a topic's cached schemas. Call this when its name starts to refer to a different topic."""
         self._lookups.forget(lambda key: isinstance(key, _IdInTopic) and topic in key.topics.split(TOPIC_SEPARATOR))
 
     def latest(self, subject: str, topic: str = "") -> CachedSchema:
-        """The latest version, cached for `latest.cache.ttl.sec`. Raises SchemaRejected if there is none."""
+        """Return a subject's latest schema, or raise SchemaRejected if it has none.
+
+        The result is cached for `latest.cache.ttl.sec`.
+        """
         ttl_s = self.settings.latest_ttl_s if self.settings.latest_ttl_s >= 0 else math.inf
         try:
             schema_id = self._lookups.get(("latest", subject), lambda client: client.version(subject).id, ttl_s)
@@ -138,7 +139,10 @@ class SchemaCache:
             raise SchemaRejected(f"subject {subject} has no schema to use: {error}") from None
 
     def latest_if_any(self, subject: str, topic: str = "", *, fresh: bool = False) -> CachedSchema | None:
-        """The latest version at the first call, or now if `fresh`. It does not wait for a subject to appear."""
+        """Return a subject's latest schema, or None at once if it has none.
+
+        The result does not expire. `fresh` bypasses the cache.
+        """
 
         def request(client: RegistryClient) -> int | None:
             try:
@@ -149,10 +153,10 @@ class SchemaCache:
                 return None
 
         try:
-            found = self._lookups.get(("latest if any", subject, self._fresh_reads if fresh else -1), request)
+            schema_id = self._lookups.get(("latest if any", subject, self._fresh_reads if fresh else -1), request)
         except (SchemaNotFound, RegistryRejected) as error:
             raise SchemaRejected(f"cannot read subject {subject}: {error}") from None
-        schema = None if found is None else self._existing(found, topic)
+        schema = None if schema_id is None else self._existing(schema_id, topic)
         self._fresh_reads += fresh
         return schema
 
@@ -166,18 +170,20 @@ class SchemaCache:
         is_key: bool = False,
         record_name: str = "",
     ) -> CachedSchema:
-        """The schema to write with: `text` as it is registered, or the one that the settings select.
+        """Return the registered schema with which to write to a topic.
 
-        `text` may be None with `use.latest.version` or `use.schema.id`. `record_name` is for the subject name
-        strategy, if it is not the schema's own name. Raises SchemaRejected and other ConfigErrors.
+        This is the schema in `text`, registered first if the settings allow it. `use.latest.version` and
+        `use.schema.id` select a schema from the registry instead; `text` may then be None. `record_name` replaces the
+        schema's name in the subject name strategy. Raise a ConfigError, such as SchemaRejected, if there is no usable
+        schema.
         """
         settings, references = self.settings, tuple(references)
-        own = None if text is None else self.parsed(kind, text, references)
+        local = None if text is None else self.parsed(kind, text, references)
         if settings.schema_id >= 0:
-            return self._check(self._existing(settings.schema_id, topic), kind, own, "id", settings.id_strict)
-        subject = settings.subject(topic, record_name or (own.name if own else ""), is_key=is_key)
+            return self._check(self._existing(settings.schema_id, topic), kind, local, "id", settings.id_strict)
+        subject = settings.subject(topic, record_name or (local.name if local else ""), is_key=is_key)
         if settings.use_latest:
-            return self._check(self.latest(subject, topic), kind, own, "latest", settings.latest_strict)
+            return self._check(self.latest(subject, topic), kind, local, "latest", settings.latest_strict)
         if text is None:
             raise ConfigError(
                 f"no schema to write to {topic} with: give one, or set auto.register.schemas=false and "
@@ -190,7 +196,7 @@ class SchemaCache:
         return self._existing(schema_id, topic)
 
     def parsed(self, kind: str, text: str, references: Sequence[SchemaReference] = ()) -> ParsedSchema:
-        """A schema that need not be registered, with registered references. Raises SchemaRejected."""
+        """Parse a schema, fetching its references from the registry. Raise SchemaRejected if invalid."""
         return self._own(kind, text, tuple(references))
 
     def _parse_own(self, kind: str, text: str, references: tuple[SchemaReference, ...]) -> ParsedSchema:
@@ -203,6 +209,10 @@ class SchemaCache:
             raise SchemaRejected(f"invalid {kind} schema: {error}") from None
 
     def _id_of(self, subject: str, kind: str, text: str, references: tuple[SchemaReference, ...]) -> int:
+        """Return a schema's id under `subject`, and register it if `auto.register.schemas` is set.
+
+        Raise SchemaRejected if the schema is incompatible, invalid or not registered.
+        """
         normalize = self.settings.normalize
 
         def request(client: RegistryClient) -> int:
@@ -243,7 +253,10 @@ class SchemaCache:
             raise SchemaRejected(f"the schema is incompatible with subject {subject}: {error}") from None
 
     def _existing(self, schema_id: int, topic: str) -> CachedSchema:
-        """The registry's text is the one to write with: normalization may reorder Protobuf messages."""
+        """Fetch a registered schema for writing. Raise SchemaRejected if the id is unknown.
+
+        Writers must use the registry's text, because normalization may reorder Protobuf messages.
+        """
         try:
             return self.schema(schema_id, topic and topic + TO_WRITE)
         except InvalidData as error:
@@ -262,6 +275,10 @@ class SchemaCache:
 def _check_compatible(
     chosen: CachedSchema, kind: str, own: ParsedSchema | None, setting: str, is_strict: bool
 ) -> CachedSchema:
+    """Return `chosen`, or raise SchemaRejected if the writer cannot use that schema.
+
+    It must be of type `kind`. With `is_strict`, it must also be able to read data of the writer's `own` schema.
+    """
     if chosen.kind != kind:
         raise SchemaRejected(f"schema {chosen.id} is of type {chosen.kind}, not {kind}")
     try:
@@ -283,9 +300,9 @@ def wait_for_registry(
     timeout_s: float = math.inf,
     on_wait: Callable[[RegistryUnavailable], object] | None = None,
 ) -> _T:
-    """Repeat `call` while it raises RegistryUnavailable. That is raised once `stop` is set or the time is over.
+    """Repeat `call` while it raises RegistryUnavailable, until `stop` is set or the timeout expires.
 
-    `on_wait` is called before each wait, about once a second or more often.
+    When giving up, raise the last error. `on_wait` is called before each wait, which lasts at most a second.
     """
     stop = stop or threading.Event()
     deadline_s = time.monotonic() + timeout_s

@@ -1,23 +1,7 @@
-r"""The command line and the console show keys and values with a schema as JSON.
+r"""Decodes keys and values with registry schemas into JSON, for the command line and the console.
 
-| Type | JSON |
-|---|---|
-| Avro `bytes`, `fixed` | a string with one character from `\u0000` to `\u00ff` for each byte |
-| Avro `decimal` | `"12.50"` |
-| Avro `date`, `time-*`, `timestamp-*` | `"2024-01-31"`, `"12:30:00.000"`, `"2024-01-31T12:30:00.000Z"` |
-| Avro unions | the value; `{"long": 5}` if the branch would be ambiguous |
-| Protobuf | Protobuf's JSON mapping with the field names of the schema; 64-bit numbers are numbers |
-| Protobuf messages other than the first in the file | `{"shop.Refund": {...}}` |
-| NaN and infinities | `"NaN"`, `"Infinity"`, `"-Infinity"` |
-| Protobuf `Any` of a type that the schema does not have | `{"@type": "...", "@bytes": "<Base64>"}` |
-| Protobuf fields that the schema does not have | `"@unknown_fields": {"7": [42]}`, by field number; bytes as Base64 |
-| JSON numbers | all digits are kept, even beyond the range of a double (`1e999`) |
-
-`@bytes` and `@unknown_fields` cannot be encoded again. If decoding would lose data, the record is shown undecoded, with
-the reason. This applies to Avro with trailing bytes or invalid UTF-8, and to JSON objects with duplicate keys.
-
-Implementation:
-The schema id precedes the data, or is in a record header.
+The schema id precedes the data, or is in a record header. If decoding fails or would lose data, the decoder reports a
+problem, so that the caller can show the record undecoded.
 """
 
 from __future__ import annotations
@@ -50,7 +34,7 @@ REFERENCES_MAX = 1000  # of one schema, including transitive ones
 
 
 class DecodedValue(NamedTuple):
-    """`problem` says why there is no value: the registry is unreachable, the schema unknown, or the data invalid."""
+    """The result of decoding a key or value with its schema. If decoding failed, `problem` says why."""
 
     value: Any
     schema_id: int | str
@@ -72,7 +56,7 @@ class _FailedLookup(NamedTuple):
 
 
 class SchemaDecoder:
-    """Decodes with the schemas of one registry, which it caches. Thread-safe."""
+    """A thread-safe decoder of keys and values that caches the schemas of one registry."""
 
     def __init__(self, client: RegistryClient, now_s: Callable[[], float] = time.monotonic) -> None:
         self._client = client
@@ -82,7 +66,7 @@ class SchemaDecoder:
         self._outage: _FailedLookup | None = None
 
     def forget(self, topic: str) -> None:
-        """Drop the schemas of a topic whose name now means another topic, which may be another tenant's."""
+        """Drop a topic's cached schemas. Call this when its name starts to refer to a different topic."""
         with self._lock:
             for key in [key for key in self._schemas if topic in key[1].split(TOPIC_SEPARATOR)]:
                 del self._schemas[key]
@@ -90,25 +74,28 @@ class SchemaDecoder:
     def decode(
         self, data: bytes | None, headers: Headers | None = None, *, is_key: bool = False, topic: str = ""
     ) -> DecodedValue | None:
-        """None if `data` has no schema id. Never raises: see `DecodedValue.problem`.
+        """Decode a key or value as JSON, or return None if it has no schema id.
+
+        Failures are reported in `DecodedValue.problem`, and never raised.
 
         Pass the record's `topic` if it is known: an id may mean another schema in another tenant's topic.
         """
-        found = None if data is None else frame(data, headers, is_key=is_key)
-        if found is None:
+        framed = None if data is None else frame(data, headers, is_key=is_key)
+        if framed is None:
             return None
-        schema = self._schema(found.schema, schema_topics(topic, headers, data, is_key))
+        schema = self._schema(framed.schema, schema_topics(topic, headers, data, is_key))
         if isinstance(schema, _FailedLookup):
-            return DecodedValue(None, found.schema, "", schema.problem)
+            return DecodedValue(None, framed.schema, "", schema.problem)
         parsed, warning = schema
         try:
-            return DecodedValue(parsed.decode(found.payload), found.schema, parsed.kind, warning=warning)
+            return DecodedValue(parsed.decode(framed.payload), framed.schema, parsed.kind, warning=warning)
         except (ValueError, MoldauError) as error:  # SchemaError is a ValueError
             return DecodedValue(
-                None, found.schema, parsed.kind, f"the data does not fit schema {found.schema}: {error}"
+                None, framed.schema, parsed.kind, f"the data does not fit schema {framed.schema}: {error}"
             )
 
     def _schema(self, name: int | str, topic: str) -> _LoadedSchema | _FailedLookup:
+        """Return a schema or a recent failure from the cache, or else load the schema and cache it."""
         key = name, topic
         with self._lock:
             known = self._schemas.get(key)
@@ -127,6 +114,7 @@ class SchemaDecoder:
         return loaded
 
     def _load(self, name: int | str, topic: str) -> _LoadedSchema | _FailedLookup:
+        """Fetch and parse a schema. On failure, return the problem and the time at which to retry."""
         try:
             registered = fetch_schema(self._client, name, topic)
             schema = parse_registered(self._client, registered)
@@ -146,24 +134,24 @@ class SchemaDecoder:
 
 
 def fetch_references(client: RegistryClient, schema: RegisteredSchema) -> list[ReferencedText]:
-    """All schemas that `schema` references, dependencies first. Raises what the client raises."""
-    found: dict[str, ReferencedText] = {}
+    """Fetch all schemas that `schema` references, directly or indirectly, with dependencies first."""
+    texts: dict[str, ReferencedText] = {}
     asked: set[SchemaReference] = set()
 
     def follow(references: Iterable[SchemaReference]) -> None:
-        for each in references:
-            if each in asked:
+        for reference in references:
+            if reference in asked:
                 continue
             if len(asked) >= REFERENCES_MAX:
                 raise SchemaError(f"it needs more than {REFERENCES_MAX} other schemas")
-            asked.add(each)
+            asked.add(reference)
             # A soft-deleted version still describes the data written with it.
-            other = client.version(each.subject, each.version, deleted=True)
+            other = client.version(reference.subject, reference.version, deleted=True)
             follow(other.references)
-            found.setdefault(each.name, ReferencedText(each.name, other.text))
+            texts.setdefault(reference.name, ReferencedText(reference.name, other.text))
 
     follow(schema.references)
-    return list(found.values())
+    return list(texts.values())
 
 
 def fetch_schema(client: RegistryClient, name: int | str, topic: str) -> RegisteredSchema:

@@ -1,1 +1,1 @@
-"""Change events as Debezium and the capture connectors write them, for readers outside the connector runtime."""
+"""Reads the change events of Debezium and the capture connectors, outside the connector runtime."""

@@ -1,4 +1,7 @@
-"""Reads the header `moldau.texts`: the database's text for a value that its event has approximately, or not at all."""
+"""Parses the column values in the header `moldau.texts`.
+
+If a change event cannot hold a value exactly, that header has the value as the database prints it.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +23,12 @@ _AS_JSON = {"{": "[", "}": "]", "NULL": "null"}
 
 
 def is_missing_date(text: str, wanted: mi.Type) -> bool:
-    """Return whether a date or time is wanted, and the text is MySQL's zero date, which stands for none."""
+    """Return whether `text` is MySQL's zero date ("no date") and `wanted` is a date or datetime."""
     return isinstance(shapes.bare(wanted), mi.DateType | mi.DateTimeType) and bool(_ZERO_DATE.fullmatch(text))
 
 
 def text_value(text: str, wanted: mi.Type) -> Any:
-    """Return a value whose JSON can be read as `wanted`. Raises ValueError."""
+    """Parse a database's text into a value whose JSON decodes as `wanted`, or raise ValueError."""
     for kind in shapes.alternatives(wanted)[0]:
         with suppress(ArithmeticError, LookupError, ValueError):
             return _parsed(text, shapes.bare(kind))
@@ -55,11 +58,13 @@ def _parsed(text: str, kind: mi.Type) -> Any:
 
 
 def _json_token(token: re.Match[str]) -> str:
+    """Convert one token of a PostgreSQL array literal to JSON. Elements become strings or null."""
     text = token[0] if token[1] is None else re.sub(r"(?s)\\(.)", r"\1", token[1])
     return _AS_JSON.get(token[0]) or dump_json(text).decode()
 
 
 def _array(value: Any, wanted: mi.Type) -> Any:
+    """Parse the strings in a nested list as the item type of `wanted`, or raise ValueError."""
     kind = shapes.bare(shapes.alternatives(wanted)[0][0])
     if value is None:
         return None

@@ -1,4 +1,4 @@
-"""What a column's numbers and bytes mean, from whichever schema a record has.
+"""Extracts column types, with their units and scales, from the schema or the headers of a record.
 
 The functions raise AttributeError, LookupError, TypeError and ValueError for a schema that is not valid.
 """
@@ -29,7 +29,9 @@ _AVRO_NAMES = {
 
 @dataclass(frozen=True, eq=False)
 class ColumnType:
-    """`name` is a semantic type without its package, such as MicroTimestamp, or else a plain type, such as string.
+    """The type of a captured column, which tells how to interpret its numbers or bytes.
+
+    `name` is a semantic type without its package, such as MicroTimestamp, or a plain type, such as string.
 
     Debezium's and Kafka Connect's types of the same name have the same unit. A Decimal without `scale` is text.
     """
@@ -50,12 +52,14 @@ MSGPACK_TYPE = ColumnType()  # unknown too, but its decimals are text, where JSO
 
 
 def effective_type(own: ColumnType, of_header: ColumnType) -> ColumnType:
-    """Return the type of a key or value, whose own schema takes precedence."""
+    """Return the type from a key's or value's own schema, or the header's type if there is no schema."""
     return of_header if own is UNKNOWN_TYPE else _without_scales(of_header) if own is MSGPACK_TYPE else own
 
 
 @lru_cache
 def _without_scales(column: ColumnType) -> ColumnType:
+    """Return a copy of a type without scales, so that its decimals are read as text."""
+
     def copy(column: ColumnType) -> ColumnType:
         fields = {name: copy(inner) for name, inner in column.fields.items()}
         return ColumnType(column.name, None, fields, column.items and copy(column.items), column.is_local)
@@ -95,7 +99,10 @@ def from_types_header(packed: Any) -> ColumnType:
 
 
 def from_avro(schema: AvroType, depth: int = _DEPTH) -> ColumnType:
-    """Read an Avro schema. The uses of a named type share one result, because they multiply at each level."""
+    """Convert an Avro schema to a column type, down to `depth` levels.
+
+    Each named type is converted once per level, because its uses could multiply at each level.
+    """
 
     @cache
     def convert(part: AvroType, depth: int) -> ColumnType:
@@ -118,6 +125,7 @@ def from_avro(schema: AvroType, depth: int = _DEPTH) -> ColumnType:
 
 
 def from_json_schema(node: Any, depth: int = _DEPTH) -> ColumnType:
+    """Convert a node of a JSON Schema to a column type, down to `depth` levels."""
     if depth < 0 or (node := only_branch(node)) is None:
         return UNKNOWN_TYPE
     content = node.schema
@@ -132,11 +140,13 @@ def from_json_schema(node: Any, depth: int = _DEPTH) -> ColumnType:
 
 
 def _semantic(name: object) -> str:
+    """Return a semantic type's name without its package, or "" if the package is unknown."""
     package, _, short = str(name).rpartition(".")
     return short if package in _PACKAGES else ""
 
 
 def _is_local(name: object) -> bool:
+    """Return whether a semantic type is one of Debezium's time types, which count as zoneless."""
     return str(name).startswith("io.debezium.time.")
 
 

@@ -1,28 +1,7 @@
-"""A captured column is converted to the type of its field. Nothing is guessed or rounded.
+"""Converts the value of a captured column to the Python type that the user declared for its field.
 
-| Column | Field |
-|---|---|
-| date, time | `date`, `time`; `timedelta` for MySQL's times beyond one day |
-| timestamp | `datetime`, in UTC if the column has no time zone |
-| interval | `timedelta`, with days of 24 hours |
-| boolean, MySQL's `TINYINT` with 0 or 1 | `bool` |
-| numeric, decimal | `Decimal`, `float`, or `int` for whole numbers |
-| several bits | `bytes` or `int` |
-| MySQL's `SET` | `str` or `list[str]` |
-| json, text that contains JSON | `str`, or the `dict`, `list` or class of its content |
-| binary | `bytes`; `str` if it is UTF-8; `UUID` if it has 16 bytes |
-| uuid | `UUID` or `str` |
-| array | `list[...]` |
-
-A `str` field and `value=dict` get dates, times and decimals as text. Units and scales come from the record's schema, or
-from capture's header `moldau.types`. These values are rejected:
-
-- A date, time or Base64 decimal whose unit or scale is unknown. This affects Debezium's JSON without schemas, and the
-  dates and times in its Protobuf. An `int` field gets such a number as it is.
-- A known date or time for an `int` field, except for a timestamp in milliseconds.
-- What Python's type cannot hold, such as nanoseconds. Use `str` for `infinity` and for an interval with months.
-
-Implementation:
+Nothing is guessed or rounded. Units and scales come from the record's schema or from the header `moldau.types`. A value
+is rejected if its unit or scale is unknown, or if the Python type cannot hold it exactly.
 
 Conversions raise ArithmeticError, LookupError, TypeError and ValueError.
 """
@@ -48,7 +27,7 @@ from moldau.serialization.structs import shapes
 
 Conversion = Callable[[Any], Any]
 
-# A number with a fraction passes through these two with all its digits.
+# This decoder and encoder keep all digits of fractional numbers.
 load_json = msgspec.json.Decoder(float_hook=Decimal).decode
 dump_json = msgspec.json.Encoder(decimal_format="number").encode
 
@@ -84,7 +63,10 @@ _INFINITIES: dict[type, dict[int, str]] = {
 
 
 def temporal(kind: type, unit_ns: int, value: Any) -> Any:
-    """Return a number of units as a `kind`. A timestamp without a time zone is taken as UTC, as Debezium writes it."""
+    """Convert an integer count of time units to `kind`: date, time, datetime or timedelta.
+
+    Other values are returned unchanged. A timestamp without a time zone is taken as UTC, as Debezium writes it.
+    """
     if type(value) is not int:
         return value
     if infinity := _INFINITIES.get(kind, {}).get(value):
@@ -119,7 +101,7 @@ def decimal(column: ColumnType, value: Any) -> Decimal:
 
 
 def key_part(column: ColumnType, value: Any) -> Any:
-    """Return a column of a key as the value that a field of its natural Python type has."""
+    """Convert one column of a record key to its natural Python type, such as Decimal or datetime."""
     if value is None:
         return None
     if column.name in _DECIMALS:
@@ -135,7 +117,10 @@ def key_part(column: ColumnType, value: Any) -> Any:
 
 
 def conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
-    """Return what prepares a value other than null, so that its JSON can be read as `wanted`. None if nothing must."""
+    """Return a function that converts a column's non-null values so that their JSON decodes as `wanted`.
+
+    Return None if the values need no conversion.
+    """
     others, _ = shapes.alternatives(wanted)
     wanted = shapes.bare(others[0]) if len(others) == 1 else mi.AnyType()
     if column.name == "Json":
@@ -146,12 +131,14 @@ def conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
 
 
 def _document(otherwise: Conversion | None, value: Any) -> Any:
+    """Parse a string as JSON. Convert any other value with `otherwise`, if that is given."""
     if isinstance(value, str):
         return load_json(value)
     return value if otherwise is None else otherwise(value)
 
 
 def _conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
+    """Choose the conversion from a column's type to one non-union type. Return None if none is needed."""
     if column.name == "bytes" and isinstance(wanted, mi.StrType):
         return _utf8
     if column.name == "bytes" and isinstance(wanted, mi.UUIDType):
@@ -180,7 +167,10 @@ def _conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
 
 
 def captured_fields(column: ColumnType, wanted: mi.Type) -> Conversion | None:
-    """Return what converts only the dates, times and decimals that `wanted` declares, in place. None without any."""
+    """Return a function that converts, in place, the dates, times and decimals that `wanted` declares.
+
+    Return None if there is nothing to convert.
+    """
     others, _ = shapes.alternatives(wanted)
     wanted = shapes.bare(others[0]) if len(others) == 1 else mi.AnyType()
     if isinstance(wanted, mi.StructType) and column.fields:
@@ -197,6 +187,7 @@ def captured_fields(column: ColumnType, wanted: mi.Type) -> Conversion | None:
 
 
 def _fields(conversions: dict[str, Conversion], row: Any) -> Any:
+    """Convert the non-null fields of a row in place, and return the row."""
     for name, convert in conversions.items() if row else ():
         if row.get(name) is not None:
             row[name] = convert(row[name])
@@ -204,25 +195,27 @@ def _fields(conversions: dict[str, Conversion], row: Any) -> Any:
 
 
 def _time_conversion(name: str, wanted: mi.Type) -> Conversion:
+    """Return the conversion from a semantic time type, such as MicroTimestamp, to `wanted`."""
     kind, unit_ns = TIME_UNITS[name]
     if isinstance(wanted, mi.StrType | mi.AnyType) and kind in _INFINITIES:
         return lambda value: _INFINITIES[kind].get(value) or temporal(kind, unit_ns, value)
     if not isinstance(wanted, mi.IntType | mi.FloatType):
         is_span = kind is time and isinstance(wanted, mi.TimeDeltaType)  # MySQL's TIME has up to 838 hours
         return partial(temporal, timedelta if is_span else kind, unit_ns)
-    if name == "Timestamp":  # everywhere else, an int that is a time has this unit too
+    if name == "Timestamp":  # milliseconds, like all integer times in Moldau
         return lambda value: shapes.epoch_milliseconds(value) if isinstance(value, datetime) else value
     return partial(_reject, f"its type is {name}, and a number would lose the unit; declare it as a {kind.__name__}")
 
 
 def _without_unit(value: Any) -> Any:
+    """Return a date or time value unchanged. Raise ValueError for a number, whose unit is unknown."""
     if isinstance(value, int | float | Decimal):
         raise ValueError(f"the unit of {value} is unknown; {_NEEDS_SCHEMA}, or declare the field as an int")
     return value
 
 
 def _named_floats(value: Any) -> Any:
-    """JSON would have null for NaN and the infinities."""
+    """Replace NaN and the infinities with their names, because the JSON encoder would write null."""
     if isinstance(value, dict):
         return {name: _named_floats(item) for name, item in value.items()}
     if isinstance(value, float) and not math.isfinite(value):

@@ -1,4 +1,7 @@
-"""Reads a change event, as an envelope or flattened, into the JSON of its row. Errors are those of `UNREADABLE`."""
+"""Converts a change event, in an envelope or flattened, to the JSON of its row.
+
+An invalid event raises one of the exceptions in `UNREADABLE`.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +28,12 @@ _PLACEHOLDERS = Placeholder(PLACEHOLDER).forms
 
 
 def is_omitted(value: Any) -> bool:
-    """Whether a column's value stands for a large one that the update did not change."""
+    """Return whether a value is the placeholder for a large column that an update did not change."""
     return value in _PLACEHOLDERS.get(type(value), ())
 
 
 class RowHeaders:
-    """What the headers of a record say about its key and its row."""
+    """The parsed headers of a captured row: column types, exact values and column renames."""
 
     def __init__(self, headers: Sequence[tuple[str, bytes | None]]) -> None:
         named = dict(headers)
@@ -44,10 +47,12 @@ class RowHeaders:
 
 
 class ChangeEvent(NamedTuple):
-    """`row` is None for a delete and a truncate. The `unchanged` fields are null in it, and keep their earlier values.
+    """One decoded change of a database table.
 
-    Only an envelope names its `table`, and has an `order` that rises with each event of its connector.
-    `time_ms`: when the database made the change, if the event says so.
+    `row` is JSON, or None for a delete or a truncate. The `unchanged` fields are null in `row`, and keep their earlier
+    values. `time_ms` is when the database made the change, if known.
+
+    `table` and `order` are set only for events in an envelope. `order` rises with each event of a connector.
     """
 
     row: bytes | None = None
@@ -55,15 +60,18 @@ class ChangeEvent(NamedTuple):
     is_truncate: bool = False
     table: str = ""
     order: tuple[int, int] | None = None
-    is_read: bool = False  # by a snapshot
+    is_read: bool = False  # the row comes from a snapshot
     time_ms: int | None = None
 
 
 class ChangeEventReader:
-    """`fields` select the columns and give their types. With `has_all_columns`, a row also has the others.
+    """Decodes record values into ChangeEvents whose rows have the declared fields and types.
 
-    `is_table`: earlier rows are kept, so `event` also raises ColumnReplaced.
-    `on_layout` gets the fields that have a column, and all columns, when a row has a new layout.
+    `fields` selects the columns and gives their types. `has_all_columns` includes the other columns too. `is_table`
+    means that the caller keeps earlier rows, so `event` raises ColumnReplaced if a field's name moves to another
+    column.
+
+    `on_layout` is called for each new row layout, with the fields that have a column and with all column names.
     """
 
     def __init__(
@@ -90,6 +98,7 @@ class ChangeEventReader:
         self._conversions = lru_cache(CACHED_SCHEMAS)(self._new_conversions)
 
     def event(self, data: bytes | None, headers: RowHeaders, time: int) -> ChangeEvent:
+        """Decode the change event in a record's value. `time` is the record's timestamp."""
         value, types = (None, UNKNOWN_TYPE) if data is None else self._read(data)
         if value is None:
             return ChangeEvent()
@@ -118,6 +127,7 @@ class ChangeEventReader:
     def _row(
         self, columns: dict[str, Any], types: ColumnType, headers: RowHeaders, time: int
     ) -> tuple[bytes, list[str]]:
+        """Return the JSON of a converted row, and the fields that the event omits as unchanged."""
         columns.update(headers.values)
         row, unchanged = {}, []
         renamed = bisect_right(self._rename_times, time)
@@ -141,18 +151,21 @@ class ChangeEventReader:
     def _new_conversions(
         self, columns: tuple[str, ...], types: ColumnType, headers: RowHeaders, renamed: int
     ) -> list[tuple[str, str, Conversion | None]]:
-        """The field, the column and the conversion of each value in the row."""
+        """Return (field, column, conversion) for each value of a row with these columns.
+
+        `renamed` is the number of declared renames that happened before the row was written.
+        """
         names = ColumnNames(self._renames, renamed, headers.renames)
         known = [*(rename.old for rename in headers.renames), *columns] if self._ignores_case else []
         spellings = {name.lower(): name for name in known}
         fields = {field if field in known else spellings.get(field.lower(), field): field for field in self._fields}
-        found = names.of_all(columns) if self._has_all_columns else names.of_fields(fields, columns)
+        matches = names.of_all(columns) if self._has_all_columns else names.of_fields(fields, columns)
         if self._is_table:
-            names.check(found)
-        found = {fields.get(spelled, spelled): column for spelled, column in found.items()}
-        self._on_layout(found, columns)
+            names.check(matches)
+        matches = {fields.get(spelled, spelled): column for spelled, column in matches.items()}
+        self._on_layout(matches, columns)
         return [
-            (field, name, conversion(types.of(name), self._fields.get(field, _ANY))) for field, name in found.items()
+            (field, name, conversion(types.of(name), self._fields.get(field, _ANY))) for field, name in matches.items()
         ]
 
 
@@ -161,7 +174,10 @@ def _valid_time(time_ms: object) -> int | None:
 
 
 def _order(envelope: dict[str, Any]) -> tuple[int, int] | None:
-    """The connector's time comes first, since positions in the log begin again after a restore."""
+    """Return the sort key of a change event, or None if its envelope has no valid time.
+
+    The connector's time comes first, because log positions start over after a database restore.
+    """
     source = envelope["source"]
     time_ms, within = envelope.get("ts_ms"), source.get("lsn") or envelope.get("ts_ns") or source.get("pos")
     if type(time_ms) is not int or not 0 < time_ms < 1 << 63:

@@ -49,9 +49,9 @@ def msgpack_payload(data: bytes) -> Payload:
 
 
 def registry_payload(registry: StructRegistry, data: bytes, reader: CachedSchema | None = None) -> Payload:
-    """Read data whose schema was fetched, whichever format that has.
+    """Return the value and column types of data whose schema was already fetched from the registry.
 
-    If `reader` is compatible with that schema, the result has its field names and defaults.
+    If `reader` is compatible with the writer's schema, the value has the reader's field names and defaults.
     """
     writer = registry.schema_of(data)
     read, types = _registry_reader(writer) if reader is None else _resolving_reader(writer, reader)
@@ -65,6 +65,7 @@ def _connect_types(schema: bytes) -> ColumnType:
 
 @lru_cache(CACHED_SCHEMAS)
 def _registry_reader(schema: CachedSchema) -> tuple[TypedReader, ColumnType]:
+    """Return the decoding function and the column types for a registered schema."""
     parsed: Any = schema.parsed
     if schema.kind == "JSON":
         return lambda data, start: load_json(data[start:]), column_types.from_json_schema(parsed.document.root)
@@ -75,6 +76,10 @@ def _registry_reader(schema: CachedSchema) -> tuple[TypedReader, ColumnType]:
 
 @lru_cache(CACHED_SCHEMAS)
 def _resolving_reader(writer: CachedSchema, reader: CachedSchema) -> tuple[TypedReader, ColumnType]:
+    """Return the decoding function and column types for reading `writer`'s data with `reader`'s schema.
+
+    Use the writer's schema alone if the two are incompatible or are JSON Schemas.
+    """
     if writer.kind != reader.kind or writer.kind == "JSON" or reader.parsed.incompatibilities(writer.parsed):
         return _registry_reader(writer)
     if writer.kind == "PROTOBUF":
@@ -84,7 +89,7 @@ def _resolving_reader(writer: CachedSchema, reader: CachedSchema) -> tuple[Typed
 
 
 def _with_units(wanted: ColumnType, written: ColumnType) -> ColumnType:
-    """Avro's resolution converts neither units nor scales."""
+    """Return `wanted` with the time units and scales of `written`, which Avro does not convert."""
     if written.name == "Decimal" or written.name in TIME_UNITS:
         return written
     fields = {name: _with_units(column, written.of(name)) for name, column in wanted.fields.items()}

@@ -14,10 +14,10 @@ PLACEHOLDER = "__debezium_unavailable_value"
 
 
 class Placeholder:
-    """What a change event has in place of a large value that the source did not log, in each type's form."""
+    """The marker that replaces a large unchanged value in a change event, in its form for each type."""
 
     def __init__(self, setting: str) -> None:
-        """Raises ValueError."""
+        """Derive all forms from the configured text. Raise ValueError if a `hex:` setting is invalid."""
         content = bytes.fromhex(setting[4:]) if setting.startswith("hex:") else setting.encode()
         self.text = text = content.decode(errors="replace")
         # Bytes are text without schemas, and with some values of binary.handling.mode.
@@ -28,11 +28,11 @@ class Placeholder:
         self.forms: Mapping[type, Sequence[Any]] = {
             str: list(dict.fromkeys(texts)),
             bytes: [content],
-            list: [*([each] for each in (*texts, content, name)), numbers],
+            list: [*([form] for form in (*texts, content, name)), numbers],
             dict: [{text: text}],
         }
 
     def fields(self, row: Mapping[str, Any]) -> list[str]:
-        """The fields that have it."""
+        """Return the names of the fields of `row` that hold the placeholder."""
         forms = self.forms
         return [name for name, value in row.items() if type(value) in forms and value in forms[type(value)]]

@@ -1,20 +1,11 @@
-"""A field follows its column through the renames that capture reports.
+"""Maps declared fields to the columns of change events, across column renames.
 
-If another column later takes the field's name, the earlier rows lack its values. A table then stops, even with
-`errors="skip"`, and prints the argument that it needs. With `value=dict`, any rename does that.
+Capture reports renames in a header. Users can also declare them, with a time. A declared rename applies to earlier
+records, unless their header already reports it.
 
-    renames=[("cents", None, 1798371000000), ("exact_cents", "cents", 1798371000000)]
-
-Each item has the old name, the new name or `None` for a drop, and a time by which the change was done. It applies to
-earlier records, unless their header already reports it. Debezium reports no renames, so declare them with exact times.
-A stream does not stop. Without `renames=`, its field gets the column that has that name in each event.
-
-Implementation:
-
-Finds the column of each field in the events before and after a table's columns were renamed.
-
-A field names the column that had its name after the declared renames. It follows that column through later renames. If
-one of those gives its name to another column, earlier and later events disagree about what the field is.
+A field refers to the column that had its name after the declared renames, and follows that column through later
+renames. If a later rename gives the name to another column, earlier rows have the wrong values in that field. A table
+then stops until the user declares the rename. A stream continues.
 """
 
 from __future__ import annotations
@@ -26,7 +17,10 @@ DeclaredRename = tuple[str, str | None, int]  # old name, new name, and a time i
 
 
 class Rename(NamedTuple):
-    """`new` is None for a dropped column. `is_reread`: the connector then sends all rows again."""
+    """The rename of a column, or its drop if `new` is None.
+
+    `is_reread` means that the connector sends all rows again afterwards.
+    """
 
     old: str
     new: str | None
@@ -34,7 +28,7 @@ class Rename(NamedTuple):
 
 
 class ColumnReplaced(Exception):
-    """The rows of earlier events have another column's values in `field`, or none. `renames` must be declared."""
+    """A field now refers to a different column than in earlier rows. The user must declare `renames`."""
 
     def __init__(self, field: str, renames: Sequence[Rename]) -> None:
         super().__init__(field)
@@ -43,7 +37,11 @@ class ColumnReplaced(Exception):
 
 
 class ColumnNames:
-    """For an event whose header has `reported`, and whose timestamp has reached the first `done` of `declared`."""
+    """Maps field names to the column names of one change event.
+
+    `reported` lists the renames in the event's header. The first `done` of the `declared` renames happened before the
+    event's timestamp.
+    """
 
     def __init__(self, declared: Sequence[DeclaredRename], done: int, reported: Sequence[Rename]) -> None:
         self._undeclared = list(reported)
@@ -51,22 +49,22 @@ class ColumnNames:
         for index, (old, new, _) in enumerate(declared):
             if match := next((rename for rename in self._undeclared if rename[:2] == (old, new)), None):
                 self._undeclared.remove(match)
-            elif index >= done:  # the header alone does not tell: it begins again when a connector is reset
+            elif index >= done:  # the header is not enough: its list starts over when a connector is reset
                 self._pending.append(Rename(old, new))
 
     def of_fields(self, fields: Iterable[str], columns: Collection[str]) -> dict[str, str]:
         """Return the column of each field that has one in the event."""
-        found = {}
+        matches = {}
         for field in fields:
             column = _name_before(field, self._pending)
             if column not in columns:
                 column = _name_after(column, [rename for rename in self._undeclared if rename.new is not None])
             if column is not None and column in columns:
-                found[field] = column
-        return found
+                matches[field] = column
+        return matches
 
     def of_all(self, columns: Iterable[str]) -> dict[str, str]:
-        """Like `of_fields`, with a field for each column."""
+        """Return the column for each field name, covering all columns that are not dropped later."""
         return {field: column for column in columns if (field := _name_after(column, self._pending)) is not None}
 
     def check(self, columns: dict[str, str]) -> None:
@@ -78,7 +76,7 @@ class ColumnNames:
 
 
 def checked_renames(renames: Iterable[Sequence[object]]) -> tuple[DeclaredRename, ...]:
-    """Raises ValueError."""
+    """Validate the user's `renames` argument and return it as a tuple. Raise ValueError if invalid."""
     checked: list[DeclaredRename] = []
     for rename in renames:
         match rename:
@@ -96,7 +94,7 @@ def _name_after(name: str | None, renames: Sequence[Rename]) -> str | None:
 
 
 def _name_before(name: str, renames: Sequence[Rename]) -> str | None:
-    """None for a column that was added after another one had given up the name."""
+    """Return a column's name before the renames, or None for a new column that reuses an old name."""
     for rename in reversed(renames):
         if name == rename.old:
             return None
@@ -105,7 +103,7 @@ def _name_before(name: str, renames: Sequence[Rename]) -> str | None:
 
 
 def _related(name: str, renames: Sequence[Rename]) -> list[Rename]:
-    """The renames that are connected to a name through the names that they share."""
+    """Return the renames that involve `name`, directly or through a chain of other renames."""
     names = {name}
     while True:
         related = [rename for rename in renames if rename.old in names or rename.new in names]

@@ -1,20 +1,24 @@
-"""The header `moldau.snapshot`, by which a capture connector tells sinks which rows of a table are gone.
+"""Defines the header `moldau.snapshot`, from which sinks learn which rows of a table no longer exist.
 
     {"id": 1798371000000, "topic": "shop.public.orders", "state": "last", "rows": 7}
 
-    reading     a row that exists; more will follow
-    last        the last of them: any other row is gone
-    read        each later record
-    truncated   each record from a truncate on
-    stopped     each record after a snapshot that did not finish
-    kept        a transform drops the table's deletes, so no row must be deleted
+`state` says what the record is:
 
-`rows` counts the records with the states `reading` and `last`, so a sink knows when it has all of them, in whichever
-partitions they are. A delete has no header while the table is being read. `id` is the time in milliseconds at which
-the snapshot began, and rises with each one. `topic` has all of the table's records; a stream program that passes the
-header on writes to another. `"carrier": true` is on a record that exists only to carry the header; a
-tombstone does not name its table, so the mark has `source` then. `deletes` has the forms that ordinary deletes have
-where the record is: 1 for events, 2 for tombstones, and by default both.
+    reading     a row of the snapshot; more will follow
+    last        the snapshot's last row; rows that were not in the snapshot are gone
+    read        a record after the snapshot
+    truncated   a truncate, or a record after it
+    stopped     a record after a snapshot that did not finish
+    kept        a record of a table whose deletes a transform drops; sinks must delete no rows
+
+`rows` counts the `reading` and `last` records in all partitions, so that a sink knows when it has them all. A delete
+has no header while the table is being read.
+
+`id` is the snapshot's start time in milliseconds, and rises with each snapshot. `topic` names the topic with all of the
+table's records. It differs from the record's topic if a stream program has passed the header on.
+
+`carrier` is true if the record exists only to carry the header. If that record is a tombstone, `source` names its
+table. `deletes` says how the record's stream represents deletes: 1 as events, 2 as tombstones, and by default as both.
 """
 
 from __future__ import annotations
@@ -30,13 +34,13 @@ from moldau.core.base.decoding import prepared
 
 SNAPSHOT_HEADER = "moldau.snapshot"
 RENAMES_HEADER = "moldau.renames"
-# On the changes that wait for a snapshot of their whole table, and on the deletes while it is read. A sink may skip
-# them if its table does not have their key yet.
+# This header marks changes that wait for a snapshot of their whole table, and deletes during that snapshot. A sink may
+# skip such a record if its table does not have the key yet.
 AWAITS_SNAPSHOT = ("moldau.reread", b"pending")
-# On the deletes of a source whose log lacks the rows that they cascade to, if it reads their tables again.
+# This header marks deletes whose cascades are missing from the source's log, if the source rereads the affected tables.
 READS_CASCADES = ("moldau.cascades", b"reread")
-READ_AGAIN_SUFFIX = "+reread"  # of the id of a step in RENAMES_HEADER after which the source reads the table again
-# Of the id of a step in RENAMES_HEADER that drops a column only because it has got another kind of type.
+READ_AGAIN_SUFFIX = "+reread"  # ends a step's id in RENAMES_HEADER if the source then rereads the table
+# Ends a step's id in RENAMES_HEADER if the step drops a column only because its kind of type changed.
 RETYPED_SUFFIX = "+retyped+reread"
 
 _CACHED_MARKS = 4096
@@ -52,7 +56,7 @@ class SnapshotState(StrEnum):
 
 
 class Deletes(IntFlag):
-    """The forms in which the delete of a row is in a stream of records."""
+    """How a stream of records represents a deleted row: as a delete event, a tombstone, or both."""
 
     NONE = 0
     EVENT = 1
@@ -61,7 +65,7 @@ class Deletes(IntFlag):
 
 
 class SnapshotMark(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The value of the header."""
+    """The value of the header `moldau.snapshot`, which tells sinks the progress of a table's snapshot."""
 
     id: int
     topic: str
@@ -84,7 +88,7 @@ class SnapshotMark(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def find_mark(headers: Iterable[tuple[str, bytes | None]]) -> SnapshotMark | None:
-    """Return the mark among a record's headers, or None if there is no valid one."""
+    """Return the snapshot mark in a record's headers, or None if it is missing or invalid."""
     for name, content in headers:
         if name == SNAPSHOT_HEADER:
             return _decode(content)
@@ -92,12 +96,16 @@ def find_mark(headers: Iterable[tuple[str, bytes | None]]) -> SnapshotMark | Non
 
 
 def with_deletes(headers: Iterable[tuple[str, bytes | None]], forms: Deletes) -> list[tuple[str, bytes | None]]:
-    """Return a record's headers with other forms of deletes in its mark. Without any, the mark becomes `kept`."""
+    """Return the headers with the snapshot mark's `deletes` set to `forms`.
+
+    If `forms` is empty, the mark gets the state `kept`, which forbids sinks to delete rows.
+    """
     return [(name, _with_deletes(content, forms) if name == SNAPSHOT_HEADER else content) for name, content in headers]
 
 
 @lru_cache(_CACHED_MARKS)
 def _with_deletes(content: bytes | None, forms: Deletes) -> bytes | None:
+    """Return an encoded snapshot mark with `deletes` set to `forms`, or a `kept` mark for no forms."""
     if (mark := _decode(content)) is None:
         return content
     changed = structs.replace(mark, deletes=forms) if forms else SnapshotMark(mark.id, mark.topic, SnapshotState.KEPT)

@@ -24,7 +24,7 @@ _CONNECT_TYPES = (
 
 
 def is_wrapped(value: Any) -> bool:
-    """Whether JsonConverter has written the value with its schema."""
+    """Return whether a value is JsonConverter's wrapper of `schema` and `payload`."""
     if type(value) is not dict or len(value) != 2 or "payload" not in value or "schema" not in value:
         return False
     return value["schema"] is None or (type(value["schema"]) is dict and value["schema"].get("type") in _CONNECT_TYPES)
@@ -36,7 +36,7 @@ def unwrapped_key(key: Any) -> Any:
 
 
 def is_envelope(value: Any, *, is_expected: bool = False) -> bool:
-    """Whether a value is an event in Debezium's envelope.
+    """Return whether a value is an event in Debezium's envelope.
 
     An envelope has a string `op`, an object `source`, and at least one of `before`, `after` and `source.connector`.
     With `is_expected`, the user has declared that the topic holds change events, so `op` and `source` are enough.
@@ -47,12 +47,12 @@ def is_envelope(value: Any, *, is_expected: bool = False) -> bool:
 
 
 def is_table_change(value: Any) -> bool:
-    """Whether a value is an envelope with a changed row or a truncate, and not, for example, a logical message."""
+    """Return whether a value is a Debezium envelope for a changed row or a truncate."""
     return is_envelope(value) and (
         (value["op"] in _ROW_OPERATIONS and ("after" in value or "before" in value)) or value["op"] == "t"
     )
 
 
 def names_connector(value: Any) -> bool:
-    """Whether a value is an envelope that names the connector that captured it."""
+    """Return whether a value is a Debezium envelope with the field `source.connector`."""
     return isinstance(value, dict) and "op" in value and is_envelope(value) and "connector" in value["source"]

@@ -1,13 +1,8 @@
-"""A schema is written in Avro, JSON Schema or Protobuf.
+"""Provides Avro, JSON Schema and Protobuf schemas through one interface.
 
-It references other schemas by name: with a type name in Avro, `$ref` in JSON Schema, or `import` in Protobuf. Nothing
-is fetched from the network.
-
-A compatibility check compares the *writer's schema*, with which the data was written, to the *reader's schema*, which
-the consumer uses. At the level `BACKWARD`, the new schema is the reader's. At `FORWARD`, the old schema is.
-
-Implementation:
-Avro, JSON Schema and Protobuf behind one interface. Pure logic that knows nothing of subjects, versions or ids.
+This is pure logic that knows nothing of subjects, versions or ids. Referenced schemas are passed in as texts, and never
+fetched. The *writer's schema* is the one with which data was written, and the *reader's schema* is the one that a
+consumer uses.
 
 Each format is imported on first use. JSON Schema and Protobuf need the `schema` extra.
 """
@@ -42,7 +37,7 @@ class ParsedSchema(Protocol):
 
     @property
     def text(self) -> str:
-        """As a registry stores it."""
+        """The schema's text in the form that a registry stores."""
 
     @property
     def name(self) -> str:
@@ -53,25 +48,26 @@ class ParsedSchema(Protocol):
         """The names of the top-level fields; empty unless it is a record, object or message."""
 
     def normalized(self) -> str:
-        """The normalized text: equivalent schemas give the same text."""
+        """Return the normalized text, which is the same for equivalent schemas."""
 
     def formatted(self, form: str) -> str:
-        """The text in the form that a client asks for with `format=`; `text` for unknown forms.
+        """Return the text in the form that a client requests with `format=`, or `text` for an unknown form.
 
-        The form `comparable` is the same for texts of one schema that differ only in how a writer sent it.
+        The form `comparable` removes differences that come only from how a client sent the schema.
         """
 
     def incompatibilities(self, writer: Any, *, lenient: bool = False) -> list[str]:
-        """Why this schema cannot read what `writer`, of the same kind, wrote; empty where it can.
+        """Return the reasons, if any, why this schema cannot read data written with the schema `writer`.
 
-        `lenient` is `compatibilityPolicy` LENIENT: optional properties of JSON Schemas may be added or removed.
+        Both must be of the same kind. `lenient` (`compatibilityPolicy` LENIENT) allows adding and removing optional
+        properties of JSON Schemas.
         """
 
     def differences(self, writer: Any, *, lenient: bool = False) -> list[SchemaDifference]:
-        """The `incompatibilities` as data."""
+        """Return the same reasons as `incompatibilities`, as objects instead of messages."""
 
     def example(self, now_ms: int) -> Any:
-        """A JSON value that `encode` accepts. Its dates and times are `now_ms`."""
+        """Return an example JSON value that `encode` accepts. Its dates and times are `now_ms`."""
 
     def decode(self, payload: bytes) -> Any:
         """Decode the bytes after the schema id in a record into a JSON value."""
@@ -80,14 +76,18 @@ class ParsedSchema(Protocol):
         """Encode a JSON value as the bytes after the schema id in a record."""
 
     def typed_reader(self, options: ReadOptions) -> TypedReader:
-        """Like `decode`, for the Python values that `values` lists."""
+        """Return a function that decodes payloads into Python values, such as datetime and Decimal."""
 
     def typed_writer(self, message_name: str = "", *, validate: bool = True) -> Callable[[Any], bytes]:
-        """Like `encode`, for Python values. `message_name` is for Protobuf, `validate` for JSON Schema."""
+        """Return a function that encodes Python values as payloads.
+
+        `message_name` applies only to Protobuf, and `validate` only to JSON Schema.
+        """
 
 
 @contextmanager
 def _extra(what: str, package: str) -> Iterator[None]:
+    """Turn an ImportError into a SchemaError that says how to install the `schema` extra."""
     try:
         yield
     except ImportError:
@@ -95,7 +95,7 @@ def _extra(what: str, package: str) -> Iterator[None]:
 
 
 def parse(kind: str, text: str, references: Sequence[ReferencedText] = (), *, strict: bool = True) -> ParsedSchema:
-    """A schema from its text. `references` has the texts it refers to, transitive ones first.
+    """Parse a schema of any type. `references` has the texts that it refers to, dependencies first.
 
     `strict=False` is for stored schemas: it accepts mistakes that are rejected in new ones.
     """

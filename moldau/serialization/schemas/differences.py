@@ -1,4 +1,4 @@
-"""One reason why a reader's schema cannot read a writer's data. `explanations` turns it into a sentence."""
+"""Defines the result of a schema comparison. The module `explanations` turns it into sentences."""
 
 from __future__ import annotations
 
@@ -7,7 +7,10 @@ from typing import NamedTuple
 
 
 class SchemaDifference(NamedTuple):
-    """As a string, it is the registry's message: `kind` is Confluent's name, `path` a place in the reader's schema.
+    """One reason why a reader's schema cannot read a writer's data.
+
+    `str()` gives the registry's message. `kind` is Confluent's name for it, and `path` is its place in the reader's
+    schema.
 
     `field` is the path in a record, such as `lines[].price`; empty for the whole value. `written` and `read` are what
     the two schemas have there: types, symbols or limits. `causes` are the differences inside a union's branch.
@@ -26,5 +29,5 @@ class SchemaDifference(NamedTuple):
 
 
 def as_messages(differences: Iterable[SchemaDifference]) -> list[str]:
-    """The distinct messages, in order."""
+    """Return the messages of the differences in order, without duplicates."""
     return list(dict.fromkeys(map(str, differences)))

@@ -15,7 +15,7 @@ class SchemaError(ValueError):
 
 
 def excerpt(value: Any, length: int = 60) -> str:
-    """A piece of a user's value for a message: on one line, never long."""
+    """Return a value as one line of at most `length` characters, for an error message."""
     text = value if isinstance(value, str) else repr(value)
     text = "".join(character if character.isprintable() else " " for character in text[: length + 1])
     return text if len(text) <= length else text[: length - 3] + "..."

@@ -1,4 +1,4 @@
-"""JSON of records, read and written without losing digits. Schemas themselves use `json_text`."""
+"""Reads and writes the JSON of records without losing digits. Schema texts use `json_text`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class ExactNumber(float):
 
 
 def number(digits: str) -> float:
-    """A plain float where that is the same number, else a `ExactNumber`."""
+    """Parse a JSON number as a float, or as an `ExactNumber` if a float would lose digits."""
     nearest = float(digits)
     try:
         is_exact = repr(nearest) == digits or Decimal(repr(nearest)) == Decimal(digits)
@@ -47,12 +47,12 @@ _ENCODER = msgspec.json.Encoder(enc_hook=_digits)
 
 
 def loads(data: bytes | str) -> Any:
-    """Raises what `msgspec.json.decode` raises."""
+    """Decode JSON without losing digits. Raise the same errors as `msgspec.json.decode`."""
     return _DECODER.decode(data)
 
 
 def dumps(value: Any) -> bytes:
-    """Without spaces."""
+    """Encode a value as compact JSON, keeping all digits of an `ExactNumber`."""
     try:
         return _ENCODER.encode(value)
     except UnicodeEncodeError:  # half of a surrogate pair can only be written as an escape
@@ -60,7 +60,10 @@ def dumps(value: Any) -> bytes:
 
 
 def dumps_spaced(value: Any, *, ensure_ascii: bool = False) -> str:
-    """As `json.dumps` writes it. Raises ValueError for NaN and TypeError for what JSON cannot hold."""
+    """Encode a value with the spacing of `json.dumps`, keeping all digits of an `ExactNumber`.
+
+    Raise ValueError for NaN, and TypeError for a type that JSON cannot hold.
+    """
     if isinstance(value, ExactNumber):
         return value.digits
     if isinstance(value, dict):

@@ -1,17 +1,6 @@
-"""The console's produce form starts with an example that is generated from the topic's schema.
+"""Holds the plausible values and the size limit for example records that are generated from schemas.
 
-| Format | The example has |
-|---|---|
-| Avro | all fields; defaults unless they are null or empty; the first branch of a union that is not null |
-| Protobuf | the first message with all fields; one field of each `oneof`; `proto2` defaults |
-| JSON Schema | all properties; `examples`, `default`, `enum`, formats, patterns, bounds and sizes |
-
-Dates and times are the current time. Recursion ends with null, an empty list or an omitted field. An example of a JSON
-Schema is validated, and the form tells you if no valid example was found. That can happen with `not`, overlapping
-`oneOf` branches, or lookahead in patterns.
-
-Implementation:
-What the three formats' examples share: plausible values, and the limit on their size.
+The generators for Avro, Protobuf and JSON Schema share them. The console's produce form shows the examples.
 """
 
 from __future__ import annotations
@@ -32,7 +21,7 @@ _BY_LAST_WORD: Final = {"email": EMAIL, "url": URL, "uri": URL, "uuid": UUID, "c
 
 
 class ExampleBudget:
-    """Counts the values of one example: types that share types can describe exponentially many."""
+    """Limits the size of a generated example, which shared types could make exponentially large."""
 
     def __init__(self) -> None:
         self._values = 0
@@ -49,11 +38,11 @@ class ExampleBudget:
 
 
 def text_for(field: str) -> str:
-    """A string that suits a field's name."""
+    """Return an example string that suits a field's name."""
     words = _WORDS.findall(field)
     return _BY_LAST_WORD.get(words[-1].lower(), field) if words else "text"
 
 
 def timestamp_text(now_ms: int) -> str:
-    """RFC 3339, in whole seconds."""
+    """Format a time as RFC 3339, in whole seconds."""
     return datetime.fromtimestamp(now_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

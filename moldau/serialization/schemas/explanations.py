@@ -16,7 +16,10 @@ SENTENCES_MAX: Final = 20
 
 
 class _Wording(NamedTuple):
-    """A change and its fix. Both may use {field}, {written} and {read}, and the last two as {old} and {new}."""
+    """The templates that describe a schema change and its fix.
+
+    They may use {field}, {written}, {read}, {old} and {new}.
+    """
 
     change: str
     fix: str
@@ -28,10 +31,12 @@ _RESTRICTED: Final = "keep the old constraint"
 
 
 def _both(change: str, fix: str) -> tuple[_Wording, _Wording]:
+    """Return the same wording for a backward and a forward incompatibility."""
     return _Wording(change, fix), _Wording(change, fix)
 
 
 def _constraint(what: str) -> tuple[_Wording, _Wording]:
+    """Return the wordings for a constraint that was added (backward) or removed (forward)."""
     return (
         _Wording(f"{{field}} must now {what}", _RESTRICTED),
         _Wording(f"{{field}} no longer has to {what}", _RESTRICTED),
@@ -42,7 +47,7 @@ _RENUMBER: Final = _both(_RETYPED, "keep this field as it is, and give the new o
 _JSON_RETYPED: Final = _both(_RETYPED, "keep the old type, and add a property for the new one")
 _OTHER_PROPERTIES: Final = "additionalProperties or patternProperties"
 
-# By kind: the wording where the new schema is the reader's (backward), and where the old one is (forward).
+# Each kind of difference has two wordings: one for the backward check and one for the forward check.
 _WORDINGS: Final[dict[str, tuple[_Wording, _Wording]]] = {
     # Avro
     "READER_FIELD_MISSING_DEFAULT_VALUE": (
@@ -154,9 +159,10 @@ _KEYWORD_CHANGED: Final = _both('the "{read}" of {field} changed', _RESTRICTED) 
 
 
 def explain(new: ParsedSchema, old: ParsedSchema, level: str, version: int, *, lenient: bool = False) -> list[str]:
-    """One sentence for each reason why `new` cannot follow `old`, which is `version` of its subject; empty if it can.
+    """Return one sentence for each reason why the schema `new` is incompatible with `old`.
 
-    `level` is the compatibility level. Raises SchemaError if the schemas are too large to compare.
+    `level` is the compatibility level, and `version` is the version number of `old`. Raise SchemaError if the schemas
+    are too large to compare.
     """
     if level == "NONE":
         return []
@@ -165,36 +171,37 @@ def explain(new: ParsedSchema, old: ParsedSchema, level: str, version: int, *, l
             f"The schema type changed from {old.kind} to {new.kind}, so consumers could not read both the records of "
             f"version {version} and the new ones: keep {old.kind}, or use a new topic."
         ]
-    found: list[str] = []
+    lines: list[str] = []
     if level.startswith(("BACKWARD", "FULL")):
         harm = f"consumers with the new schema could not read records written with version {version}"
-        found += (_sentence(each, harm, is_forward=False) for each in _causes(new.differences(old, lenient=lenient)))
+        lines += (_sentence(cause, harm, is_forward=False) for cause in _causes(new.differences(old, lenient=lenient)))
     if level.startswith(("FORWARD", "FULL")):
         harm = f"consumers with version {version} could not read records written with the new schema"
-        found += (_sentence(each, harm, is_forward=True) for each in _causes(old.differences(new, lenient=lenient)))
-    found = list(dict.fromkeys(found))
-    more = len(found) - SENTENCES_MAX
-    return found if more <= 1 else [*found[:SENTENCES_MAX], f"There are {more} more incompatible changes."]
+        lines += (_sentence(cause, harm, is_forward=True) for cause in _causes(old.differences(new, lenient=lenient)))
+    lines = list(dict.fromkeys(lines))
+    more = len(lines) - SENTENCES_MAX
+    return lines if more <= 1 else [*lines[:SENTENCES_MAX], f"There are {more} more incompatible changes."]
 
 
 def _causes(differences: Iterable[SchemaDifference]) -> Iterator[SchemaDifference]:
-    """The innermost differences. Branches share causes, so each is visited once."""
+    """Yield the innermost causes of the differences, each only once."""
     waiting, seen = list(differences)[::-1], set()
     while waiting:
-        each = waiting.pop()
-        if id(each) not in seen:
-            seen.add(id(each))
-            waiting += each.causes[::-1]
-            if not each.causes:
-                yield each
+        difference = waiting.pop()
+        if id(difference) not in seen:
+            seen.add(id(difference))
+            waiting += difference.causes[::-1]
+            if not difference.causes:
+                yield difference
 
 
 def _sentence(difference: SchemaDifference, harm: str, *, is_forward: bool) -> str:
+    """Return a sentence with a schema change, its consequence `harm`, and its fix."""
     # Avro has one name for two differences.
     kind = "AMBIGUOUS_ALIASES" if difference.kind == "NAME_MISMATCH" and not difference.read else difference.kind
     wording = _WORDINGS.get(kind, _KEYWORD_CHANGED)[is_forward]
     written, read = difference.written, difference.read
     old, new = (read, written) if is_forward else (written, read)
     field = f'field "{difference.field}"' if difference.field else "the top-level value"
-    change, fix = (each.format(field=field, written=written, read=read, old=old, new=new) for each in wording)
+    change, fix = (part.format(field=field, written=written, read=read, old=old, new=new) for part in wording)
     return f"{change[0].upper()}{change[1:]}, so {harm}: {fix}."

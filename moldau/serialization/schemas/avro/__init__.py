@@ -1,4 +1,4 @@
-"""Avro 1.12 is supported, with references, aliases, defaults and logical types.
+"""Implements Avro 1.12 schemas, with references, aliases, defaults and logical types.
 
 A name must be defined before its first use. A schema is stored as the text that Java's Avro prints.
 """
@@ -24,9 +24,9 @@ from moldau.serialization.schemas.values import ReadOptions, TypedReader
 
 
 class AvroSchema:
-    """One schema with the texts it refers to.
+    """A parsed Avro schema, with its references resolved.
 
-    If the whole schema is `bytes`, a payload lacks the length that Avro puts first, as with Confluent's serializers.
+    If the whole schema is `bytes`, payloads omit Avro's length prefix, as they do with Confluent's serializers.
     """
 
     kind = "AVRO"
@@ -47,7 +47,7 @@ class AvroSchema:
 
     @limit_recursion
     def validate_as_successor(self, previous: AvroSchema) -> None:
-        """Check it as `strict` does, but accept the namespaces of the previous version. Raises SchemaError."""
+        """Raise SchemaError if the schema fails strict validation. The namespaces of `previous` are exempt."""
         parser = AvroParser()
         parser.named = {name: self._named[name] for name in self._referred}
         parser.accepted_namespaces = frozenset(named.name.space for named in previous._named.values())

@@ -1,10 +1,10 @@
-"""Avro's binary encoding, from and to plain JSON values.
+"""Converts between Avro's binary encoding and plain JSON values.
 
-Shown as JSON: bytes and fixed as Latin-1 text (as in Avro's own JSON), logical types as their usual text, NaN and
-infinities by name. A union's value is bare if JSON distinguishes its branches, else written as {"branch": value}.
+In JSON, bytes and fixed are Latin-1 text (as in Avro's own JSON), logical types have their usual text, and NaN and the
+infinities are strings. A union's value is bare if JSON distinguishes its branches, and {"branch": value} otherwise.
 
-Written here because a payload comes from anybody who may write to a topic: fastavro follows a list of a million nested
-records until the process ends, and counts of empty items until the memory does.
+fastavro is not used, because payloads are untrusted. Deeply nested records crash it, and a huge count of empty items
+exhausts its memory.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _JSON_KINDS: Final = {
 
 
 class AvroValueMismatch(Exception):
-    """A JSON value is not of its type. `path` is built from the inside out, as the exception leaves the writers."""
+    """A value does not fit its Avro type. Each enclosing writer appends its part to `path`."""
 
     def __init__(self, wanted: str, given: Any) -> None:
         super().__init__(wanted)
@@ -93,8 +93,6 @@ class AvroCodec:
             raise SchemaError(str(misfit)) from None
         return bytes(out)
 
-    # Reading.
-
     def _reader(self, type_: AvroType) -> ValueReader:
         reader = self._readers.get(id(type_))
         if reader is None:
@@ -104,6 +102,7 @@ class AvroCodec:
         return reader
 
     def _make_reader(self, type_: AvroType) -> ValueReader:
+        """Build the function that decodes one Avro type into a JSON value."""
         match type_:
             case AvroRecord():
                 return _read_record([(field.name, self._reader(field.type)) for field in type_.fields])
@@ -135,8 +134,6 @@ class AvroCodec:
 
         return read
 
-    # Writing.
-
     def _writer(self, type_: AvroType) -> ValueWriter:
         writer = self._writers.get(id(type_))
         if writer is None:
@@ -145,6 +142,7 @@ class AvroCodec:
         return writer
 
     def _make_writer(self, type_: AvroType) -> ValueWriter:
+        """Build the function that encodes a JSON value as one Avro type."""
         match type_:
             case AvroRecord():
                 return self._record_writer(type_)
@@ -163,6 +161,7 @@ class AvroCodec:
         return write_converted(plain, _from_latin) if type_.kind in ("bytes", "fixed") else plain
 
     def _record_writer(self, record: AvroRecord) -> ValueWriter:
+        """Build the encoder of a record, which fills in defaults and rejects unknown fields."""
         fields = [(field, self._writer(field.type)) for field in record.fields]
         names = {field.name for field in record.fields}
 
@@ -187,6 +186,7 @@ class AvroCodec:
         return write
 
     def _union_writer(self, union: AvroUnion) -> ValueWriter:
+        """Build the encoder of a union, which picks the branch by a {"branch": ...} wrapper or JSON type."""
         writers = {branch.label: (index, self._writer(branch)) for index, branch in enumerate(union.branches)}
         by_kind = {_json_kind(branch): branch.label for branch in union.branches} if is_unambiguous(union) else {}
         inner = next((branch for branch in union.branches if _JSON_KINDS[branch.kind] == "object"), None)
@@ -220,12 +220,12 @@ class AvroCodec:
 
 
 def is_unambiguous(union: AvroUnion) -> bool:
-    """Whether the JSON type of a value identifies its branch."""
+    """Return whether all branches of a union have different JSON types."""
     return len({_json_kind(branch) for branch in union.branches}) == len(union.branches)
 
 
 def _json_kind(type_: AvroType) -> str:
-    """A date is a number in Avro and a text in JSON."""
+    """Return the JSON type that represents an Avro type. Dates and similar logical types are strings."""
     return "string" if conversion(type_) else _JSON_KINDS[type_.kind]
 
 
@@ -243,13 +243,14 @@ def _kind_of(value: Any) -> str:
 
 
 def default_bytes(field: AvroField) -> bytes:
-    """A field's default, encoded. Defaults have a JSON of their own: no logical types, no names of branches."""
+    """Encode a field's default. In a schema, defaults have no logical types and no branch names."""
     out = bytearray()
     _write_default(field.type, field.default, out)
     return bytes(out)
 
 
 def _write_default(type_: AvroType, value: Any, out: bytearray) -> None:
+    """Append the binary encoding of a default value to `out`."""
     if not fits(type_, value):
         raise AvroValueMismatch("a value (the default of the field does not fit its type)", None)
     match type_:
@@ -384,7 +385,10 @@ def _read_record(fields: list[tuple[str, ValueReader]]) -> ValueReader:
 
 
 def _read_count(data: bytes, position: int) -> tuple[int, int]:
-    """The number of items in the next block; a negative one is followed by the block's size."""
+    """Read the item count of an array's or map's next block, and return it with the new position.
+
+    A negative count is followed by the block's size, which is skipped.
+    """
     count, position = read_long(data, position)
     if count < 0:
         count = -count
@@ -502,6 +506,8 @@ def _write_enum(enum: AvroEnum) -> ValueWriter:
 
 
 def write_converted(plain: ValueWriter, store: Callable[[Any], Any]) -> ValueWriter:
+    """Return a writer that converts a value with `store`, and then encodes it with `plain`."""
+
     def write(value: Any, out: bytearray) -> None:
         try:
             stored = store(value)
@@ -518,9 +524,9 @@ def _write_array(item: ValueWriter) -> ValueWriter:
             raise AvroValueMismatch("a list", value)
         if value:
             write_long(len(value), out)
-        for index, each in enumerate(value):
+        for index, element in enumerate(value):
             try:
-                item(each, out)
+                item(element, out)
             except AvroValueMismatch as misfit:
                 misfit.path.append(f"[{index}]")
                 raise
@@ -535,10 +541,10 @@ def _write_map(item: ValueWriter) -> ValueWriter:
             raise AvroValueMismatch("an object", value)
         if value:
             write_long(len(value), out)
-        for key, each in value.items():
+        for key, element in value.items():
             _write_string(key, out)
             try:
-                item(each, out)
+                item(element, out)
             except AvroValueMismatch as misfit:
                 misfit.path.append(f".{excerpt(key)}")
                 raise

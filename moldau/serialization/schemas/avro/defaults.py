@@ -1,4 +1,7 @@
-"""Defaults of Avro fields: JSON in which bytes are Latin-1 text and a union's branch is not named."""
+"""Checks and normalizes the defaults of Avro fields.
+
+A default is JSON in which bytes are Latin-1 text and a union's branch is not named.
+"""
 
 from __future__ import annotations
 
@@ -8,12 +11,12 @@ from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroReco
 
 
 def fits(type_: AvroType, value: Any) -> bool:
-    """Whether a value may be the default of this type. Of a union any branch will do, as in Avro 1.12."""
+    """Return whether a value is a valid default for a type. Any union branch may match (Avro 1.12)."""
     return _fits(type_, value, {})
 
 
 def _fits(type_: AvroType, value: Any, known: dict[tuple[int, int], bool]) -> bool:
-    """`known` caches the results for lists and objects, which nested unions would check repeatedly."""
+    """Return whether a default fits a type. `known` caches checks that nested unions would repeat."""
     if not isinstance(value, list | dict):
         return _scalar_fits(type_, value)
     pair = (id(type_), id(value))
@@ -23,6 +26,7 @@ def _fits(type_: AvroType, value: Any, known: dict[tuple[int, int], bool]) -> bo
 
 
 def _container_fits(type_: AvroType, value: Any, known: dict[tuple[int, int], bool]) -> bool:
+    """Return whether a list or dict is a valid default for an Avro type."""
     match type_:
         case AvroUnion():
             for branch in type_.branches:
@@ -35,7 +39,7 @@ def _container_fits(type_: AvroType, value: Any, known: dict[tuple[int, int], bo
         case AvroMap():
             return isinstance(value, dict) and all(_fits(type_.values, item, known) for item in value.values())
         case AvroRecord() if isinstance(value, dict):
-            # A record that holds itself by default would have no end.
+            # A default that contains its own record type would be infinite.
             return type_.complete and all(
                 _fits(field.type, value[field.name], known) if field.name in value else field.has_default
                 for field in type_.fields
@@ -62,7 +66,7 @@ def _scalar_fits(type_: AvroType, value: Any) -> bool:
 
 
 def typed(type_: AvroType, value: Any) -> Any:
-    """A default as a value of its type: 0 is 0.0 for a double."""
+    """Return a default with its integers turned into floats wherever the type is float or double."""
     if isinstance(type_, AvroUnion):
         fitting = next((branch for branch in type_.branches if fits(branch, value)), None)
         return value if fitting is None else typed(fitting, value)

@@ -1,4 +1,4 @@
-"""An example value of an Avro type, in the JSON form that the codec encodes."""
+"""Generates an example value of an Avro type, in the JSON form that the codec encodes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ class _NoAvroValue(Exception):
 
 
 def example(type_: AvroType, now_ms: int) -> Any:
-    """Fields have their defaults unless those are null or empty. Recursion ends with null or an empty list."""
+    """Return an example JSON value for an Avro type.
+
+    Fields get their defaults, except for null or empty ones. Recursion ends with null or an empty list.
+    """
     try:
         return _AvroExample(now_ms).value(type_, "")
     except _NoAvroValue:
@@ -36,12 +39,15 @@ def example(type_: AvroType, now_ms: int) -> Any:
 
 
 class _AvroExample:
+    """Builds one example value of limited size for an Avro schema."""
+
     def __init__(self, now_ms: int) -> None:
         self._now = timestamp_text(now_ms)
         self._budget = ExampleBudget()
         self._open: set[int] = set()  # the records that are being filled
 
     def value(self, type_: AvroType, name: str) -> Any:
+        """Return an example value of a type. The field's `name` determines the text of a string."""
         self._budget.spend()
         match type_:
             case AvroRecord():
@@ -79,7 +85,8 @@ class _AvroExample:
         return self.value(field.type, field.name)
 
     def _union(self, union: AvroUnion, name: str) -> Any:
-        for branch in sorted(union.branches, key=lambda each: (each.kind == "null") != self._budget.is_low):
+        """Return an example of the first usable branch. Prefer null only if the example is already large."""
+        for branch in sorted(union.branches, key=lambda option: (option.kind == "null") != self._budget.is_low):
             with suppress(_NoAvroValue):
                 value = self.value(branch, name)
                 return value if branch.kind == "null" or is_unambiguous(union) else {branch.label: value}
@@ -91,6 +98,7 @@ class _AvroExample:
         return []
 
     def _logical(self, type_: AvroType, logical: str) -> str:
+        """Return the example text for a logical type, such as a decimal or a date."""
         if logical == "decimal":
             precision, scale = type_.properties["precision"], type_.properties.get("scale", 0)
             self._budget.spend(scale)

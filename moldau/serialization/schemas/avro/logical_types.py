@@ -1,4 +1,4 @@
-"""Dates, times, decimals and UUIDs of Avro as text that JSON can carry, and back.
+"""Converts Avro's dates, times, decimals and UUIDs to and from text for JSON.
 
 Every stored number has a text: years may have more than four digits ("+12345-01-01", as ISO 8601 extends them).
 """
@@ -24,14 +24,17 @@ _MAX_DIGITS: Final = 4000
 
 
 class LogicalConversion(NamedTuple):
-    """`show` converts a stored value to text; `store` converts back, and raises ValueError for invalid text."""
+    """The conversions between a logical type's stored value and its text.
+
+    `show` returns the text. `store` returns the stored value, and raises ValueError for invalid text.
+    """
 
     show: Callable[[Any], Any]
     store: Callable[[Any], Any]
 
 
 def conversion(type_: AvroType) -> LogicalConversion | None:
-    """How values of a logical type are shown; None for plain types."""
+    """Return the text conversions of a logical type, or None if its values are shown as stored."""
     match type_.logical:
         case None:
             return None
@@ -53,12 +56,13 @@ def conversion(type_: AvroType) -> LogicalConversion | None:
 
 
 def _store_date(text: Any) -> int:
+    """Convert an ISO date to days since the epoch. An integer is returned unchanged."""
     if isinstance(text, int) and not isinstance(text, bool):
         return text
-    found = _DATE.fullmatch(text) if isinstance(text, str) else None
-    if found is None:
+    match = _DATE.fullmatch(text) if isinstance(text, str) else None
+    if match is None:
         raise ValueError('a date like "2024-01-31"')
-    year, month, day = map(int, found.groups())
+    year, month, day = map(int, match.groups())
     cycles, year = divmod(year - 1, 400)  # Python's dates end in the year 9999
     try:
         return datetime.date(year + 1, month, day).toordinal() - EPOCH_DAY + cycles * CYCLE_DAYS
@@ -73,19 +77,20 @@ def _show_time(digits: int, ticks: int) -> str:
 
 
 def _store_time(digits: int, text: Any) -> int:
+    """Convert a time's text to units of 10**-digits seconds. An integer is returned unchanged."""
     if isinstance(text, int) and not isinstance(text, bool):
         return text
-    found = _TIME.fullmatch(text) if isinstance(text, str) else None
-    if found is None:
+    match = _TIME.fullmatch(text) if isinstance(text, str) else None
+    if match is None:
         raise ValueError('a time like "12:30:00.000"')
-    hour, minute, second = (int(part or 0) for part in found.groups()[1:4])
-    fraction = (found[5] or "").ljust(9, "0")
+    hour, minute, second = (int(part or 0) for part in match.groups()[1:4])
+    fraction = (match[5] or "").ljust(9, "0")
     if minute > 59 or second > 59:
         raise ValueError("a time of the day")
     if int(fraction[digits:] or 0):
         raise ValueError(f"a time with at most {digits} decimals")
     ticks: int = (hour * 3600 + minute * 60 + second) * 10**digits + int(fraction[:digits])
-    return -ticks if found[1] else ticks
+    return -ticks if match[1] else ticks
 
 
 def _show_timestamp(digits: int, zone: str, ticks: int) -> str:
@@ -94,17 +99,21 @@ def _show_timestamp(digits: int, zone: str, ticks: int) -> str:
 
 
 def _store_timestamp(digits: int, zone: str, text: Any) -> int:
+    """Convert an ISO timestamp to units of 10**-digits seconds since the epoch.
+
+    The text must have a UTC offset if `zone` is set, and none otherwise. An integer is returned unchanged.
+    """
     if isinstance(text, int) and not isinstance(text, bool):
         return text
     example = f'a time like "2024-01-31T12:30:00{zone}"'
     if not isinstance(text, str):
         raise ValueError(example)
     date, _, rest = text.replace(" ", "T", 1).partition("T")
-    found = re.match(r"[\d:.]+", rest)
-    offset = _ZONE.fullmatch(rest, found.end()) if found else None
-    if found is None or (offset is None) != (not zone) or (offset is None and found.end() < len(rest)):
+    clock = re.match(r"[\d:.]+", rest)
+    offset = _ZONE.fullmatch(rest, clock.end()) if clock else None
+    if clock is None or (offset is None) != (not zone) or (offset is None and clock.end() < len(rest)):
         raise ValueError(example)
-    of_day = _store_time(digits, found[0])
+    of_day = _store_time(digits, clock[0])
     if of_day >= 86_400 * 10**digits:
         raise ValueError("a time of the day")
     minutes = int(offset[1] + "1") * (int(offset[2]) * 60 + int(offset[3])) if offset and offset[1] else 0
@@ -124,6 +133,8 @@ def _store_uuid(text: Any) -> bytes:
 
 
 def _decimals(scale: int, size: int | None) -> LogicalConversion:
+    """Return the conversions between a decimal's bytes and its text. `size` is for a fixed type."""
+
     def show(data: bytes) -> str:
         if len(data) * 3 > _MAX_DIGITS:
             return data.decode("latin-1")

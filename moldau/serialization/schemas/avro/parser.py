@@ -32,9 +32,10 @@ _MAX_FIXED_SIZE: Final = 2**31 - 1
 
 
 class AvroParser:
-    """Knows the named types that it has seen: texts that others refer to are parsed first, by the same parser.
+    """Parses Avro schemas, and remembers their named types. Parse referenced schemas first.
 
-    `strict` rejects invalid namespaces and defaults of another type, as in new schemas; stored ones may have them.
+    `strict` rejects invalid namespaces and defaults of the wrong type. It is off for stored schemas, which may have
+    these mistakes.
     """
 
     def __init__(self, *, strict: bool = True) -> None:
@@ -43,6 +44,7 @@ class AvroParser:
         self.accepted_namespaces: frozenset[str] = frozenset()  # even if they are invalid
 
     def parse(self, node: Any, space: str = "", where: str = "the schema") -> AvroType:
+        """Parse a JSON node into a type. `space` is the enclosing namespace; `where` labels errors."""
         if isinstance(node, str):
             return self._known(node, space, where)
         if isinstance(node, list):
@@ -76,6 +78,7 @@ class AvroParser:
         return self._known(kind, space, where)
 
     def _known(self, text: str, space: str, where: str) -> AvroType:
+        """Return the primitive or previously defined type with this name, or raise SchemaError."""
         if text in PRIMITIVES:
             return AvroType(kind=text)
         known = self.named.get(AvroName.of(text, space).full) or self.named.get(text)
@@ -101,8 +104,8 @@ class AvroParser:
         text = node.get("name")
         if not isinstance(text, str):
             raise SchemaError(f'{where}: a {node["type"]} needs a "name"')
-        own = _text(node, "namespace")
-        name = AvroName.of(text, space if own is None else own)
+        namespace = _text(node, "namespace")
+        name = AvroName.of(text, space if namespace is None else namespace)
         _check_name(name.short, f"the name of a {node['type']}")
         if name.full in PRIMITIVES:
             raise SchemaError(f"{where}: {name.full} is the name of a primitive type; choose another one")
@@ -112,6 +115,7 @@ class AvroParser:
         return name
 
     def _record(self, node: dict[str, Any], space: str, where: str) -> NamedType:
+        """Parse a record definition. Register its name first, so that its fields can refer to it."""
         name = self._checked_name(node, space, where)
         where = f"record {excerpt(name.full)}"
         record = AvroRecord(is_error=node["type"] == "error", **_common_attributes(node, name, where))
@@ -121,8 +125,8 @@ class AvroParser:
         if not isinstance(fields, list):
             raise SchemaError(f'{where}: "fields" is not a list')
         names = set()
-        for each in fields:
-            field = self._field(each, name.space, where)
+        for field_node in fields:
+            field = self._field(field_node, name.space, where)
             if field.name in names:
                 raise SchemaError(f"{where} has the field {excerpt(field.name)} twice")
             names.add(field.name)
@@ -131,6 +135,7 @@ class AvroParser:
         return self._define(record, earlier)
 
     def _field(self, node: Any, space: str, record: str) -> AvroField:
+        """Parse and validate the definition of one field of a record."""
         if not isinstance(node, dict):
             raise SchemaError(f'{record}: a field is an object with "name" and "type", not {excerpt(node)}')
         name = node.get("name")
@@ -197,7 +202,7 @@ class AvroParser:
         return self._define(AvroFixed(size=size, **_common_attributes(node, name, where)), self.named.get(name.full))
 
     def _define(self, type_: NamedType, earlier: NamedType | None) -> NamedType:
-        """Record a definition. An identical one may occur twice, as generators write it."""
+        """Register a named type and return it. Identical duplicates, which generators write, are allowed."""
         if earlier is None:
             self.named[type_.name.full] = type_
             return type_
@@ -209,7 +214,7 @@ class AvroParser:
 
 
 def _common_attributes(node: dict[str, Any], name: AvroName, where: str, *own_keys: str) -> dict[str, Any]:
-    """The name, doc, aliases and properties of a named type."""
+    """Return the name, doc, aliases and properties of a named type."""
     return {
         "name": name,
         "doc": _text(node, "doc"),

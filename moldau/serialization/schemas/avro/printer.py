@@ -1,4 +1,4 @@
-"""The JSON of Avro types with the order of keys that Java's Avro prints: the text under which registries store them."""
+"""Prints Avro types as JSON in the key order of Java's Avro, which is the text that registries store."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _FIRST_OF_LOGICAL = ("logicalType", "precision", "scale")
 
 
 def as_json(type_: AvroType, known: Iterable[str] = (), *, normal: bool = False) -> Any:
-    """The JSON value of a schema; the types named in `known` are defined elsewhere.
+    """Return a schema as a JSON value. The types named in `known` are referenced instead of defined.
 
     `normal` normalizes the order of properties and aliases, empty docs and the notation of numbers.
     """
@@ -32,7 +32,10 @@ def as_json(type_: AvroType, known: Iterable[str] = (), *, normal: bool = False)
 
 
 def same_definition(one: NamedType, other: NamedType) -> bool:
-    """Whether two definitions of one name say the same, docs and aliases aside; types inside them count by name."""
+    """Return whether two definitions of a named type are equal, ignoring docs and aliases.
+
+    Nested named types are compared only by name.
+    """
     first, second = (
         _AvroPrinter(_AllBut(type_.name.full), described=False).print(type_, None) for type_ in (one, other)
     )
@@ -40,7 +43,7 @@ def same_definition(one: NamedType, other: NamedType) -> bool:
 
 
 class _AllBut(set[str]):
-    """Every name is known, except one that was not added yet."""
+    """A set that contains every name except `name`, until that name is added too."""
 
     def __init__(self, name: str) -> None:
         super().__init__()
@@ -51,6 +54,8 @@ class _AllBut(set[str]):
 
 
 class _AvroPrinter:
+    """Converts Avro types to JSON values. `described=False` omits docs and aliases."""
+
     def __init__(self, known: set[str], *, normal: bool = False, described: bool = True) -> None:
         self._known = known
         self._normal = normal
@@ -69,6 +74,7 @@ class _AvroPrinter:
         return {"type": type_.kind, **self._properties(type_)} if type_.properties else type_.kind
 
     def _named(self, type_: NamedType, space: str | None) -> Any:
+        """Return the JSON definition of a named type at its first use, and only its name afterwards."""
         name = type_.name
         if name.full in self._known:
             return _reference(name, space)
@@ -109,6 +115,7 @@ class _AvroPrinter:
         return node
 
     def _properties(self, type_: AvroType) -> dict[str, Any]:
+        """Return a type's extra properties. When normalizing, sort them, with the logical type first."""
         if not self._normal:
             return type_.properties
         ordered = dict(sorted(type_.properties.items()))
@@ -119,5 +126,5 @@ class _AvroPrinter:
 
 
 def _reference(name: AvroName, space: str | None) -> str:
-    """A known name where `space` is the namespace; a type called like one of Avro's own keeps its namespace."""
+    """Return the short name if it is unambiguous in the namespace `space`, or else the full name."""
     return name.short if name.space == (space or "") and name.short not in _KINDS else name.full

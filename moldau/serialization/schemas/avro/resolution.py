@@ -1,20 +1,8 @@
-"""Avro compatibility follows `SchemaCompatibility` of Apache Avro, which Confluent's registry also uses.
+"""Checks whether one Avro schema can read the data of another, by Avro's rules of schema resolution.
 
-| Writer's schema | Reader's schema | Compatible |
-|---|---|---|
-| no field `f` | `f` with a default | yes |
-| no field `f` | `f` without a default | no |
-| a field `f` | no field `f` | yes |
-| `int` | `long`, `float`, `double` | yes |
-| `string` or `bytes` | the other one | yes |
-| an enum with more symbols | an enum with a `default` | yes |
-| a record, enum or fixed with another name | the old name in its `aliases` | yes |
-
-Logical types are not compared. Unlike in Confluent's registry, a field whose alias is its own name is compatible with
-itself.
-
-Implementation:
-This is the specification's schema resolution. Each message starts with Apache Avro's name for the kind of difference.
+The check follows Apache Avro's `SchemaCompatibility`, which Confluent's registry also uses. Each message starts with
+Apache Avro's name for the kind of difference. Logical types are not compared. Unlike in Confluent's registry, a field
+whose alias is its own name is compatible with itself.
 """
 
 from __future__ import annotations
@@ -48,12 +36,12 @@ PROMOTIONS: Final = {
 
 
 def differences(reader: AvroType, writer: AvroType) -> list[SchemaDifference]:
-    """Why `reader` cannot read what `writer` wrote, each with its path in the reader's schema; empty where it can."""
+    """Return the reasons, if any, why the schema `reader` cannot read data written with `writer`."""
     return _AvroComparison().differences(reader, writer, _AvroPlace("", ""))
 
 
 class _AvroPlace(NamedTuple):
-    """A path in the reader's schema, and the same place as a field of a record."""
+    """A location, given both as a path in the reader's schema and as a field path in the data."""
 
     path: str
     field: str
@@ -66,8 +54,10 @@ class _AvroPlace(NamedTuple):
 
 
 class _AvroComparison:
-    """Pairs of types are compared once. A pair that is met again while it is compared counts as compatible: what is
-    wrong with it is found where it was met first."""
+    """Compares a reader's Avro schema with a writer's, visiting each pair of types once.
+
+    A pair that recurs during its own comparison counts as compatible, because the first visit reports its differences.
+    """
 
     def __init__(self) -> None:
         self._found: dict[tuple[int, int], list[SchemaDifference]] = {}
@@ -77,21 +67,22 @@ class _AvroComparison:
         pair = (id(reader), id(writer))
         known = self._found.get(pair)
         if known is not None:
-            # One reason is enough the second time: types that share types would repeat them without end.
+            # Repeat only one reason. Otherwise shared types would multiply the list at each level.
             return known[:1]
         if len(self._found) >= limits.MAX_COMPARISONS:
             raise SchemaError(f"the schemas are too large to compare: over {limits.MAX_COMPARISONS:,} pairs of types")
         self._found[pair] = []
-        self._found[pair] = found = list(self._compare(reader, writer, place))
-        return found
+        self._found[pair] = reasons = list(self._compare(reader, writer, place))
+        return reasons
 
     def _compare(self, reader: AvroType, writer: AvroType, place: _AvroPlace) -> Iterable[SchemaDifference]:
+        """Yield the reasons why the type `reader` cannot read values of the type `writer`."""
         if isinstance(writer, AvroUnion):
             whole = excerpt(" or ".join(branch.label for branch in writer.branches), 200)
             for branch in writer.branches:
-                for each in self.differences(reader, branch, place):
-                    is_own = each.kind == "TYPE_MISMATCH" and each.field == place.field
-                    yield each._replace(written=whole) if is_own else each
+                for reason in self.differences(reader, branch, place):
+                    is_own = reason.kind == "TYPE_MISMATCH" and reason.field == place.field
+                    yield reason._replace(written=whole) if is_own else reason
             return
         written, read = excerpt(writer.label), excerpt(reader.label)
         match reader:
@@ -108,19 +99,20 @@ class _AvroComparison:
                 yield place.difference("TYPE_MISMATCH", why, written, read)
 
     def _compare_union(self, reader: AvroUnion, writer: AvroType, place: _AvroPlace) -> Iterable[SchemaDifference]:
+        """Yield a difference if no branch of the reader's union can read the writer's type."""
         causes: list[SchemaDifference] = []
         for branch in self._candidates(reader, writer):
-            found = self.differences(branch, writer, place)
-            if not found:
+            reasons = self.differences(branch, writer, place)
+            if not reasons:
                 return
             if branch.kind == writer.kind:
-                causes = found
+                causes = reasons
         written, offered = excerpt(writer.label), excerpt(", ".join(branch.label for branch in reader.branches), 200)
         why = f"the data may have {written}, which no branch of the union [{offered}] reads"
         yield place.difference("MISSING_UNION_BRANCH", why, written, offered)._replace(causes=tuple(causes))
 
     def _candidates(self, reader: AvroUnion, writer: AvroType) -> list[AvroType]:
-        """The branches that may read it. A union has many records only where they have different names."""
+        """Return the union's branches that may read `writer`. An index by name keeps large unions fast."""
         if id(reader) not in self._branches:
             by_name = self._branches[id(reader)] = {}
             for branch in reader.branches:
@@ -135,8 +127,9 @@ class _AvroComparison:
         return by_name.get(writer.name.short, []) + by_name.get(writer.name, [])
 
     def _compare_named(self, reader: NamedType, writer: NamedType, place: _AvroPlace) -> Iterable[SchemaDifference]:
+        """Yield the incompatibilities between two records, two enums or two fixed types."""
         name = excerpt(reader.name.full)
-        # As in Java, the namespace is not compared; an alias is, with its namespace.
+        # As in Java, names are compared without their namespaces, but aliases are compared with them.
         if reader.name.short != writer.name.short and writer.name not in reader.aliases:
             other = excerpt(writer.name.full)
             why = (
@@ -162,6 +155,7 @@ class _AvroComparison:
     def _compare_field(
         self, field: AvroField, written: dict[str, AvroField], place: _AvroPlace
     ) -> Iterable[SchemaDifference]:
+        """Yield the reasons why a reader's field cannot be filled from the writer's fields or a default."""
         sources = [written[name] for name in dict.fromkeys((field.name, *field.aliases)) if name in written]
         if len(sources) > 1:
             names = excerpt(", ".join(source.name for source in sources), 200)

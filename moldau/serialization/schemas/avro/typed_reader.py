@@ -43,6 +43,7 @@ _Reader = Callable[[bytes, int, list[int]], tuple[Any, int]]
 
 
 def compile_reader(writer: AvroType, reader: AvroType, options: ReadOptions) -> TypedReader:
+    """Compile a function that decodes Avro data of the schema `writer` into values of `reader`."""
     compiler = _ReaderCompiler(options)
     read = compiler.build(writer, reader)
     empty_items_max = limits.MAX_EMPTY_ITEMS
@@ -78,7 +79,10 @@ def _unconvertible(where: str, logical: str, stored: Any, error: Exception) -> N
 
 
 def _block(data: bytes, position: int, empty_left: list[int] | None) -> tuple[int, int]:
-    """The number of items in the next block. Those that take no bytes are counted against `empty_left`."""
+    """Read the item count of an array's or map's next block, and return it with the new position.
+
+    Items that take no bytes are deducted from the allowance in `empty_left`.
+    """
     count, position = codec.read_long(data, position)
     if count < 0:
         count, position = -count, codec.read_long(data, position)[1]
@@ -94,6 +98,7 @@ def _indented(lines: Lines) -> Lines:
 
 
 def _varint(target: str, bits: int = 64) -> Lines:
+    """Return source lines that read a zigzag varint into the variable `target`."""
     return [
         "n = d[p]; p += 1",
         "if n > 127:",
@@ -108,11 +113,16 @@ def _varint(target: str, bits: int = 64) -> Lines:
 
 
 def _sized(target: str, suffix: str) -> Lines:
-    """A slice beyond the end is short, but the position then shows it."""
+    """Return source lines that read length-prefixed bytes into `target`, and apply `suffix` to them.
+
+    Truncated data is detected later, because the position is then past the end.
+    """
     return [*_varint("n", 32), "if n < 0: damaged('length')", f"{target} = d[p:p + n]{suffix}; p += n"]
 
 
 class _ReaderCompiler:
+    """Generates and compiles the Python functions that decode data for a pair of Avro schemas."""
+
     def __init__(self, options: ReadOptions) -> None:
         self._options = options
         self._inline_fields_left = _INLINE_FIELDS_MAX
@@ -144,12 +154,13 @@ class _ReaderCompiler:
         return self._compiled[source]
 
     def _constant(self, value: Any) -> str:
+        """Make a value available to the generated code, and return its name there."""
         name = f"c{len(self._names)}"
         self._names[name] = value
         return name
 
     def _function(self, writer: AvroType, reader: AvroType, where: str, *, raw: bool) -> str:
-        """The name of a function that reads one value. `raw`: without logical types."""
+        """Compile the decoder for a pair of types once, and return its name. `raw` ignores logical types."""
         key = id(writer), id(reader), raw
         if key in self._functions:
             return self._functions[key]
@@ -171,7 +182,7 @@ class _ReaderCompiler:
         return name
 
     def _value(self, writer: AvroType, reader: AvroType, target: str, where: str, raw: bool) -> Lines:
-        """Statements that read one value into the variable `target`."""
+        """Return source lines that read one value into the variable `target`."""
         if isinstance(writer, AvroUnion):
             return self._union(writer, reader, target, where, raw)
         if isinstance(reader, AvroUnion):
@@ -201,6 +212,7 @@ class _ReaderCompiler:
         return lines
 
     def _union(self, writer: AvroUnion, reader: AvroType, target: str, where: str, raw: bool) -> Lines:
+        """Return source lines that read a union's branch index, and then its value into `target`."""
         lines = _varint("n")
         if len(writer.branches) > _INLINE_BRANCHES_MAX:
             functions = [self._compile(self._value(branch, reader, "v", where, raw)) for branch in writer.branches]
@@ -215,6 +227,7 @@ class _ReaderCompiler:
         return lines
 
     def _enum(self, writer: AvroEnum, reader: AvroEnum, target: str, where: str) -> Lines:
+        """Return source lines that read an enum symbol, using the reader's default for an unknown one."""
         if (key := (id(writer), id(reader))) not in self._symbols:
             known = set(reader.symbols)
             self._symbols[key] = self._constant([name if name in known else reader.default for name in writer.symbols])
@@ -229,6 +242,7 @@ class _ReaderCompiler:
         return lines
 
     def _record(self, writer: AvroRecord, reader: AvroRecord, raw: bool) -> Lines:
+        """Return source lines that read a record into the dict `v`, inlining its fields up to a limit."""
         names = [field.name for field in reader.fields]
         if (count := max(len(writer.fields), len(names))) <= self._inline_fields_left:
             self._inline_fields_left -= count
@@ -247,9 +261,9 @@ class _ReaderCompiler:
         A field that the reader lacks gets the index after the last.
         """
         written = {field.name for field in writer.fields}
-        own = {field.name: (index, field) for index, field in enumerate(reader.fields)}
-        targets = {name: own[name] for name in own if name in written}
-        for index, field in own.values():
+        reader_fields = {field.name: (index, field) for index, field in enumerate(reader.fields)}
+        targets = {name: reader_fields[name] for name in reader_fields if name in written}
+        for index, field in reader_fields.values():
             alias = next((name for name in field.aliases if name in written and name not in targets), None)
             if field.name not in written and alias is not None:
                 targets[alias] = index, field
@@ -261,12 +275,15 @@ class _ReaderCompiler:
                 index = len(reader.fields)
                 yield index, self._value(source.type, source.type, target.format(index), _place(writer, source), True)
         filled = {index for index, _ in targets.values()}
-        for index, field in own.values():
+        for index, field in reader_fields.values():
             if index not in filled:
                 yield index, self._default(field, target.format(index), _place(reader, field), raw)
 
     def _default(self, field: AvroField, target: str, where: str, raw: bool) -> Lines:
-        """The default is decoded for each record, so that records do not share a list or dict."""
+        """Return source lines that assign a field's default to `target`, or fail if it has none.
+
+        The default is decoded for each record, so that records do not share a list or dict.
+        """
         try:
             stored = codec.default_bytes(field) if field.has_default else None
         except (codec.AvroValueMismatch, ValueError):
@@ -283,11 +300,13 @@ def _place(record: AvroRecord, field: AvroField) -> str:
 
 
 def _blocks(empty: str, item: Lines, empty_left: str) -> Lines:
+    """Return source lines that loop over the blocks of an array or map, and run `item` for each entry."""
     count = f"c, p = block(d, p, {empty_left})"
     return [f"v = {empty}", count, "while c:", " for _ in range(c):", *_indented(_indented(item)), f" {count}"]
 
 
 def _scalar(writer: AvroType, reader: AvroType, target: str) -> Lines:
+    """Return source lines that read a primitive or fixed value into the variable `target`."""
     match writer.kind:
         case "null":
             return [f"{target} = None"]
@@ -304,13 +323,15 @@ def _scalar(writer: AvroType, reader: AvroType, target: str) -> Lines:
 
 
 def _mismatch(writer: AvroType, reader: AvroType, target: str, where: str) -> Lines:
+    """Return a source line that raises an error because the reader's type cannot read the writer's."""
     offered = reader.branches if isinstance(reader, AvroUnion) else [reader]
-    expected = excerpt(" or ".join(each.logical or each.label for each in offered), 200)
+    expected = excerpt(" or ".join(branch.logical or branch.label for branch in offered), 200)
     problem = f"{where}: the data has {excerpt(writer.logical or writer.label)}, and the reader expects {expected}"
     return [f"{target} = fail({problem!r})"]
 
 
 def _is_readable(writer: AvroType, reader: AvroType) -> bool:
+    """Return whether `reader` can read values of `writer`, without looking at nested types."""
     families = typed_values.family(writer), typed_values.family(reader)
     if all(families):  # the writer's conversion gives the reader's Python type, however either is stored
         return families[0] == families[1] and (writer.kind == "string") == (reader.kind == "string")
@@ -320,7 +341,7 @@ def _is_readable(writer: AvroType, reader: AvroType) -> bool:
 
 
 def _branch_for(writer: AvroType, reader: AvroUnion) -> AvroType | None:
-    """The same type if the union has it, else the first that it can be promoted to."""
+    """Return the union's branch that reads `writer`, or None. Prefer the same type to a promotion."""
     if writer in reader.branches:
         return writer
     readable = [branch for branch in reader.branches if _is_readable(writer, branch)]
@@ -328,14 +349,14 @@ def _branch_for(writer: AvroType, reader: AvroUnion) -> AvroType | None:
         named = [branch for branch in readable if isinstance(branch, NamedType)]
         matches = [branch for branch in named if branch.name == writer.name or writer.name in branch.aliases]
         matches += [branch for branch in named if branch.name.short == writer.name.short]
-        # An optional value has one type to choose from, so its name matters as little as outside a union.
+        # An optional value has only one possible type, so its name is ignored, as it is outside a union.
         is_optional = sum(branch.kind != "null" for branch in reader.branches) == 1
         return next(iter(matches or (readable if is_optional else ())), None)
     return min(readable, key=lambda branch: branch.kind != writer.kind, default=None)
 
 
 def _is_empty(type_: AvroType, known: dict[int, bool]) -> bool:
-    """Whether a value takes no bytes."""
+    """Return whether the values of a type are encoded as zero bytes."""
     if isinstance(type_, AvroRecord):
         if id(type_) not in known:
             known[id(type_)] = False

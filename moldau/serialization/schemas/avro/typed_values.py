@@ -1,4 +1,4 @@
-"""Avro's logical types as Python values, and back."""
+"""Converts Avro's logical types to and from Python values, such as datetime and Decimal."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Conversion = Callable[[Any], Any]
 
 
 def family(type_: AvroType) -> str | None:
-    """The logical type without its unit; None where values stay as they are stored."""
+    """Return the logical type's name without its unit, or None if its values need no conversion."""
     name = type_.logical
     if name is None or name == "duration":
         return None
@@ -30,7 +30,10 @@ def family(type_: AvroType) -> str | None:
 
 
 def loader(type_: AvroType) -> Conversion:
-    """Converts stored values of a type that has a family. It raises ValueError or OverflowError."""
+    """Return a function that converts a logical type's stored values to Python values.
+
+    The function raises ValueError or OverflowError.
+    """
     match family(type_):
         case "date":
             return lambda days: date.fromordinal(days + EPOCH_DAY)
@@ -52,7 +55,10 @@ def loader(type_: AvroType) -> Conversion:
 
 
 def storer(type_: AvroType) -> Conversion:
-    """The reverse. Its ValueError says what was expected. An int is taken as the stored form of a date or time."""
+    """Return a function that converts Python values to a logical type's stored values.
+
+    The function raises a ValueError that says what it expected. It takes an int as an already converted date or time.
+    """
     match family(type_):
         case "date":
             return _store_date
@@ -69,6 +75,7 @@ def storer(type_: AvroType) -> Conversion:
 
 
 def _unit(type_: AvroType) -> int:
+    """Return the length of a time type's unit in nanoseconds."""
     return _NANOS[str(type_.logical).rpartition("-")[2]]
 
 
@@ -116,10 +123,10 @@ def _store_date(value: Any) -> int:
 
 def _store_uuid(as_bytes: bool, value: Any) -> bytes | str:
     try:
-        found = value if isinstance(value, UUID) else UUID(value)
+        parsed = value if isinstance(value, UUID) else UUID(value)
     except (ValueError, TypeError, AttributeError):
         raise ValueError("a UUID") from None
-    return found.bytes if as_bytes else str(found)
+    return parsed.bytes if as_bytes else str(parsed)
 
 
 def _store_time(unit: int, value: Any) -> int:

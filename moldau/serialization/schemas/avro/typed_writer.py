@@ -30,7 +30,7 @@ _NATURAL: Final[dict[type, tuple[str, ...]]] = {
 
 
 class TypedAvroWriter(AvroCodec):
-    """Only `encode` is for Python values."""
+    """Encodes Python values as Avro. The inherited `decode` still returns JSON values."""
 
     def _make_writer(self, type_: AvroType) -> ValueWriter:
         if isinstance(type_, AvroArray):
@@ -45,12 +45,13 @@ class TypedAvroWriter(AvroCodec):
         return write_converted(plain, _as_bytes) if type_.kind in ("bytes", "fixed") else plain
 
     def _union_writer(self, union: AvroUnion) -> ValueWriter:
+        """Build the encoder of a union, which tries the branches, likeliest first, until the value fits."""
         branches = [(index, branch, self._writer(branch)) for index, branch in enumerate(union.branches)]
-        by_label = {each[1].label: [each] for each in branches}
+        by_label = {entry[1].label: [entry] for entry in branches}
         nulls = by_label.get("null", [])
-        others = [each for each in branches if each[1].kind != "null"]
+        others = [entry for entry in branches if entry[1].kind != "null"]
         by_type = {
-            kind: sorted(others, key=lambda each: each[1].kind not in natural or bool(each[1].logical))
+            kind: sorted(others, key=lambda entry: entry[1].kind not in natural or bool(entry[1].logical))
             for kind, natural in _NATURAL.items()
         }
         by_type[type(None)] = nulls
@@ -62,7 +63,7 @@ class TypedAvroWriter(AvroCodec):
             if type(value) is UnionValue:
                 candidates, value = by_label.get(value.branch, []), value.value
             elif len(others) > 1 and isinstance(value, dict):
-                candidates = sorted(others, key=lambda each: _distance(each[1], value))
+                candidates = sorted(others, key=lambda entry: _distance(entry[1], value))
             else:
                 candidates = by_type.get(type(value), others)
             start = len(out)
@@ -80,7 +81,7 @@ class TypedAvroWriter(AvroCodec):
 
 
 def _distance(branch: AvroType, value: dict[str, Any]) -> float:
-    """The record whose fields are closest to the keys is tried first, a map last."""
+    """Return how many names differ between a record's fields and a dict, or infinity for other types."""
     if not isinstance(branch, AvroRecord):
         return math.inf
     return len({field.name for field in branch.fields}.symmetric_difference(value))
@@ -97,6 +98,7 @@ def _as_bytes(value: Any) -> bytes:
 
 
 def _as_real(bits: int, value: Any) -> Any:
+    """Return the value for a float field. Raise ValueError for a string or an int that does not fit."""
     if type(value) is int:
         try:
             check_real(value, bits)

@@ -1,6 +1,6 @@
-"""The types of an Avro schema as plain objects, and which logical types are valid on them.
+"""Defines the types of an Avro schema as plain objects, and which logical types are valid on them.
 
-They are compared by identity: a recursive type holds itself.
+Types are compared by identity, because a recursive type contains itself.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _FIXED_SIZES: Final = {"uuid": 16, "duration": 12}
 
 
 class AvroName(NamedTuple):
-    """A name and its namespace; "" for none."""
+    """The name of an Avro type. `space` is its namespace, and may be empty."""
 
     short: str
     space: str
@@ -41,26 +41,29 @@ class AvroName(NamedTuple):
 
     @classmethod
     def of(cls, text: str, space: str) -> AvroName:
-        """A name as written where `space` is the namespace: a dot in it overrides that."""
+        """Parse a type name. A name without a dot gets the enclosing namespace `space`."""
         before, dot, short = text.rpartition(".")
         return cls(short, before if dot else space)
 
 
 @dataclass(eq=False, kw_only=True)
 class AvroType:
-    """`kind` is the name of a primitive, or the word of a subclass. `properties`: what Avro itself does not use."""
+    """A primitive Avro type, and the base class of the complex types.
+
+    `kind` is Avro's type name, such as "int" or "record". `properties` holds the extra JSON attributes.
+    """
 
     kind: str
     properties: dict[str, Any] = field(default_factory=dict)
 
     @property
     def label(self) -> str:
-        """How a union names this branch."""
+        """The name of this type as a branch of a union."""
         return self.kind
 
     @property
     def logical(self) -> str | None:
-        """The logical type where it is valid; Avro ignores the others."""
+        """The name of the logical type, or None if it is absent or invalid."""
         name = self.properties.get("logicalType")
         if not isinstance(name, str) or self.kind not in _LOGICAL_BASES.get(name, ()):
             return None
@@ -69,6 +72,7 @@ class AvroType:
         return name if name != "decimal" or self._holds_decimals() else None
 
     def _holds_decimals(self) -> bool:
+        """Return whether the decimal's precision and scale are valid for this type."""
         precision, scale = self.properties.get("precision"), self.properties.get("scale", 0)
         if type(precision) is not int or type(scale) is not int:
             return False
@@ -134,7 +138,7 @@ class AvroField:
 
 @dataclass(eq=False, kw_only=True)
 class AvroRecord(NamedType):
-    """`fields` are filled after the record is known by name: they may be of its own type."""
+    """An Avro record. `fields` is filled after creation, because a field may refer to the record."""
 
     kind: str = "record"
     fields: list[AvroField] = field(default_factory=list)

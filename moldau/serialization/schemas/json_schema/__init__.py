@@ -1,4 +1,4 @@
-"""JSON Schema drafts 4, 6, 7, 2019-09 and 2020-12 are supported.
+"""Implements JSON Schema, in the drafts 4, 6, 7, 2019-09 and 2020-12.
 
 A schema without `$schema` is read as draft 7. A schema is stored as its text without whitespace.
 """
@@ -22,7 +22,7 @@ from moldau.serialization.schemas.values import ReadOptions, TypedReader
 
 
 class JsonSchema:
-    """One schema with the texts it refers to. Without "$schema" it is read as draft 7, as Confluent does."""
+    """A parsed JSON Schema with its references. The default is draft 7, as in Confluent's registry."""
 
     kind = "JSON"
 
@@ -47,19 +47,19 @@ class JsonSchema:
 
     @limit_recursion
     def formatted(self, form: str) -> str:
-        """ "resolved" puts the texts that are referred to into the schema, under the names that it uses for them."""
+        """Return the schema's text. The form "resolved" embeds the referenced schemas as definitions."""
         contents, others = self.document.contents, self.document.others
         if form != "resolved" or not others or not isinstance(contents, dict):
             return self.text
         key = "$defs" if self.document.is_new else "definitions"
-        own = contents.get(key, {})
+        definitions = contents.get(key, {})
         name_key = "id" if "draft-04" in str(contents.get("$schema")) else "$id"
         added = {
             name: {name_key: name} | other if isinstance(other, dict) else other
             for name, other in others.items()
-            if name not in own
+            if name not in definitions
         }
-        return json_text.write(contents | {key: own | added})
+        return json_text.write(contents | {key: definitions | added})
 
     def incompatibilities(self, writer: JsonSchema, *, lenient: bool = False) -> list[str]:
         return as_messages(self.differences(writer, lenient=lenient))
@@ -98,11 +98,11 @@ class JsonSchema:
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """A repeated key is an error, because a dict would hide all but its last value."""
-    found = dict(pairs)
-    if len(found) < len(pairs):
+    """Build the dict of a JSON object. Raise ValueError for a repeated key, which would lose a value."""
+    members = dict(pairs)
+    if len(members) < len(pairs):
         raise ValueError("an object has the same key twice")
-    return found
+    return members
 
 
 def _sorted(value: Any) -> Any:
