@@ -1,6 +1,7 @@
-"""JSON as Confluent's registry reads and writes it: bounded, without NaN, comments allowed, printed like Jackson does.
+"""Reads and writes the JSON of schemas as Confluent's registry does.
 
-The text of a schema is its identity in a registry, so it must come out the same to the last character.
+Reading allows comments, rejects NaN, and limits size and depth. Writing matches Jackson's output exactly, because a
+registry identifies a schema by its text.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _MAX_DIGITS = 1000
 
 
 def read(text: str) -> Any:
-    """The value of a JSON text; SchemaError if it is invalid, too long or too deep."""
+    """Parse a schema's JSON text. Raise SchemaError if it is invalid, too long or too deeply nested."""
     if len(text) > limits.MAX_TEXT:
         raise SchemaError(f"the schema has {len(text):,} characters, the limit is {limits.MAX_TEXT:,}")
     text = text.removeprefix("\ufeff")
@@ -36,7 +37,7 @@ def read(text: str) -> Any:
         if "/*" not in text and "//" not in text:
             raise _no_json(text, error) from None
         try:
-            value = _load(_STRING_OR_COMMENT.sub(lambda found: found[1] or " ", text))
+            value = _load(_STRING_OR_COMMENT.sub(lambda match: match[1] or " ", text))
         except json.JSONDecodeError:
             raise _no_json(text, error) from None
     check_depth(value)
@@ -79,7 +80,7 @@ def _constant(name: str) -> NoReturn:
 
 
 def check_depth(value: Any) -> None:
-    """Reject a value that is nested too deeply. Not recursive."""
+    """Raise SchemaError if a value is nested too deeply. The check itself does not recurse."""
     level: list[Any] = [value]
     depth = 0
     while level:
@@ -96,7 +97,7 @@ def _inner(value: Any) -> Iterable[Any]:
 
 
 def write(value: Any) -> str:
-    """The text of a value, without spaces."""
+    """Return a value as compact JSON, exactly as Java's Jackson writes it."""
     if isinstance(value, str):
         return _string(value)
     parts = []  # not a comprehension, whose frame would halve the depth that recursion allows
@@ -111,11 +112,11 @@ def write(value: Any) -> str:
 
 
 def _string(text: str) -> str:
-    return '"' + _ESCAPED.sub(lambda found: _SHORT_ESCAPES.get(found[0]) or f"\\u{ord(found[0]):04X}", text) + '"'
+    return '"' + _ESCAPED.sub(lambda match: _SHORT_ESCAPES.get(match[0]) or f"\\u{ord(match[0]):04X}", text) + '"'
 
 
 def java_double(number: float) -> str:
-    """A double as Java prints it: 1.0E10 where Python says 10000000000.0. NaN and infinities are quoted."""
+    """Format a double as Java does, such as 1.0E10. NaN and the infinities are quoted."""
     if not math.isfinite(number):
         return '"NaN"' if math.isnan(number) else '"Infinity"' if number > 0 else '"-Infinity"'
     return options.java_double(number)

@@ -1,14 +1,4 @@
-"""The work that one schema or one record may cause is limited.
-
-| Item | Limit |
-|---|---|
-| schema text | 1 MiB |
-| nesting | 200 levels of JSON, 32 messages in Protobuf |
-| comparison of two schemas | 50,000 pairs of types |
-| an example | 10,000 values; optional ones are left out after 500 |
-| a regular expression on one string | 200,000 steps; backreferences and lookbehind are not checked |
-| direct and indirect references of a schema | 1,000 |
-"""
+"""Defines the limits on the work that one schema or one record may cause."""
 
 # Characters of one schema's text. A record of Kafka's default size holds no more.
 MAX_TEXT = 1 << 20
@@ -22,9 +12,9 @@ MAX_COMPARISONS = 50_000
 MAX_EMPTY_ITEMS = 10_000
 # Steps that one regular expression of a JSON Schema may take on one text.
 MAX_PATTERN_STEPS = 200_000
-# References that are followed while a value is checked against a JSON Schema, beside ten for each of its characters.
+# References that validation against a JSON Schema may follow, plus ten per character of the value.
 MAX_LOOKUPS = 5_000
-# Values in an example, beyond which it has only what the schema requires.
+# Values in an example, after which optional values are left out.
 MAX_EXAMPLE_VALUES = 500
 # Values that are tried for an example, and the length of one string or list in it.
 MAX_EXAMPLE_STEPS = 10_000

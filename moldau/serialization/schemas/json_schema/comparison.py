@@ -1,30 +1,12 @@
-"""The reader's JSON Schema must allow every value that the writer's schema allows.
+"""Checks whether a reader's JSON Schema allows every value that a writer's schema allows.
 
-A schema is *open* if `additionalProperties` is `true`, which is the default, and *closed* if it is `false`.
+The writer's schema is flattened into *leaves*: schemas without `$ref` and `allOf` that all apply to the same value.
+Each alternative of `anyOf`, `oneOf` or `if` gives its own set of leaves. Every constraint of the reader must follow
+from each set, and what cannot be proved counts as incompatible.
 
-| Change in the reader's schema | Writer's schema is open (`true`) | Writer's schema is closed (`false`) |
-|---|---|---|
-| optional property added | no: the data may have that property with any type | yes |
-| property removed | yes, if the reader's schema is open | yes, if the reader's schema is open |
-| required property added | no | yes, if it has a `default` |
-| `additionalProperties` from `true` to `false` | no | |
-
-Start with a closed schema for `BACKWARD`, and with an open schema for `FORWARD`. With `FULL`, properties can be neither
-added nor removed. These rules also apply to the reader's schema:
-
-- Branches may be added to `oneOf` and `anyOf`. Unlike in Confluent's registry, a change is incompatible if the writer's
-  data provably matches two branches of `oneOf`.
-- `contains` may match more values, `minContains` may decrease, and `maxContains` may increase.
-- `unevaluatedItems` is compared like `items`, unless its schema also has `contains`, a reference, or subschemas such as
-  `allOf`.
-- `not`, `propertyNames`, `dependencies` and their successors are compatible only with the same keyword. A list of names
-  in `dependencies` or `dependentRequired` may become shorter.
-
-Implementation:
-The writer's schema is flattened into a set of schemas that all apply, with one set per alternative; every constraint of
-the reader must follow from each set. What cannot be proved counts as incompatible. The names of the differences are
-those of Confluent's registry where it has one, and so are two exceptions: a new required property may have a default,
-and data that could match two branches of `oneOf` is assumed to match one.
+There are two exceptions, as in Confluent's registry. A new required property is accepted if it has a default. Data that
+might match two branches of `oneOf` is assumed to match one; unlike Confluent, we reject a provable overlap. Differences
+have Confluent's names where those exist.
 """
 
 from __future__ import annotations
@@ -43,31 +25,34 @@ from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, Sch
 from moldau.serialization.schemas.json_schema.equivalence import SchemaEquivalence
 from moldau.serialization.schemas.json_schema.patterns import compiled
 
-# Keywords that are compared as a whole: they hold where the writer has the same.
+# These keywords are compared as a whole: the writer's schema must have an equivalent value.
 _OPAQUE: Final = {
     "array": ("contains", "unevaluatedItems"),
     "object": ("dependencies", "dependentRequired", "dependentSchemas", "propertyNames", "unevaluatedProperties"),
 }
-# Each entry of these is a separate constraint.
+# Each entry in these keywords is a separate constraint.
 _BY_NAME: Final = ("dependencies", "dependentRequired", "dependentSchemas")
 _CLOSED: Final = '"additionalProperties": false'
 _MEMBER: Final = re.compile(r"/(?:properties|required)/([^/]+)|/(items)|/additionalProperties|/patternProperties/[^/]*")
 
 
 def differences(reader: SchemaNode, writer: SchemaNode, *, lenient: bool = False) -> list[SchemaDifference]:
-    """Why `reader` rejects values that `writer` allowed; empty if it accepts them all.
+    """Return the reasons, if any, why the schema `reader` rejects values that `writer` allows.
 
-    `lenient`: producers write only properties that their schema names, and consumers skip those that theirs does not.
+    `lenient` assumes that producers write only declared properties, and that consumers ignore unknown properties.
     """
     return _JsonSchemaComparison(lenient).check((writer,), reader, "#")
 
 
 def _difference(kind: str, path: str, why: str, written: str = "", read: str = "") -> SchemaDifference:
-    steps = (f".{found[1]}" if found[1] else "[]" if found[2] else ".*" for found in _MEMBER.finditer(path))
+    """Create a SchemaDifference, deriving the field's path in the data from its path in the schema."""
+    steps = (f".{step[1]}" if step[1] else "[]" if step[2] else ".*" for step in _MEMBER.finditer(path))
     return SchemaDifference(kind, path, why, "".join(steps).removeprefix("."), written, read)
 
 
 class _JsonSchemaComparison:
+    """Runs one compatibility check of two JSON Schemas, with cached results and a limit on its steps."""
+
     def __init__(self, lenient: bool) -> None:
         self.lenient = lenient
         self._found: dict[tuple[int, frozenset[int]], list[SchemaDifference]] = {}
@@ -78,8 +63,11 @@ class _JsonSchemaComparison:
         self._marks: dict[int, tuple[discriminators.Discriminators, discriminators.Discriminators]] = {}
 
     def check(self, written: Iterable[SchemaNode], reader: SchemaNode, path: str) -> list[SchemaDifference]:
-        """The differences between what all of `written` allow and `reader`. A pair that is met again inside itself has
-        none: they are found where it was met first."""
+        """Return the reasons why `reader` rejects values that satisfy all the schemas in `written`.
+
+        A pair that recurs during its own comparison counts as compatible, because the first visit reports its
+        differences.
+        """
         written = list(written)
         if reader.schema is True or reader.schema == {} or any(self._sameness.same(node, reader) for node in written):
             return []
@@ -94,10 +82,11 @@ class _JsonSchemaComparison:
         if self._cost > limits.MAX_COMPARISONS:
             raise SchemaError(f"the schemas are too large to compare: over {limits.MAX_COMPARISONS:,} steps")
         self._found[key] = []
-        self._found[key] = found = list(self._compare(leaves, reader, path))
-        return found
+        self._found[key] = reasons = list(self._compare(leaves, reader, path))
+        return reasons
 
     def _compare(self, leaves: list[SchemaNode], reader: SchemaNode, path: str) -> Iterator[SchemaDifference]:
+        """Yield the reader's constraints that any alternative of the writer's schemas may violate."""
         if leaves and not constraints.types(leaves):
             return
         alternatives = list(self._alternatives(leaves))
@@ -114,8 +103,8 @@ class _JsonSchemaComparison:
             yield from _ReaderConstraints(self, leaves, part, path).unmet()
 
     def flat(self, nodes: Iterable[SchemaNode]) -> list[SchemaNode] | None:
-        """The schemas that hold, with references followed and `allOf` taken apart; None where no value is allowed."""
-        found: dict[int, SchemaNode] = {}
+        """Expand references and `allOf` into a flat list of schemas. Return None if one of them is `false`."""
+        leaves: dict[int, SchemaNode] = {}
         waiting, seen = list(nodes)[::-1], set()
         while waiting:
             node = waiting.pop()
@@ -132,11 +121,11 @@ class _JsonSchemaComparison:
             if refs or "allOf" in node.schema:
                 node = self._without(node, (*REF_KEYWORDS, "allOf"))
             if node.schema.keys() != {constraints.APPLIED}:
-                found[id(node.schema)] = node
-        return list(found.values())
+                leaves[id(node.schema)] = node
+        return list(leaves.values())
 
     def _alternatives(self, leaves: list[SchemaNode]) -> Iterator[list[SchemaNode]]:
-        """Expand the first anyOf, oneOf or if among the leaves: one set of schemas per branch."""
+        """Expand the first `anyOf`, `oneOf` or `if` in the schemas, and yield a list of schemas per branch."""
         for index, leaf in enumerate(leaves):
             others = leaves[:index] + leaves[index + 1 :]
             for key in ("anyOf", "oneOf"):
@@ -151,34 +140,36 @@ class _JsonSchemaComparison:
                 return
 
     def _without(self, node: SchemaNode, keys: tuple[str, ...]) -> SchemaNode:
+        """Return a copy of a schema without these keywords. The copy is cached, so its identity is stable."""
         purpose = keys[-1]
-        made = self._made.get((id(node.schema), purpose))
-        if made is None:
-            made = {name: value for name, value in node.schema.items() if name not in keys}
-            made[constraints.APPLIED] = True
-            self._made[id(node.schema), purpose] = made
+        reduced = self._made.get((id(node.schema), purpose))
+        if reduced is None:
+            reduced = {name: value for name, value in node.schema.items() if name not in keys}
+            reduced[constraints.APPLIED] = True
+            self._made[id(node.schema), purpose] = reduced
             # The original must live as long as its id() is used as a key.
-            self._made[id(made), "kept"] = node.schema
-        return node.at(made)
+            self._made[id(reduced), "kept"] = node.schema
+        return node.at(reduced)
 
     def discriminators_of(
         self, branch: SchemaNode
     ) -> tuple[discriminators.Discriminators, discriminators.Discriminators]:
-        """The discriminators of a branch, as a writer and as a reader."""
+        """Return the discriminators of a union's branch, first as a writer's schema and then as a reader's."""
         if id(branch.schema) not in self._marks:
             leaves = self.flat([branch]) or []
             self._marks[id(branch.schema)] = discriminators.of_writer(leaves), discriminators.of_reader(leaves)
         return self._marks[id(branch.schema)]
 
     def of_type(self, node: SchemaNode, name: str) -> SchemaNode:
-        """A schema that allows one type, for telling alternatives apart."""
+        """Return a schema that allows only the type `name`."""
         return node.at(self._made.setdefault((0, name), _only(name)))
 
     def any_of(self, node: SchemaNode, schemas: Sequence[Any], purpose: str) -> SchemaNode:
+        """Return a cached `anyOf` schema with these branches."""
         return node.at(self._made.setdefault((id(node.schema), purpose), {"anyOf": list(schemas)}))
 
     def same_entries(self, leaves: list[SchemaNode], part: SchemaNode, key: str) -> bool:
-        """Whether the writer has each entry of a keyword whose value is an object, or demands more names by it."""
+        """Return whether the writer's schemas imply each entry of a reader's keyword like `dependencies`."""
 
         def has(leaf: SchemaNode, name: str) -> bool:
             theirs, ours = leaf.schema.get(key, {}), part.schema[key][name]
@@ -191,6 +182,7 @@ class _JsonSchemaComparison:
         return all(any(has(leaf, name) for leaf in leaves) for name in part.schema[key])
 
     def same_keyword(self, leaves: list[SchemaNode], part: SchemaNode, key: str) -> bool:
+        """Return whether a writer's schema has the keyword with the same meaning as the reader's `part`."""
         return any(key in leaf.schema and self._sameness.same_keyword(leaf, part, key) for leaf in leaves)
 
 
@@ -213,6 +205,7 @@ class _ReaderConstraints:
         self._types = constraints.types(self.leaves) if self.leaves else constraints.ALL_TYPES
 
     def unmet(self) -> Iterator[SchemaDifference]:
+        """Yield a difference for each constraint of the reader that the writer's data may violate."""
         refused = self._types - constraints.named_types(self._schema)
         if refused:
             allowed = self._schema["type"]
@@ -242,10 +235,11 @@ class _ReaderConstraints:
         return _difference(kind, self.path, why, written, str(read))
 
     def _written(self, keyword: str) -> list[Any]:
-        """The values of a keyword in the writer's schemas."""
+        """Return the values of a keyword in the writer's schemas."""
         return [leaf.schema[keyword] for leaf in self.leaves if keyword in leaf.schema]
 
     def _listed(self) -> Iterator[SchemaDifference]:
+        """Yield a difference if the data may have values outside the reader's `enum` or `const`."""
         allowed = constraints.listed(self._schema)
         if allowed is None:
             return
@@ -264,6 +258,7 @@ class _ReaderConstraints:
             yield self._difference("ENUM_ARRAY_NARROWED", f"the data may have {shown}; keep them", shown)
 
     def _numbers(self) -> Iterator[SchemaDifference]:
+        """Yield differences if the data may violate the reader's minimum, maximum or `multipleOf`."""
         numbers = [value for value in self._values or () if constraints.type_of(value) in ("integer", "fraction")]
         # Listed values are bounds too.
         schemas = [leaf.schema for leaf in self.leaves]
@@ -284,6 +279,7 @@ class _ReaderConstraints:
                 yield self._difference("MULTIPLE_OF_CHANGED", why, read=step)
 
     def _pattern(self) -> Iterator[SchemaDifference]:
+        """Yield a difference if the data may have strings that do not match the reader's `pattern`."""
         source = self._schema.get("pattern")
         if source is None or source in self._written("pattern"):
             return
@@ -295,6 +291,7 @@ class _ReaderConstraints:
             yield self._difference("PATTERN_CHANGED", why, read=shown)
 
     def _sizes(self) -> Iterator[SchemaDifference]:
+        """Yield differences if the data may violate the reader's limits on lengths and member counts."""
         for name, (least, most) in constraints.SIZES.items():
             if name not in self._types:
                 continue
@@ -313,26 +310,28 @@ class _ReaderConstraints:
                 yield self._difference(f"{_upper_snake(most)}_DECREASED", why, read=wanted)
 
     def _opaque(self) -> Iterator[SchemaDifference]:
+        """Yield a difference for each new or changed keyword that is compared as a whole."""
         for key in (key for name, keys in _OPAQUE.items() if name in self._types for key in keys):
             if key in self._schema and self._schema[key] not in (True, {}) and not self._has_same(key):
                 why = f'"{key}" is new or was changed, and the data was written without that'
                 yield self._difference(f"{_upper_snake(key)}_CHANGED", why, read=key)
 
     def _has_same(self, key: str) -> bool:
+        """Return whether the writer satisfies the reader's keyword `key`, or another check covers it."""
         if key == "unevaluatedItems":
-            # A plain tail is compared like "items". Any other depends on the whole schema, which is not the same.
+            # The simple case is checked like "items". Otherwise it depends on the whole schema, which has changed.
             return not self.part.ref_hides_siblings and constraints.has_plain_tail(self._schema)
         if key == "contains":
             return self._contains_holds()
         if key == "unevaluatedProperties":
-            # Else it is compared like additionalProperties.
+            # In these cases, the check of additionalProperties covers it.
             return "additionalProperties" in self._schema or not constraints.has_applicators(self._schema)
         if key in _BY_NAME:
             return self.comparison.same_entries(self.leaves, self.part, key)
         return self.comparison.same_keyword(self.leaves, self.part, key)
 
     def _contains_holds(self) -> bool:
-        """Whether every array of the writer has enough matching items, and not too many."""
+        """Return whether every array of the writer satisfies the reader's `contains` and its bounds."""
         wanted = self.part.at(self._schema["contains"])
         least, most = _contains_range(self.part)
         has_enough, has_few = least == 0, most == math.inf
@@ -347,6 +346,7 @@ class _ReaderConstraints:
         return has_enough and has_few
 
     def _choices(self) -> Iterator[SchemaDifference]:
+        """Yield the differences for the reader's `anyOf`, `oneOf`, `not` and `if`."""
         for key in ("anyOf", "oneOf"):
             if key in self._schema and not self.comparison.same_keyword(self.leaves, self.part, key):
                 yield from self._choice(key, self.leaves, self._types)
@@ -354,7 +354,7 @@ class _ReaderConstraints:
             excluded = self._schema["not"]
             types = constraints.named_types(excluded) if _is_type(excluded) else None
             before = map(constraints.named_types, filter(_is_type, self._written("not")))
-            if types is None or (self._types & types and not any(types <= each for each in before)):
+            if types is None or (self._types & types and not any(types <= banned for banned in before)):
                 yield self._difference("NOT_TYPE_NARROWED", 'the data may have what this schema excludes by "not"')
         if "if" in self._schema:
             for key in ("then", "else"):
@@ -362,6 +362,10 @@ class _ReaderConstraints:
                 yield from self.comparison.check(self.leaves, inner, f"{self.path}/{key}")
 
     def _choice(self, key: str, leaves: list[SchemaNode], types: frozenset[str]) -> Iterator[SchemaDifference]:
+        """Yield a difference if the data fits no branch of the reader's union, or several of a `oneOf`.
+
+        `key` is "anyOf" or "oneOf". Discriminators rule out most branches without a full comparison.
+        """
         branches = [self.part.at(branch) for branch in self._schema[key]]
         data = discriminators.of_writer(leaves)
         near = [not discriminators.differ(data, self.comparison.discriminators_of(branch)[1]) for branch in branches]
@@ -373,29 +377,35 @@ class _ReaderConstraints:
         ]
         fitting = reasons.count([])
         if not fitting and len(types) > 1:
-            # Each type of value may find a branch of its own.
+            # Values of different types may fit different branches.
             for name in sorted(types):
                 yield from self._choice(key, [*leaves, self.comparison.of_type(self.part, name)], frozenset((name,)))
         elif not fitting:
-            nearest = min((each for each, is_near in zip(reasons, near, strict=True) if is_near == any(near)), key=len)
+            nearest = min(
+                (errors for errors, is_near in zip(reasons, near, strict=True) if is_near == any(near)), key=len
+            )
             kinds = _type_names(types)
             why = f"no branch of {key} takes all {kinds} of the data; nearest: {nearest[0]}"
-            found = self._difference("SUM_TYPE_NARROWED", why, kinds, key)
+            failure = self._difference("SUM_TYPE_NARROWED", why, kinds, key)
             # Only a branch of the right type says what changed.
             inside = [
-                each
-                for each, is_near in zip(reasons, near, strict=True)
-                if is_near and not any(one.kind.startswith("TYPE_") and one.field == found.field for one in each)
+                errors
+                for errors, is_near in zip(reasons, near, strict=True)
+                if is_near
+                and not any(error.kind.startswith("TYPE_") and error.field == failure.field for error in errors)
             ]
             inside.sort(key=len)
-            yield found._replace(causes=tuple(inside[0])) if inside else found
+            yield failure._replace(causes=tuple(inside[0])) if inside else failure
         elif key == "oneOf" and (fitting > 1 or self._is_covered(branches, reasons.index([]), types)):
             yield self._difference(
                 "SUM_TYPE_CHANGED", "the data fits more than one branch of oneOf, which allows exactly one; use anyOf"
             )
 
     def _is_covered(self, branches: list[SchemaNode], fitting: int, types: frozenset[str]) -> bool:
-        """Whether the branch that fits takes all that another one takes of a type: such data fits both."""
+        """Return whether the branch `fitting` also accepts all of another branch's values of some type.
+
+        Such data matches two branches, which `oneOf` forbids.
+        """
         comparison, reader = self.comparison, branches[fitting]
         return any(
             index != fitting
@@ -409,7 +419,10 @@ class _ReaderConstraints:
         )
 
     def _parts(self, branch: SchemaNode, types: frozenset[str]) -> Iterator[tuple[SchemaNode, ...]]:
-        """All that a branch takes, then by the types that matter; where it has alternatives, one might have none."""
+        """Yield a branch as a whole, and then restricted to each of `types`.
+
+        A branch with alternatives is not restricted, because the result might allow no value at all.
+        """
         yield (branch,)
         leaves = self.comparison.flat([branch]) or []
         if leaves and not any(key in leaf.schema for leaf in leaves for key in ("anyOf", "oneOf", "if")):
@@ -417,6 +430,7 @@ class _ReaderConstraints:
                 yield branch, self.comparison.of_type(self.part, name)
 
     def _items(self) -> Iterator[SchemaDifference]:
+        """Yield the differences in the items of arrays, position by position."""
         if self._schema.get("uniqueItems") and not any(self._written("uniqueItems")):
             yield self._difference("UNIQUE_ITEMS_ADDED", "the data may have equal items")
         first, _ = constraints.items(self._schema)
@@ -427,9 +441,8 @@ class _ReaderConstraints:
             place = f"{self.path}/items" + ("" if index is None else f"/{index}")
             yield from self.comparison.check(constraints.item(self.leaves, index), reader, place)
 
-    # Objects.
-
     def _properties(self) -> Iterator[SchemaDifference]:
+        """Yield the differences in the named, additional and required properties of objects."""
         named = dict.fromkeys(name for leaf in self.leaves for name in leaf.schema.get("properties", {}))
         ours = self._schema.get("properties", {})
         always = {name for leaf in self.leaves for name in leaf.schema.get("required") or ()}
@@ -446,6 +459,10 @@ class _ReaderConstraints:
                 yield _difference("REQUIRED_ATTRIBUTE_ADDED", f"{self.path}/required/{excerpt(name)}", why)
 
     def _property(self, name: str, *, was_named: bool, is_named: bool) -> Iterator[SchemaDifference]:
+        """Yield the differences in one property of an object.
+
+        `was_named` says whether the writer's schema declares the property, and `is_named` whether the reader's does.
+        """
         written = constraints.written_member(self.leaves, name)
         shown = excerpt(name)
         path = f"{self.path}/properties/{shown}"
@@ -480,7 +497,7 @@ class _ReaderConstraints:
         yield _difference(kind, path, why)
 
     def _other_properties(self) -> Iterator[SchemaDifference]:
-        """Properties that neither schema names."""
+        """Yield the differences in the properties that neither schema declares by name."""
         ours = self._schema.get("patternProperties", {})
         for source, schema in ours.items():
             written = [self._covering(leaf, source, ours) for leaf in self.leaves]
@@ -499,7 +516,10 @@ class _ReaderConstraints:
             yield self._difference("ADDITIONAL_PROPERTIES_NARROWED", str(reasons[0]))
 
     def _covering(self, leaf: SchemaNode, source: str | None, ours: dict[str, Any]) -> SchemaNode:
-        """What the writer says of names that match a pattern of the reader; for None, of names that match none."""
+        """Return the writer's schema for the properties whose names match the reader's pattern `source`.
+
+        If `source` is None, return the schema for names that match none of the reader's patterns.
+        """
         patterns = leaf.schema.get("patternProperties", {})
         if source in patterns:
             return leaf.at(patterns[source])
@@ -507,7 +527,7 @@ class _ReaderConstraints:
         rest = constraints.additional(leaf.schema)
         if not others:
             return leaf.at(rest)
-        # The reader's patterns are part of the purpose: they decide which of the writer's are left.
+        # The cache key includes the reader's patterns, because they decide which of the writer's patterns remain.
         return self.comparison.any_of(leaf, [rest, *others], f"names {sorted(ours)}")
 
 

@@ -1,4 +1,4 @@
-"""The constraints that a set of JSON Schemas puts on a value: its types, bounds, items and properties.
+"""Derives the constraints that JSON Schemas put on a value: its types, bounds, items and properties.
 
 The nodes have no `$ref` or `allOf` left; the comparison resolves those first.
 """
@@ -27,7 +27,7 @@ SIZES: Final = {
 
 
 def canonical(value: Any) -> str:
-    """Equal for values that JSON Schema calls equal: 1 and 1.0 are, 1 and true are not."""
+    """Return a text for comparing values as JSON Schema does: 1 equals 1.0, but not true."""
     return json.dumps(_plain(value), sort_keys=True)
 
 
@@ -57,7 +57,7 @@ def type_of(value: Any) -> str:
 
 
 def named_types(schema: dict[str, Any]) -> frozenset[str]:
-    """The types that "type" allows."""
+    """Return the types that a schema's "type" keyword allows."""
     named = schema.get("type", [])
     names = {named} if isinstance(named, str) else set(named)
     if "number" in names:
@@ -66,7 +66,7 @@ def named_types(schema: dict[str, Any]) -> frozenset[str]:
 
 
 def listed(schema: dict[str, Any]) -> list[Any] | None:
-    """The values of "const" or "enum"; None where any value may come."""
+    """Return the values of a schema's "const" or "enum", or None if it has neither."""
     if "const" in schema:
         return [schema["const"]]
     values = schema.get("enum")
@@ -74,20 +74,21 @@ def listed(schema: dict[str, Any]) -> list[Any] | None:
 
 
 def values(nodes: Iterable[SchemaNode]) -> list[Any] | None:
-    """All possible values, if "const" or "enum" lists them."""
-    found: dict[str, Any] | None = None
+    """Return the values that all these schemas allow, or None if no "const" or "enum" lists them."""
+    common: dict[str, Any] | None = None
     for node in nodes:
         ours = listed(node.schema)
         if ours is not None:
             by_text = {canonical(value): value for value in ours}
-            found = by_text if found is None else {text: found[text] for text in found if text in by_text}
-    if found is None:
+            common = by_text if common is None else {text: common[text] for text in common if text in by_text}
+    if common is None:
         return None
     allowed = frozenset.intersection(*(named_types(node.schema) for node in nodes))
-    return [value for value in found.values() if type_of(value) in allowed]
+    return [value for value in common.values() if type_of(value) in allowed]
 
 
 def types(nodes: Sequence[SchemaNode]) -> frozenset[str]:
+    """Return the JSON types that all these schemas allow."""
     finite = values(nodes)
     if finite is not None:
         return frozenset(map(type_of, finite))
@@ -95,15 +96,17 @@ def types(nodes: Sequence[SchemaNode]) -> frozenset[str]:
 
 
 def lower(schema: dict[str, Any]) -> tuple[float, bool] | None:
-    """The minimum, and whether it is itself excluded. Draft 4 says that with a boolean."""
+    """Return a schema's minimum and whether it is exclusive, or None if it has no minimum."""
     return _bound(schema, "minimum", "exclusiveMinimum", max)
 
 
 def upper(schema: dict[str, Any]) -> tuple[float, bool] | None:
+    """Return a schema's maximum and whether it is exclusive, or None if it has no maximum."""
     return _bound(schema, "maximum", "exclusiveMaximum", min)
 
 
 def _bound(schema: dict[str, Any], inclusive: str, exclusive: str, stricter: Any) -> tuple[float, bool] | None:
+    """Return (limit, is exclusive) for the stricter of two keywords. Draft 4's `exclusive` is a boolean."""
     limit, beyond = schema.get(inclusive), schema.get(exclusive)
     if beyond is None or isinstance(beyond, bool):
         return None if limit is None else (limit, bool(beyond))
@@ -116,7 +119,7 @@ def _bound(schema: dict[str, Any], inclusive: str, exclusive: str, stricter: Any
 
 
 def items(schema: dict[str, Any]) -> tuple[list[Any], Any]:
-    """The schemas of the first items, one each, and the schema of all others."""
+    """Return the schemas of an array's leading items, and the schema of all further items."""
     if "prefixItems" in schema:
         return schema["prefixItems"], schema.get("items", True)
     every = schema.get("items", True)
@@ -126,67 +129,67 @@ def items(schema: dict[str, Any]) -> tuple[list[Any], Any]:
 
 
 def item(nodes: Iterable[SchemaNode], index: int | None) -> list[SchemaNode]:
-    """What holds for one item; for None, for all after the described ones."""
-    found = []
+    """Return the schemas for the array item at `index`. None means the items after the listed ones."""
+    schemas = []
     for node in nodes:
         first, others = items(node.schema)
         if not node.ref_hides_siblings and has_plain_tail(node.schema):  # older drafts ignore the keyword
             others = node.schema["unevaluatedItems"]
-        found.append(node.at(first[index] if index is not None and index < len(first) else others))
-    return found
+        schemas.append(node.at(first[index] if index is not None and index < len(first) else others))
+    return schemas
 
 
 def has_plain_tail(schema: dict[str, Any]) -> bool:
-    """Whether "unevaluatedItems" describes exactly the items after the listed ones."""
+    """Return whether "unevaluatedItems" describes exactly the items after the listed ones."""
     rest = "additionalItems" if isinstance(schema.get("items"), list) else "items"
     return "unevaluatedItems" in schema and not (rest in schema or "contains" in schema or has_applicators(schema))
 
 
 def required(schema: dict[str, Any]) -> list[str]:
-    """Draft 3 has a boolean there."""
+    """Return the names of the required properties. Ignore the boolean that draft 3 has instead."""
     names = schema.get("required")
     return names if isinstance(names, list) else []
 
 
 def additional(schema: dict[str, Any]) -> Any:
-    """The schema of properties that nothing else describes: `false` closes the content model."""
+    """Return the schema for undeclared properties, which is False if they are forbidden."""
     if "additionalProperties" in schema:
         return schema["additionalProperties"]
     return True if has_applicators(schema) else schema.get("unevaluatedProperties", True)
 
 
 def has_applicators(schema: dict[str, Any]) -> bool:
-    """Whether other schemas beside this one may describe properties, so that those count as evaluated."""
+    """Return whether a schema applies other schemas to the same value, for example by `$ref` or `allOf`."""
     return APPLIED in schema or any(key in schema for key in _APPLICATORS)
 
 
 def matching(schema: dict[str, Any], name: str) -> tuple[list[Any], bool]:
-    """The schemas whose patterns match a property's name, and whether a pattern could not be understood."""
-    found, unsure = [], False
+    """Return the `patternProperties` schemas that match a name, and whether a pattern is unsupported."""
+    schemas, unsure = [], False
     for source, inner in schema.get("patternProperties", {}).items():
         pattern = compiled(source)
         if pattern is None:
             unsure = True
         elif pattern.search(name):
-            found.append(inner)
-    return found, unsure
+            schemas.append(inner)
+    return schemas, unsure
 
 
 def written_member(nodes: Iterable[SchemaNode], name: str) -> list[SchemaNode]:
-    """What is sure to hold for a property in data that these schemas describe."""
-    found = []
+    """Return the writer's schemas that certainly apply to the property `name`."""
+    members = []
     for node in nodes:
         inner, unsure = matching(node.schema, name)
         if name in node.schema.get("properties", {}):
             inner.append(node.schema["properties"][name])
         elif not inner and not unsure:
             inner.append(additional(node.schema))
-        found += [node.at(schema) for schema in inner]
-    return found
+        members += [node.at(schema) for schema in inner]
+    return members
 
 
 def read_member(node: SchemaNode, name: str) -> list[SchemaNode]:
-    """All schemas of a reader that may apply to a property."""
+    """Return all of the reader's schemas that may apply to the property `name`."""
     inner, unsure = matching(node.schema, name)
     if unsure:
         inner += node.schema["patternProperties"].values()

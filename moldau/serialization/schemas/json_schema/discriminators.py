@@ -1,7 +1,7 @@
-"""Discriminators of the objects in a union: a property that only one requires, or that differs in types or values.
+"""Finds the properties that tell the branches of a JSON Schema union apart.
 
-Event unions usually have one, such as "type": {"const": "paid"}. It saves the full comparison of two branches, which
-would be too slow for every pair.
+Such a *discriminator* is required by only one branch, or differs in its types or values. Event unions usually have one,
+such as "type": {"const": "paid"}. It avoids a full comparison, which would be too slow for every pair of branches.
 """
 
 from __future__ import annotations
@@ -20,51 +20,54 @@ _EXACT: Final = ANNOTATIONS | {"type", "const", "enum"}
 
 
 class PropertyValues(NamedTuple):
-    """What a property may have. `listed`: their texts, where they are listed."""
+    """The types that a property allows, and the canonical texts of its `enum` or `const` values, if any."""
 
     types: frozenset[str]
     listed: frozenset[str] | None
 
 
 class Discriminators(NamedTuple):
-    """`properties`: for data exactly what they may have, for a reader at most. `required`: None where it is unclear."""
+    """The property constraints that tell one branch of a union from the others.
+
+    `properties` is exact for a writer's schema, and an upper bound for a reader's. `required` is None if it is unknown.
+    """
 
     properties: Mapping[str, PropertyValues]
     required: frozenset[str] | None
 
 
 def of_writer(leaves: Sequence[SchemaNode]) -> Discriminators:
-    """The discriminators of data that satisfies all of `leaves`."""
+    """Return the property constraints that identify data written with all the schemas in `leaves`."""
     telling = [leaf.schema for leaf in leaves if not leaf.schema.keys() <= _PLAIN]
     if len(telling) != 1 or not telling[0].keys() <= _OBJECT or "object" not in constraints.types(leaves):
         return Discriminators({}, None)
-    found = {
+    properties = {
         name: _values(schema)
         for name, schema in telling[0].get("properties", {}).items()
         if isinstance(schema, dict) and schema.keys() <= _EXACT
     }
     required = frozenset(name for leaf in leaves for name in constraints.required(leaf.schema))
-    return Discriminators({name: values for name, values in found.items() if values.types}, required)
+    return Discriminators({name: values for name, values in properties.items() if values.types}, required)
 
 
 def of_reader(parts: Iterable[SchemaNode]) -> Discriminators:
-    """The discriminators of a reader that requires all of `parts`."""
-    found: dict[str, PropertyValues] = {}
+    """Return the property constraints that data must meet to satisfy all the reader's `parts`."""
+    allowed: dict[str, PropertyValues] = {}
     required: set[str] = set()
     for part in parts:
         properties = part.schema.get("properties", {})
         for name, schema in properties.items():
             if isinstance(schema, dict) and not any(key in schema for key in REF_KEYWORDS):
-                found.setdefault(name, _values(schema))
+                allowed.setdefault(name, _values(schema))
         # A required property with a default counts as present.
         required.update(
             name for name in constraints.required(part.schema) if "default" not in _object(properties.get(name))
         )
-    return Discriminators(found, frozenset(required))
+    return Discriminators(allowed, frozenset(required))
 
 
 def differ(data: Discriminators, reader: Discriminators) -> bool:
-    """Whether the reader certainly rejects some of the data."""
+    """Return whether the discriminators alone prove that the reader rejects some of the data."""
     if data.required is not None and reader.required is not None and reader.required - data.required:
         return True
     theirs = reader.properties

@@ -1,4 +1,4 @@
-"""JSON Schema documents: their draft, what they refer to, and the resolution of `$ref`.
+"""Loads JSON Schema documents, detects their draft, and resolves their `$ref` keywords.
 
 Nothing is fetched: a schema refers to parts of itself, to the registry's references by name, and to the drafts.
 """
@@ -26,9 +26,9 @@ _NEWER: Final = ("2019-09", "2020-12")
 
 
 class SchemaNode(NamedTuple):
-    """A schema inside a document, and from where its references are looked up.
+    """A schema inside a document, with the resolver for its references.
 
-    `ref_hides_siblings`: up to draft 7, the keywords next to a `$ref` are ignored.
+    `ref_hides_siblings` is true up to draft 7, where the keywords next to a `$ref` are ignored.
     """
 
     schema: Any
@@ -40,19 +40,19 @@ class SchemaNode(NamedTuple):
         return self._replace(schema=schema)
 
     def child(self, schema: Any) -> SchemaNode:
-        """A subschema. In a bundled document it may have an id, which is the base of its own references."""
+        """Return the node of a subschema. If it has an id, its references are resolved relative to that id."""
         if not isinstance(schema, dict):
             return self.at(schema)
         resolver = self.resolver.in_subresource(self.specification.create_resource(schema))
         return self._replace(schema=schema, resolver=resolver)
 
     def target(self, ref: str) -> SchemaNode:
-        found = self.resolver.lookup(ref)
-        return self._replace(schema=found.contents, resolver=found.resolver)
+        resolved = self.resolver.lookup(ref)
+        return self._replace(schema=resolved.contents, resolver=resolved.resolver)
 
 
 class SchemaDocument:
-    """A checked schema with the texts it refers to."""
+    """A JSON Schema with valid syntax, together with the schemas that it references."""
 
     def __init__(self, contents: Any, references: Sequence[tuple[str, str]] = ()) -> None:
         if not isinstance(contents, dict | bool):

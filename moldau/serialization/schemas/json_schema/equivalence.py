@@ -1,4 +1,4 @@
-"""Whether two JSON Schemas are equivalent, ignoring annotations. References are compared by their targets."""
+"""Decides whether two JSON Schemas are equivalent, ignoring annotations and following references."""
 
 from __future__ import annotations
 
@@ -15,12 +15,13 @@ _VALUES: Final = frozenset(("enum", "const", "required", "type"))
 
 
 class SchemaEquivalence:
-    """Remembers the pairs that it compared, so that it terminates on recursive schemas."""
+    """Compares JSON Schemas for equivalence. It remembers each pair, so recursive schemas terminate."""
 
     def __init__(self) -> None:
         self._known: dict[tuple[int, int], bool] = {}
 
     def same(self, one: SchemaNode, other: SchemaNode) -> bool:
+        """Return whether two schemas are equivalent, apart from annotations."""
         first, second = one.schema, other.schema
         if isinstance(first, list) and isinstance(second, list):
             return len(first) == len(second) and all(map(self.same, map(one.at, first), map(other.at, second)))
@@ -37,7 +38,7 @@ class SchemaEquivalence:
         return keys == other.schema.keys() - ANNOTATIONS and all(self.same_keyword(one, other, key) for key in keys)
 
     def same_keyword(self, one: SchemaNode, other: SchemaNode, key: str) -> bool:
-        """Tell whether a keyword, which both schemas must have, means the same in them."""
+        """Return whether a keyword that both schemas have means the same in them."""
         first, second = one.at(one.schema[key]), other.at(other.schema[key])
         if key in REF_KEYWORDS and isinstance(first.schema, str) and isinstance(second.schema, str):
             return self.same(one.target(first.schema), other.target(second.schema))

@@ -1,4 +1,4 @@
-"""An example value of a JSON Schema.
+"""Generates an example value for a JSON Schema.
 
 Candidates are built from the keywords, best first, and each is validated. So keywords that are not used for building
 (`not`, the exclusiveness of `oneOf`) still hold, and a schema that is too intricate gives an error, not a wrong value.
@@ -50,13 +50,18 @@ _FORMATS: Final = {
 
 
 def example(document: SchemaDocument, now_ms: int) -> Any:
-    """It uses the schema's own examples and defaults, and has all properties except recursive ones."""
+    """Return a valid example value for a JSON Schema, or raise SchemaError if none is found.
+
+    The schema's own examples and defaults are preferred. Recursive properties are left out.
+    """
     for value in _JsonExample(document, now_ms).values([document.root], "", frozenset()):
         return value
     raise SchemaError("no value was found that meets all constraints of the schema")
 
 
 class _JsonExample:
+    """Searches for values that satisfy a JSON Schema, by generating and validating candidates."""
+
     def __init__(self, document: SchemaDocument, now_ms: int) -> None:
         self._document = document
         now = timestamp_text(now_ms)
@@ -64,7 +69,10 @@ class _JsonExample:
         self._budget = ExampleBudget()
 
     def values(self, nodes: Sequence[SchemaNode], name: str, outer: frozenset[int]) -> Iterator[Any]:
-        """Distinct values that all nodes allow, null last. `outer`: the schemas of the enclosing values."""
+        """Yield distinct values that all `nodes` allow, with null last.
+
+        `outer` has the identities of the enclosing values' schemas, and is used to stop recursion.
+        """
         seen = {"null"}
         for leaves in self._alternatives(list(nodes), [], frozenset()):
             for value in self._candidates(leaves, name, outer):
@@ -80,7 +88,7 @@ class _JsonExample:
         return all(allows(self._document, node, value) for node in nodes)
 
     def _alternatives(self, waiting: list[SchemaNode], leaves: Leaves, seen: frozenset[int]) -> Iterator[Leaves]:
-        """One set of leaves for each choice of branches."""
+        """Yield the schemas that apply for each combination of `oneOf`, `anyOf` and `if` branches."""
         if not waiting:
             self._budget.spend()
             yield leaves
@@ -107,6 +115,7 @@ class _JsonExample:
                     yield from self._alternatives([*targets, *inner, *rest], [*leaves, node], seen)
 
     def _candidates(self, leaves: Leaves, name: str, outer: frozenset[int]) -> Iterator[Any]:
+        """Yield unvalidated example values: the schemas' own examples first, then generated ones."""
         for leaf in leaves:
             examples = leaf.schema.get("examples")
             yield from examples if isinstance(examples, list) else ()
@@ -131,20 +140,22 @@ class _JsonExample:
                 yield from self._arrays(leaves, name, outer | own)
 
     def _strings(self, leaves: Leaves, name: str) -> Iterator[str]:
+        """Yield candidate strings, based on the schemas' formats, patterns and lengths."""
         least, most = self._size(leaves, "string")
-        formats = (each for each in _all(leaves, "format") if isinstance(each, str))
+        formats = (entry for entry in _all(leaves, "format") if isinstance(entry, str))
         text = next(filter(None, map(self._formats.get, formats)), None) or text_for(name)
         yield text.ljust(least, "x")[:most]
         for pattern in filter(None, map(compiled, _all(leaves, "pattern"))):
             longest = ""
-            for found in islice(pattern.examples(least + _PATTERN_LENGTH), least + _VARIANTS):
-                longest = found
-                if len(found) >= least:
-                    yield found
+            for sample in islice(pattern.examples(least + _PATTERN_LENGTH), least + _VARIANTS):
+                longest = sample
+                if len(sample) >= least:
+                    yield sample
             yield from (longest.ljust(least, "x"), longest.rjust(least, "x"))  # it may match only a part
         yield from (f"{number}{text}".ljust(least, "x")[:most] for number in range(2, 2 + _VARIANTS))
 
     def _objects(self, leaves: Leaves, outer: frozenset[int]) -> Iterator[dict[str, Any]]:
+        """Yield candidate objects: first with all properties, then with fewer optional ones."""
         least, most = self._size(leaves, "object")
         required = dict.fromkeys(name for leaf in leaves for name in constraints.required(leaf.schema))
         names = dict.fromkeys(chain(*_all(leaves, "properties"), required))
@@ -153,27 +164,28 @@ class _JsonExample:
         for name in (*names, *spare):
             is_wanted = name in names or (not names and not value and _describes_a_map(leaves))
             if name in required or len(value) < least or (is_wanted and not self._budget.is_low):
-                members = [each for leaf in leaves for each in constraints.read_member(leaf, name)]
+                members = [node for leaf in leaves for node in constraints.read_member(leaf, name)]
                 value.update(zip([name], self.values(members, name, outer), strict=False))
             if name in required and name not in value:
                 return
         optional = [name for name in value if name not in required]
         yield value
         for kept in dict.fromkeys((max(0, (most or 0) - len(required)), max(0, least - len(required)), 1)):
-            yield {name: each for name, each in value.items() if name not in optional[kept:]}
+            yield {name: member for name, member in value.items() if name not in optional[kept:]}
 
     def _spare_names(self, leaves: Leaves, count: int) -> Iterator[str]:
-        """Names for properties that the schema does not list."""
+        """Yield names for properties that the schema does not list."""
         rules = [leaf.at(leaf.schema["propertyNames"]) for leaf in leaves if "propertyNames" in leaf.schema]
         if rules:
             yield from islice(
-                (each for each in self.values(rules, "key", frozenset()) if isinstance(each, str)), count + 1
+                (key for key in self.values(rules, "key", frozenset()) if isinstance(key, str)), count + 1
             )
         for pattern in filter(None, map(compiled, chain(*_all(leaves, "patternProperties")))):
             yield from islice(pattern.examples(_PATTERN_LENGTH), count + 1)
         yield from (f"key{number or ''}" for number in range(count + 1))
 
     def _arrays(self, leaves: Leaves, name: str, outer: frozenset[int]) -> Iterator[list[Any]]:
+        """Yield a candidate array, and then the same array cut to its minimum length."""
         least, most = self._size(leaves, "array")
         contained = [leaf.at(leaf.schema["contains"]) for leaf in leaves if "contains" in leaf.schema]
         matches = max(_all(leaves, "minContains"), default=1) if contained else 0
@@ -182,13 +194,14 @@ class _JsonExample:
         items: list[Any] = []
         for index in range(max(least, int(matches), described, 0 if self._budget.is_low else 1))[:most]:
             nodes = [*constraints.item(leaves, index), *(contained if index < matches else ())]
-            found = (each for each in self.values(nodes, name, outer) if not (is_unique and each in items))
-            items += islice(found, 1)
+            candidates = (item for item in self.values(nodes, name, outer) if not (is_unique and item in items))
+            items += islice(candidates, 1)
             if len(items) <= index:
                 break
         yield from (items, items[:least])
 
     def _size(self, leaves: Leaves, kind: str) -> tuple[int, int | None]:
+        """Return the minimum and maximum size for a type. Raise SchemaError if the minimum is too large."""
         least, most = (_all(leaves, key) for key in constraints.SIZES[kind])
         if max(least, default=0) > limits.MAX_EXAMPLE_STEPS:
             self._budget.spend(int(max(least)))
@@ -201,22 +214,23 @@ def _all(leaves: Leaves, keyword: str) -> list[Any]:
 
 def _describes_a_map(leaves: Leaves) -> bool:
     return any(
-        isinstance(each, dict) for each in _all(leaves, "additionalProperties") + _all(leaves, "patternProperties")
+        isinstance(rule, dict) for rule in _all(leaves, "additionalProperties") + _all(leaves, "patternProperties")
     )
 
 
 def _types(leaves: Leaves) -> list[str]:
+    """Return the allowed types, starting with the types whose keywords occur in the schemas."""
     allowed = constraints.types(leaves)
     kinds = [kind for kind in _TYPES if kind in allowed]
     return sorted(kinds, key=lambda kind: not any(_all(leaves, keyword) for keyword in _TYPES[kind]))
 
 
 def _numbers(leaves: Leaves, *, whole: bool) -> Iterator[float]:
-    """Numbers near 1, or near the bounds."""
+    """Yield candidate numbers near 1 or near the schemas' bounds. `whole` yields only integers."""
     low = max((bound[0] for leaf in leaves if (bound := constraints.lower(leaf.schema))), default=-math.inf)
     high = min((bound[0] for leaf in leaves if (bound := constraints.upper(leaf.schema))), default=math.inf)
     start = Decimal(str(min(max(1, low), high)))
-    steps = [Decimal(str(each)) for each in _all(leaves, "multipleOf")]
+    steps = [Decimal(str(factor)) for factor in _all(leaves, "multipleOf")]
     if not start.is_finite() or not all(step.is_finite() and step > 0 for step in steps):
         return
     if not whole and not steps:

@@ -51,7 +51,7 @@ class UnsupportedPattern(Exception):
 
 
 class SchemaPattern:
-    """A pattern that can be searched for."""
+    """A regular expression of a JSON Schema, compiled to an NFA."""
 
     def __init__(self, steps: list[NfaStep], source: str) -> None:
         self._steps = steps
@@ -61,13 +61,13 @@ class SchemaPattern:
         return self._run(text, 0, anywhere=True, cost=[0])
 
     def examples(self, length_max: int) -> Iterator[str]:
-        """Strings that match, shortest first and at most one of each length."""
+        """Yield strings that match the pattern, shortest first and at most one of each length."""
         alphabet = string.ascii_lowercase + "1" + string.printable + self._source
         texts, cost = {0: ""}, 0
         for _ in range(length_max + 1):
             after: dict[int, str] = {}
             waiting = list(texts)
-            for index in waiting:  # it grows: assertions are followed here, and checked by `search`
+            for index in waiting:  # the list grows; assertions are passed here, and checked by `search`
                 step, text = self._steps[index], texts[index]
                 if step.kind == "match" and self.search(text):
                     yield text
@@ -82,6 +82,7 @@ class SchemaPattern:
                 return
 
     def _run(self, text: str, start: int, *, anywhere: bool, cost: list[int]) -> bool:
+        """Run the NFA and return whether it matches at `start`, or with `anywhere` at any later position."""
         threads: set[int] = set()
         for position in range(start, len(text) + 1):
             if anywhere or position == start:
@@ -122,6 +123,7 @@ class SchemaPattern:
         return waiting, False
 
     def _holds(self, step: NfaStep, text: str, position: int, cost: list[int]) -> bool:
+        """Return whether an assertion (anchor, word boundary or lookahead) is true at `position`."""
         match step.kind:
             case "begin":
                 return position == 0
@@ -137,7 +139,7 @@ class SchemaPattern:
 
 @lru_cache(maxsize=1000)
 def compiled(source: str) -> SchemaPattern | None:
-    """The compiled pattern; None if its syntax is not supported."""
+    """Compile a regular expression, or return None if it is invalid or unsupported."""
     try:
         return _PatternCompiler(source).pattern()
     except (UnsupportedPattern, ValueError, IndexError):
@@ -145,7 +147,7 @@ def compiled(source: str) -> SchemaPattern | None:
 
 
 class _PatternCompiler:
-    """Emits steps while it parses. Fragments are built from the front; each ends where the next begins."""
+    """Compiles a regular expression to NFA steps in one pass. Each fragment continues at the next one."""
 
     def __init__(self, source: str) -> None:
         self._source = source
@@ -180,6 +182,7 @@ class _PatternCompiler:
         return len(self._steps) - 1
 
     def _alternatives(self) -> None:
+        """Compile alternatives that are separated by `|`."""
         self._depth += 1
         if self._depth > _MAX_NESTING:
             raise UnsupportedPattern
@@ -203,6 +206,7 @@ class _PatternCompiler:
             self._repeat(start)
 
     def _atom(self) -> None:
+        """Compile one character, class, anchor or group, without its quantifier."""
         character = self._next()
         after = len(self._steps) + 1
         match character:
@@ -226,6 +230,7 @@ class _PatternCompiler:
                 self._add(NfaStep("take", (after,), character.__eq__))
 
     def _group(self) -> None:
+        """Compile a group or a lookahead, after its opening parenthesis."""
         if self._take("?=") or self._take("?!"):
             kind = "ahead" if self._source[self._position - 1] == "=" else "not ahead"
             outer, self._steps = self._steps, []
@@ -245,10 +250,11 @@ class _PatternCompiler:
             raise UnsupportedPattern
 
     def _repeat(self, start: int) -> None:
+        """Parse a quantifier, if there is one, and apply it to the steps from index `start` on."""
         least, most = self._counts()
         if (least, most) == (1, 1):
             return
-        self._take("?")  # Lazy or not: whether there is a match stays the same.
+        self._take("?")  # a lazy quantifier does not change whether there is a match
         if self._peek() in _QUANTIFIERS:
             raise UnsupportedPattern
         body = self._steps[start:]
@@ -269,11 +275,13 @@ class _PatternCompiler:
             self._steps[fork] = NfaStep("fork", (fork + 1, len(self._steps)))
 
     def _copy(self, body: list[NfaStep], start: int) -> None:
+        """Append a copy of steps that were compiled at index `start`, and adjust their jump targets."""
         moved = len(self._steps) - start
         for step in body:
             self._add(step._replace(to=tuple(target + moved for target in step.to)))
 
     def _counts(self) -> tuple[int, int | None]:
+        """Parse a quantifier into (minimum, maximum or None). Return (1, 1) if there is no quantifier."""
         if self._peek() in _QUANTIFIERS:
             return _QUANTIFIERS[self._next()]
         end = self._source.find("}", self._position)
@@ -288,7 +296,7 @@ class _PatternCompiler:
         return int(least), int(most) if most else None if comma else int(least)
 
     def _escape(self) -> CharTest:
-        """What follows a backslash, inside or outside of brackets."""
+        """Parse the escape after a backslash, and return its character test."""
         character = self._next()
         match character:
             case _ if character in _CLASSES:
@@ -306,6 +314,7 @@ class _PatternCompiler:
         return character.__eq__
 
     def _category(self, letter: str) -> CharTest:
+        """Parse a Unicode category such as `{Lu}`, and return its test. The letter P negates it."""
         if not self._take("{"):
             raise UnsupportedPattern
         end = self._source.index("}", self._position)
@@ -313,10 +322,11 @@ class _PatternCompiler:
         self._position = end + 1
         if not 1 <= len(name) <= 2 or not name[0].isupper():
             raise UnsupportedPattern
-        found: CharTest = lambda character: unicodedata.category(character).startswith(name)  # noqa: E731
-        return found if letter == "p" else _inverted(found)
+        matches: CharTest = lambda character: unicodedata.category(character).startswith(name)  # noqa: E731
+        return matches if letter == "p" else _inverted(matches)
 
     def _code(self, letter: str) -> str:
+        """Parse a hexadecimal, Unicode or control escape, and return its character."""
         if letter == "c":
             return chr(ord(self._next()) % 32)
         if letter == "u" and self._take("{"):
@@ -328,6 +338,7 @@ class _PatternCompiler:
         return chr(int(digits, 16))
 
     def _class(self) -> CharTest:
+        """Parse a character class after its opening bracket, and return its test."""
         inverted = self._take("^")
         tests: list[CharTest] = []
         singles: set[str] = set()
@@ -344,11 +355,11 @@ class _PatternCompiler:
             else:
                 singles.add(low)
         tests.append(singles.__contains__)
-        found: CharTest = lambda character: any(test(character) for test in tests)  # noqa: E731
-        return _inverted(found) if inverted else found
+        matches: CharTest = lambda character: any(test(character) for test in tests)  # noqa: E731
+        return _inverted(matches) if inverted else matches
 
     def _member(self, tests: list[CharTest]) -> str | None:
-        """One character of a class; None where it was a set of them, which went into `tests`."""
+        """Parse and return one character of a class. For a set like digits, add to `tests` and return None."""
         character = self._next()
         if character != "\\":
             return character

@@ -24,7 +24,7 @@ Part = tuple[Any, str]  # a schema and its path
 
 
 def check(schema: Any) -> None:
-    """SchemaError with the place of the first mistake."""
+    """Validate the syntax of a JSON Schema. Raise SchemaError with the place of the first mistake."""
     waiting: list[Part] = [(schema, "#")]
     while waiting:
         part, path = waiting.pop()
@@ -41,7 +41,7 @@ def _invalid(path: str, wanted: str, value: Any) -> SchemaError:
 
 
 def _inner(key: str, value: Any, path: str) -> Iterator[Part]:
-    """Check one keyword; the schemas inside it."""
+    """Validate the value of one keyword, and yield its subschemas with their paths."""
     if key in _SCHEMAS or (key == "items" and isinstance(value, list)):
         if not isinstance(value, list) or (not value and key != "items"):
             raise _invalid(path, "a list of schemas", value)

@@ -1,4 +1,4 @@
-"""Python values as the JSON that a JSON Schema describes, and back."""
+"""Converts between Python values and JSON, with optional validation against a JSON Schema."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ def _number(digits: str) -> float | Decimal:
 
 
 def _text(value: Any) -> Any:
+    """Encode the two types that msgspec does not know: ExactNumber and NanoDatetime."""
     if isinstance(value, exact_json.ExactNumber):
         return msgspec.Raw(value.digits)
     if not isinstance(value, NanoDatetime):
@@ -33,7 +34,7 @@ _ENCODER: Final = msgspec.json.Encoder(decimal_format="number", enc_hook=_text)
 
 
 def read(document: SchemaDocument | None, data: bytes, start: int) -> Any:
-    """With a document, the value is validated."""
+    """Decode the JSON that begins at `start`, and validate it if a schema `document` is given."""
     payload = data[start:]
     try:
         value = _DECODER.decode(payload)
@@ -45,6 +46,7 @@ def read(document: SchemaDocument | None, data: bytes, start: int) -> Any:
 
 
 def write(document: SchemaDocument | None, value: Any) -> bytes:
+    """Encode a value as JSON, and validate it if a schema `document` is given."""
     try:
         data = _ENCODER.encode(value)
         # The encoder writes a float that is not finite as null, and such a Decimal by its name.

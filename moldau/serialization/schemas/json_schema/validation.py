@@ -27,7 +27,10 @@ _lookups: ContextVar[list[int]] = ContextVar("lookups")
 
 
 def validation_error(document: SchemaDocument, value: Any, length: int) -> str | None:
-    """What is wrong with a value that has `length` characters, with its place; None where the schema allows it."""
+    """Return a message that says where and how a value violates the schema, or None if it is valid.
+
+    `length` is the size of the value's JSON. A longer value may follow more references.
+    """
     validator = _bounded(document.validator_class)(document.contents, registry=document.registry)
     token = _lookups.set([limits.MAX_LOOKUPS + 10 * length])
     try:
@@ -43,7 +46,7 @@ def validation_error(document: SchemaDocument, value: Any, length: int) -> str |
 
 
 def allows(document: SchemaDocument, node: SchemaNode, value: Any) -> bool:
-    """Whether a schema inside the document allows a small value."""
+    """Return whether a subschema of the document allows a value. The work limit suits small values."""
     validator = _bounded(document.validator_class)(document.contents, registry=document.registry)
     token = _lookups.set([limits.MAX_LOOKUPS])
     try:
@@ -56,6 +59,7 @@ def allows(document: SchemaDocument, node: SchemaNode, value: Any) -> bool:
 
 @cache
 def _bounded(validator_class: Any) -> Any:
+    """Return a variant of a jsonschema validator class whose checks take bounded time."""
     known = validator_class.VALIDATORS
     replaced: dict[str, Keyword] = {
         "pattern": _pattern,
@@ -70,6 +74,8 @@ def _bounded(validator_class: Any) -> Any:
 
 
 def _counted(keyword: Keyword) -> Keyword:
+    """Wrap the check of a reference keyword, so that following too many references raises SchemaError."""
+
     def check(validator: Any, ref: Any, instance: Any, schema: Any) -> Iterator[exceptions.ValidationError]:
         left = _lookups.get()
         left[0] -= 1
@@ -104,8 +110,8 @@ def _additional_properties(
     if not validator.is_type(instance, "object"):
         return
     for name, value in instance.items():
-        found, unsure = constraints.matching(schema, name)
-        if name in schema.get("properties", {}) or found or unsure:
+        matches, unsure = constraints.matching(schema, name)
+        if name in schema.get("properties", {}) or matches or unsure:
             continue
         if additional is False:
             yield exceptions.ValidationError(f"the schema has no property {excerpt(name)}, and allows no others")
@@ -121,7 +127,10 @@ def _unique_items(validator: Any, unique: Any, instance: Any, _schema: Any) -> I
 
 
 def _unevaluated(keyword: Keyword) -> Keyword:
-    """The package matches patterns itself for this keyword, so it is skipped if the schema has any."""
+    """Wrap the check of `unevaluatedProperties`, so that it skips schemas with `patternProperties`.
+
+    The jsonschema package would match those patterns itself, without a time limit.
+    """
 
     def check(validator: Any, inner: Any, instance: Any, schema: Any) -> Iterator[exceptions.ValidationError]:
         if "patternProperties" not in str(schema):

@@ -1,9 +1,7 @@
-"""Protobuf's `proto2`, `proto3` and editions 2023 and 2024 are supported, except `export`, `local` and `import option`.
+"""Implements Protobuf schemas in `proto2`, `proto3` and the editions 2023 and 2024.
 
-Register a schema as source text, or as a serialized descriptor in Base64. It is stored as source text without comments.
-Custom options in source text are kept. Unlike in Confluent's registry, those in a descriptor are not.
-
-Google's files (`google/protobuf`, `google/type`, `google/api`) and `confluent/meta.proto` need no reference.
+A schema arrives as source text or as a serialized descriptor in Base64, and is stored as source text without comments.
+Custom options are kept only from source text. `export`, `local` and `import option` are not supported.
 """
 
 from __future__ import annotations
@@ -35,7 +33,10 @@ _MAP_FIELD: Final = re.compile(r"\bmap\s*<")
 
 
 class ProtobufSchema:
-    """One file with the files it imports. Confluent's Python serializer sends it as a descriptor in base64."""
+    """A parsed Protobuf file with its imports.
+
+    The input is source text, or a descriptor in Base64, which is what Confluent's Python serializer sends.
+    """
 
     kind = "PROTOBUF"
 
@@ -43,7 +44,8 @@ class ProtobufSchema:
     def __init__(self, text_: str, references: Sequence[tuple[str, str]] = ()) -> None:
         self._written = _read(text_, NAME)
         self._plain = printer.print_file(self._written)
-        # Only where the two ways of counting messages differ does the stored text say which one applies.
+        # Serializers disagree on whether a map field has a message index (see `message_paths`). The stored text records
+        # the choice only if it matters for this schema.
         is_affected = has_message_after_map(self._written.message_type)
         self._has_entries = is_affected and not _MAP_FIELD.search(text_)
         chosen = chosen_counting() if is_affected and not self._has_entries else None
@@ -54,12 +56,14 @@ class ProtobufSchema:
             chosen or (Counting.TEXT if is_marked else Counting.DESCRIPTOR),
             is_certain=self._has_entries or chosen is not None,
         )
-        # A text that a registry has stored without the mark has records already. Copying it must not change them.
+        # A text that a registry stored without the mark may already have records. Adding the mark would change how they
+        # are read.
         is_source = is_affected and not self._has_entries and not self._is_printed(text_)
         self._mark = TEXT_MARK if is_source else ""
         self.text = self._printed() if is_affected else self._plain
 
     def _is_printed(self, text_: str) -> bool:
+        """Return whether a text equals the printer's output, which suggests that a registry stored it."""
         return text_.strip() in (self._plain.strip(), printer.print_file(self.linked.file, sort=True).strip())
 
     @property
@@ -67,7 +71,7 @@ class ProtobufSchema:
         return str(self.linked.paths.candidates([0])[0].full_name) if self.linked.file.message_type else ""
 
     def name_in(self, payload: bytes) -> str:
-        """The full name of the message that a payload holds."""
+        """Return the full name of the message that a payload holds."""
         return str(codec.descriptor_of(self.linked, payload)[0].full_name)
 
     @property
@@ -116,6 +120,7 @@ class ProtobufSchema:
 
 
 def _read(text_: str, name: str) -> Any:
+    """Return the file descriptor for `.proto` source text or for a serialized descriptor in Base64."""
     if len(text_) > limits.MAX_TEXT:
         raise SchemaError(f"the schema has {len(text_):,} characters, the limit is {limits.MAX_TEXT:,}")
     if not text_.strip():

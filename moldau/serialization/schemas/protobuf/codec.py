@@ -1,8 +1,8 @@
-"""Protobuf messages in records, from and to JSON.
+"""Converts the Protobuf messages in records to and from JSON.
 
-The message is preceded by the path to its type: the number of indexes, then the index of the message in the file and
-of those nested inside; a single 0 means the first message. JSON is Protobuf's own, but with the names of the schema,
-and with 64-bit numbers as numbers. A message that is not the first of the file is shown as {"full.Name": {...}}.
+A message is preceded by the path to its type: a count, and then one message index per nesting level. A single 0 means
+the file's first message. The JSON follows Protobuf's mapping, but keeps the schema's field names and writes 64-bit
+integers as numbers. Any message type other than the first is shown as {"full.Name": {...}}.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def decode(linked: LinkedFile, payload: bytes) -> Any:
 
 
 def _as_json(message: Any, pool: Any) -> Any:
-    """Protobuf's JSON mapping. Where that would fail or drop data, the message is converted field by field."""
+    """Convert a message to JSON. If Protobuf's own mapping would fail or drop data, go field by field."""
     known = type(message)()
     known.CopyFrom(message)
     known.DiscardUnknownFields()
@@ -82,11 +82,12 @@ def _holds_messages(field: Any) -> bool:
 
 
 def _nested(field: Any, content: Any, pool: Any) -> Any:
+    """Convert a field that holds a message, or a list or map of messages, to JSON."""
     if field.message_type.GetOptions().map_entry:
         return {
             str(key).lower() if isinstance(key, bool) else str(key): _as_json(content[key], pool) for key in content
         }
-    return _as_json(content, pool) if isinstance(content, Message) else [_as_json(each, pool) for each in content]
+    return _as_json(content, pool) if isinstance(content, Message) else [_as_json(item, pool) for item in content]
 
 
 def _scalar(content: Any) -> Any:
@@ -94,16 +95,16 @@ def _scalar(content: Any) -> Any:
         return b64encode(content).decode()
     if isinstance(content, float):
         return content if math.isfinite(content) else json.dumps(content)
-    return content if isinstance(content, int | str) else [_scalar(each) for each in content]
+    return content if isinstance(content, int | str) else [_scalar(item) for item in content]
 
 
 def _unknown(fields: Any) -> dict[str, list[Any]]:
-    """Fields that the schema does not have, by number: integers, bytes as Base64, and groups."""
-    found: dict[str, list[Any]] = {}
+    """Return a message's unknown fields as JSON, by field number. Bytes become Base64."""
+    by_number: dict[str, list[Any]] = {}
     for field in fields:
         value = _scalar(field.data) if isinstance(field.data, int | bytes) else _unknown(field.data)
-        found.setdefault(str(field.field_number), []).append(value)
-    return found
+        by_number.setdefault(str(field.field_number), []).append(value)
+    return by_number
 
 
 def encode(linked: LinkedFile, value: Any) -> bytes:
@@ -120,7 +121,7 @@ def encode(linked: LinkedFile, value: Any) -> bytes:
 
 
 def read_indexes(payload: bytes) -> tuple[list[int], int]:
-    """The path to the message's type, and where the message starts."""
+    """Read the message indexes at the start of a payload. Return them and the message's position."""
     count, position = _read(payload, 0)
     if count == 0:
         return [0], position
@@ -140,6 +141,7 @@ def write_indexes(indexes: list[int]) -> bytes:
 
 
 def _read(payload: bytes, position: int) -> tuple[int, int]:
+    """Read a zigzag varint, and return it with the position after it."""
     number = shift = 0
     while position < len(payload) and shift < 35:
         byte = payload[position]
@@ -152,14 +154,14 @@ def _read(payload: bytes, position: int) -> tuple[int, int]:
 
 
 def descriptor_of(linked: LinkedFile, payload: bytes) -> tuple[Any, list[int], bytes]:
-    """The descriptor of the message in a payload, its path, and its bytes."""
+    """Return the descriptor, the message indexes and the bytes of the message in a payload."""
     indexes, position = read_indexes(payload)
     data = payload[position:]
     return linked.paths.choose(linked.paths.candidates(indexes), data), indexes, data
 
 
 def _chosen(linked: LinkedFile, value: Any) -> tuple[list[int], Any]:
-    """The message that a JSON value names, else the first one."""
+    """Return the message indexes and content of {"full.Name": content}, or else ([0], value)."""
     if isinstance(value, dict) and len(value) == 1:
         name = next(iter(value))
         first = {field.name for message in linked.file.message_type[:1] for field in message.field}

@@ -1,21 +1,7 @@
-"""Protobuf fields are matched by number, so they can be renamed. Changing the package is incompatible.
+"""Checks whether one Protobuf schema can read the messages of another.
 
-| Writer's schema | Reader's schema | Compatible |
-|---|---|---|
-| a field | no field | yes, unless it is `required` or a member of a `oneof` |
-| no field | a field | yes, unless it is `required` |
-| `int32`, `int64`, `uint32`, `uint64`, `bool`, an enum | another one of these | yes; large numbers are truncated |
-| `sint32` and `sint64`; `fixed32` and `sfixed32`; `fixed64` and `sfixed64` | the other one of the pair | yes |
-| `string` | `bytes` | yes |
-| `bytes` | `string` | no |
-| a number | the same number `repeated`, or the reverse | no |
-| two fields | both in one `oneof` | no |
-| a message | no message of this name | no |
-
-Confluent's registry allows reading `bytes` as `string`. Moldau does not, because not all bytes are text.
-
-Implementation:
-The words for the kinds of difference are those of Confluent's registry.
+Fields are matched by number, so they can be renamed. The kinds of difference have the same names as in Confluent's
+registry. That registry allows reading `bytes` as `string`. Moldau does not, because not all bytes are text.
 """
 
 from __future__ import annotations
@@ -36,17 +22,19 @@ _SAME_WIRE_TYPE: Final = (
     *(("int32", "int64", "uint32", "uint64", "bool", "enum"), ("sint32", "sint64")),
     *(("fixed32", "sfixed32"), ("fixed64", "sfixed64")),
 )
-# Types by the way their values are written.
+# Maps each type to the first of the types with the same encoding.
 _WIRE: Final = {name: names[0] for names in _SAME_WIRE_TYPE for name in names}
 _LEGACY_REQUIRED: Final = 3
 
 
 def differences(reader: LinkedFile, writer: LinkedFile) -> list[SchemaDifference]:
-    """Why `reader` cannot read messages of `writer`; empty where it can."""
+    """Return the reasons, if any, why the schema `reader` cannot read messages of `writer`."""
     return list(_ProtobufComparison(reader, writer).differences())
 
 
 class _ProtobufComparison:
+    """Compares a reader's Protobuf file ("ours") with a writer's ("theirs")."""
+
     def __init__(self, reader: LinkedFile, writer: LinkedFile) -> None:
         self._reader, self._writer = reader, writer
         self._ours, self._theirs = messages(reader.files), messages(writer.files)
@@ -57,7 +45,7 @@ class _ProtobufComparison:
         self._seen: set[tuple[str, str]] = set()
 
     def differences(self) -> Iterator[SchemaDifference]:
-        """Follow every message of the writer's own file, and what its fields lead to."""
+        """Yield the incompatibilities in all messages of the writer's file, and in the messages they use."""
         package, before = self._reader.file.package, self._writer.file.package
         if package != before:
             written, read = repr(excerpt(before)), repr(excerpt(package))
@@ -84,11 +72,15 @@ class _ProtobufComparison:
                 raise SchemaError(f"the schemas are too large to compare: over {limits.MAX_COMPARISONS:,} messages")
 
     def _short(self, name: str, side: int) -> str:
-        """A message's name inside its package. A changed package is reported once, not for each message."""
+        """Return a message's name without its package. `side` is 0 for the reader and 1 for the writer.
+
+        Comparing these names reports a changed package only once, instead of for each message.
+        """
         package = next((package for package in self._packages[side] if name.startswith(package)), ".")
         return name[len(package) :]
 
     def _messages(self, our_name: str, their_name: str) -> Iterator[SchemaDifference]:
+        """Yield the incompatibilities between the reader's and the writer's version of a message."""
         ours, theirs = self._ours[our_name], self._theirs[their_name]
         message = excerpt(self._short(our_name, 0))
         written = {field.number: field for field in theirs.field}
@@ -107,7 +99,8 @@ class _ProtobufComparison:
         yield from _oneofs(ours, theirs, message)
 
     def _fields(self, field: Any, before: Any, message: str) -> Iterator[SchemaDifference]:
-        kind, old_kind = (Field.Type.Name(each.type).removeprefix("TYPE_").lower() for each in (field, before))
+        """Yield the incompatibilities between the reader's `field` and the writer's field `before`."""
+        kind, old_kind = (Field.Type.Name(side.type).removeprefix("TYPE_").lower() for side in (field, before))
         name = excerpt(field.name)
         if _WIRE.get(kind, kind) != _WIRE.get(old_kind, old_kind) and (kind, old_kind) != ("bytes", "string"):
             change = "FIELD_KIND_CHANGED" if {"message", "group"} & {kind, old_kind} else "FIELD_SCALAR_KIND_CHANGED"
@@ -122,6 +115,7 @@ class _ProtobufComparison:
             yield _difference("FIELD_NUMERIC_LABEL_CHANGED", message, field, why, *types)
 
     def _named(self, field: Any, before: Any, message: str) -> Iterator[SchemaDifference]:
+        """Yield a difference if a field's message type changed, or else queue that type for comparison."""
         ours, theirs = self._ours[field.type_name], self._theirs[before.type_name]
         new, old = self._short(field.type_name, 0), self._short(before.type_name, 1)
         if ours.options.map_entry != theirs.options.map_entry or (not ours.options.map_entry and new != old):
@@ -151,7 +145,7 @@ def _is_required(field: Any) -> bool:
 
 
 def _groups(message: Any) -> dict[int, tuple[int, str]]:
-    """The oneof of each field that is in one: its index and name."""
+    """Map the number of each field in a oneof to that oneof's index and name."""
     return {
         field.number: (field.oneof_index, message.oneof_decl[field.oneof_index].name)
         for field in message.field
@@ -160,6 +154,7 @@ def _groups(message: Any) -> dict[int, tuple[int, str]]:
 
 
 def _oneofs(ours: Any, theirs: Any, message: str) -> Iterator[SchemaDifference]:
+    """Yield differences for fields that the reader has merged into a oneof, or removed from one."""
     new, old = _groups(ours), _groups(theirs)
     known = {field.number for field in theirs.field}
     kept = {field.number for field in ours.field}

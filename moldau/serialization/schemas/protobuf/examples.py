@@ -1,4 +1,4 @@
-"""An example of a Protobuf file's first message, in the JSON form that the codec encodes."""
+"""Generates an example of a Protobuf file's first message, in the JSON form that the codec encodes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class _RecursiveMessage(Exception):
 
 
 def example(linked: LinkedFile, now_ms: int) -> Any:
-    """It has all fields except recursive ones, and one field of each oneof."""
+    """Return an example of the file's first message, with one field per oneof and no recursive fields."""
     if not linked.file.message_type:
         raise SchemaError("the schema has no message")
     first = linked.descriptor.message_types_by_name[linked.file.message_type[0].name]
@@ -41,6 +41,8 @@ def example(linked: LinkedFile, now_ms: int) -> Any:
 
 
 class _ProtobufExample:
+    """Builds one example value of limited size for a Protobuf message."""
+
     def __init__(self, now_ms: int) -> None:
         self._now = timestamp_text(now_ms)
         self._budget = ExampleBudget()
@@ -70,7 +72,7 @@ class _ProtobufExample:
             oneof = field.containing_oneof
             if is_required(field):
                 value[field.name] = self._field(field)
-            elif not self._budget.is_low and not (oneof and any(each.name in value for each in oneof.fields)):
+            elif not self._budget.is_low and not (oneof and any(other.name in value for other in oneof.fields)):
                 with suppress(_RecursiveMessage):
                     value[field.name] = self._field(field)
         return value
@@ -83,6 +85,7 @@ class _ProtobufExample:
         return [value] if is_repeated(field) else value
 
     def _single(self, field: Any, name: str) -> Any:
+        """Return one example value of a field's type, preferring the field's default."""
         self._budget.spend()
         if field.message_type is not None:
             return self.message(field.message_type, name)
@@ -91,7 +94,7 @@ class _ProtobufExample:
             values = field.enum_type.values
             if default is not None:
                 return field.enum_type.values_by_number[default].name
-            return next((each for each in values if each.number), values[0]).name  # 0 usually means "unspecified"
+            return next((item for item in values if item.number), values[0]).name  # 0 usually means "unspecified"
         match field.type:
             case FieldDescriptor.TYPE_BYTES:
                 return b64encode(default or b"bytes").decode()

@@ -51,7 +51,7 @@ _COMMON: Final = {
 
 
 class LinkedFile:
-    """A file with everything it needs, in a pool of its own. `files` has the resolved descriptors by name."""
+    """A Protobuf file and its imports, in their own descriptor pool. `files` has them by name."""
 
     def __init__(
         self,
@@ -73,6 +73,7 @@ class LinkedFile:
         return self.files[NAME]
 
     def _add(self, file: Any, importers: tuple[str, ...]) -> None:
+        """Add a file to the descriptor pool, after the files that it imports."""
         if file.name in importers:
             raise SchemaError(f"{excerpt(file.name)} imports itself")
         for name in file.dependency:
@@ -90,8 +91,9 @@ class LinkedFile:
         self.files[file.name] = resolved
 
     def _imported(self, name: str, importer: str) -> Any:
-        found = self._references.get(name) or well_known(name)
-        if found is None:
+        """Return the descriptor of an imported file, or raise SchemaError if it is unavailable."""
+        file = self._references.get(name) or well_known(name)
+        if file is None:
             if name.startswith(("google/type/", "google/api/")) and not _has_common_types():
                 raise SchemaError(
                     f'import "{excerpt(name, 200)}" needs the package googleapis-common-protos: '
@@ -102,7 +104,7 @@ class LinkedFile:
                 f'import "{excerpt(name, 200)}"{where}: no such file; name the subject that has it in the references, '
                 "with this path as name"
             )
-        return found
+        return file
 
 
 def _has_common_types() -> bool:
@@ -110,14 +112,14 @@ def _has_common_types() -> bool:
 
 
 def well_known(name: str) -> Any | None:
-    """The descriptor of a file that comes with Protobuf, Google's common types or Confluent's serializers."""
+    """Return the descriptor of a standard file from Google or Confluent, or None for any other name."""
     if name in _CONFLUENT:
         return parser.read(_CONFLUENT[name], name)
-    found = _GOOGLE.fullmatch(name)
-    if found is None:
+    match = _GOOGLE.fullmatch(name)
+    if match is None:
         return None
     try:
-        module = importlib.import_module(f"google.{found[1].replace('/', '.')}{found[2]}_pb2")
+        module = importlib.import_module(f"google.{match[1].replace('/', '.')}{match[2]}_pb2")
     except ImportError:
         return parser.read(_COMMON[name], name) if name in _COMMON else None
     file = pb.FileDescriptorProto()
@@ -126,12 +128,12 @@ def well_known(name: str) -> Any | None:
 
 
 def messages(files: Mapping[str, Any]) -> dict[str, Any]:
-    """All messages by their full names, with the dot in front that references to them have."""
-    found = {}
+    """Return all messages in the files, including nested ones, by full name with a leading dot."""
+    by_name = {}
     waiting = [(f".{file.package}" if file.package else "", file.message_type) for file in files.values()]
     while waiting:
         space, holder = waiting.pop()
         for message in holder:
-            found[f"{space}.{message.name}"] = message
+            by_name[f"{space}.{message.name}"] = message
             waiting.append((f"{space}.{message.name}", message.nested_type))
-    return found
+    return by_name

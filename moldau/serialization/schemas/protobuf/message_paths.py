@@ -1,27 +1,20 @@
-"""A record names its Protobuf message by indexes, and serializers disagree on whether a `map<>` field has an index.
+"""Maps between Protobuf message types and the indexes that identify them in a record.
 
-This matters only if the record's own type is a nested message that is declared after a map field:
+Serializers disagree on whether a `map<>` field takes an index. This matters only if the record's type is a nested
+message that is declared after a map field:
 
     message Order { map<string, string> labels = 1; message Paid {} message Refunded {} }
 
-| Counting | `Paid` | `Refunded` | Confluent's serializers that count this way |
-|---|---|---|---|
-| `descriptor` | [0, 1] | [0, 2] | Python; Java if it registers a generated class |
-| `text` | [0, 0] | [0, 1] | Java with `use.latest.version`, `use.schema.id` or `normalize.schemas` |
+With `descriptor` counting, `Paid` is [0, 1]. Confluent's Python serializer counts this way, and Java's does when it
+registers a generated class. With `text` counting, `Paid` is [0, 0]. Java counts this way with `use.latest.version`,
+`use.schema.id` or `normalize.schemas`.
 
-Moldau chooses the counting by the stored text of the schema:
+A schema that was registered as source text is stored with `TEXT_MARK`, and uses `text` counting. All others use
+`descriptor` counting, because Moldau has already written their records that way. The environment variable
+`MOLDAU_PROTOBUF_INDEXES` overrides this for schemas with `map<>`.
 
-- A schema that was registered as source text starts with `// Message indexes do not count map fields.` It uses `text`.
-- A schema that was registered as a descriptor, or by Java from a class, has entry messages with
-  `option map_entry = true`. It uses `descriptor`.
-- A schema with `map<>` but without the comment was stored by another registry or an older Moldau. It uses `descriptor`,
-  because Moldau has written records with such schemas that way.
-
-With `map<>`, indexes such as [0, 1] can name two messages. A reader takes the message that has all fields of the
-record. If both have them, the reader follows the list above, and logs a warning with both names.
-
-To decide yourself, set the environment variable `MOLDAU_PROTOBUF_INDEXES` to `text` or `descriptor`. It applies to all
-schemas with `map<>` that the process reads or writes.
+If the indexes could name two messages, a reader picks the message that has all fields of the record. If that does not
+decide, it follows the rule above and logs a warning.
 """
 
 from __future__ import annotations
@@ -45,27 +38,32 @@ COUNTING_VARIABLE: Final = "MOLDAU_PROTOBUF_INDEXES"
 
 
 class Counting(StrEnum):
+    """Whether map fields take an index when the nested messages of a Protobuf message are numbered."""
+
     DESCRIPTOR = "descriptor"  # a map has an index
     TEXT = "text"
 
 
 def chosen_counting() -> Counting | None:
-    """What the environment selects. Raises SchemaError for an unknown value."""
-    given = os.environ.get(COUNTING_VARIABLE, "")
+    """Return the counting that MOLDAU_PROTOBUF_INDEXES selects, or None. Raise SchemaError if invalid."""
+    setting = os.environ.get(COUNTING_VARIABLE, "")
     try:
-        return Counting(given) if given else None
+        return Counting(setting) if setting else None
     except ValueError:
-        raise SchemaError(f"{COUNTING_VARIABLE} is {excerpt(given)}: set it to descriptor or text") from None
+        raise SchemaError(f"{COUNTING_VARIABLE} is {excerpt(setting)}: set it to descriptor or text") from None
 
 
 def has_message_after_map(messages: Sequence[Any]) -> bool:
-    """Whether the two ways of counting differ for any of these message descriptors, or for one inside them."""
+    """Return whether a nested message follows a map entry anywhere, which makes its index ambiguous."""
     is_entry = [message.options.map_entry for message in messages]
     return is_entry != sorted(is_entry) or any(has_message_after_map(message.nested_type) for message in messages)
 
 
 class MessagePaths:
-    """The paths of one file. With `is_certain`, all its writers are known to use `counting`."""
+    """Maps between the messages of one Protobuf file and their indexes in records.
+
+    `is_certain` means that all writers are known to use `counting`.
+    """
 
     def __init__(self, file: Any, pool: Any, counting: Counting, *, is_certain: bool) -> None:
         self._file = file
@@ -75,7 +73,7 @@ class MessagePaths:
         self._warnings = LogLimiter(logger)
 
     def path_of(self, name: str) -> list[int] | None:
-        """The path to write for the message with this full name."""
+        """Return the message indexes for a full message name, or None if the file has no such message."""
         waiting: list[tuple[list[int], str, Any]] = [([], self._file.package, self._file.message_type)]
         while waiting:
             path, space, messages = waiting.pop()
@@ -87,7 +85,10 @@ class MessagePaths:
         return None
 
     def candidates(self, path: Sequence[int]) -> list[Any]:
-        """The one or two descriptors that a path may name, the likelier first. Raises SchemaError if there is none."""
+        """Return the one or two message descriptors that the indexes may name, the likelier first.
+
+        Raise SchemaError if there is none.
+        """
         countings = sorted(Counting, key=lambda counting: counting is not self._counting)
         names = list(dict.fromkeys(filter(None, (self._name_at(path, counting) for counting in countings))))
         if not names:
@@ -95,7 +96,7 @@ class MessagePaths:
         return [self._pool.FindMessageTypeByName(name) for name in (names[:1] if self._is_certain else names)]
 
     def choose(self, candidates: Sequence[Any], data: bytes) -> Any:
-        """The descriptor of a serialized message. It warns, once for each message, if the data does not tell."""
+        """Return the candidate descriptor that fits the data. If that is unclear, warn once and guess."""
         likelier, other = candidates[0], candidates[-1]
         if len(candidates) == 1:
             return likelier
@@ -114,6 +115,7 @@ class MessagePaths:
         return likelier
 
     def _name_at(self, path: Sequence[int], counting: Counting) -> str:
+        """Return the full name of the message at these indexes, or "" if there is none."""
         messages, name = self._file.message_type, self._file.package
         for index in path:
             messages = _counted(messages, counting)
@@ -129,7 +131,7 @@ def _counted(messages: Sequence[Any], counting: Counting) -> Sequence[Any]:
 
 
 def _fits(descriptor: Any, data: bytes) -> bool:
-    """Whether the message has every field of the data, with its wire type."""
+    """Return whether the data parses as this message type without unknown or missing required fields."""
     try:
         message = message_factory.GetMessageClass(descriptor).FromString(data)
     except DecodeError:

@@ -1,6 +1,6 @@
-"""From `.proto` text to a FileDescriptorProto. Type names stay as written; `linker` resolves them.
+"""Parses `.proto` text (proto2, proto3 and editions) into a FileDescriptorProto.
 
-proto2, proto3 and editions. Options that are not Protobuf's own stay "uninterpreted", as the compiler calls it.
+Type names stay as written; `linker` resolves them. Custom options stay "uninterpreted", as the compiler calls it.
 """
 
 from __future__ import annotations
@@ -34,11 +34,13 @@ _INTEGERS: Final = (
 
 
 def read(text: str, name: str) -> Any:
-    """The descriptor of a source text."""
+    """Parse `.proto` source text into a FileDescriptorProto with this name."""
     return _ProtoParser(text, name).file
 
 
 class _ProtoParser:
+    """A recursive-descent parser for `.proto` text. The constructor leaves the result in `file`."""
+
     def __init__(self, text: str, name: str) -> None:
         self._tokens = ProtoTokens(text)
         self._depth = 0
@@ -66,6 +68,7 @@ class _ProtoParser:
             tokens.expect(";")
 
     def _top_level(self) -> None:
+        """Parse one top-level statement, such as an import or a message."""
         tokens = self._tokens
         match tokens.take().text:
             case ";":
@@ -98,6 +101,7 @@ class _ProtoParser:
                 tokens.fail(f"expected message, enum, import or option, got {excerpt(other)}")
 
     def _body(self, statement: Callable[[], None]) -> None:
+        """Parse a block in braces, calling `statement` for each statement in it."""
         self._tokens.expect("{")
         self._depth += 1
         if self._depth > _MAX_NESTING:
@@ -111,17 +115,18 @@ class _ProtoParser:
 
     def _message(self, message: Any) -> None:
         self._body(lambda: self._member(message))
-        # The compiler makes a oneof of its own for each `optional` of proto3; they come after the written ones.
+        # Like protoc, add a synthetic oneof for each proto3 `optional`, after the declared oneofs.
         for field in message.field:
             if field.proto3_optional:
                 field.oneof_index = len(message.oneof_decl)
                 message.oneof_decl.add(name=f"_{field.name}")
 
     def _member(self, message: Any) -> None:
+        """Parse one statement in a message's body, such as a field, a oneof or a nested type."""
         tokens = self._tokens
         follows = tokens.take()
         after = tokens.next
-        # `message.Inner a = 1;` has a type whose name starts with a word of the language.
+        # In `message.Inner a = 1;`, the keyword is the start of a type name.
         starts_field = after.text == "." and follows.text not in LABELS
         match "" if starts_field else follows.text:
             case "message" if after.kind == "name":
@@ -164,7 +169,7 @@ class _ProtoParser:
         self._field(field, message.nested_type, self._tokens.take().text)
 
     def _type(self, field: Any, first: str) -> None:
-        """A type whose first word was taken."""
+        """Parse a field's type and store it in `field`. The token `first` was already consumed."""
         tokens = self._tokens
         if first in SCALARS and tokens.next.text != ".":
             field.type = SCALARS[first]
@@ -204,6 +209,7 @@ class _ProtoParser:
         self._message(nested.add(name=name))
 
     def _map(self, message: Any) -> None:
+        """Parse a `map<K, V>` field into a repeated field and its generated entry message."""
         tokens = self._tokens
         tokens.expect("<")
         entry = pb.DescriptorProto()
@@ -233,6 +239,7 @@ class _ProtoParser:
         self._body(member)
 
     def _enum(self, enum: Any) -> None:
+        """Parse the body of an enum: its values, options and reservations."""
         tokens = self._tokens
 
         def member() -> None:
@@ -264,7 +271,10 @@ class _ProtoParser:
         tokens.expect(";")
 
     def _ranges(self, ranges: Any, most: int, beyond: int) -> None:
-        """Numbers and ranges. The end of a range is exclusive in a message and inclusive in an enum."""
+        """Parse a list of numbers and ranges up to `most`, and add them to `ranges`.
+
+        `beyond` is added to each end. It is 1 in a message, whose ends are stored as exclusive, and 0 in an enum.
+        """
         tokens = self._tokens
         for _ in tokens.separated(","):
             first = tokens.integer()
@@ -278,6 +288,7 @@ class _ProtoParser:
         self._option_statement(method.options)
 
     def _service(self, service: Any) -> None:
+        """Parse the body of a service: its options and RPC methods."""
         tokens = self._tokens
 
         def member() -> None:
@@ -301,13 +312,12 @@ class _ProtoParser:
 
         self._body(member)
 
-    # Options.
-
     def _option_statement(self, options: Any) -> None:
         self._option(options)
         self._tokens.expect(";")
 
     def _default(self, field: Any) -> str:
+        """Parse a field's default, and return it as the text that a descriptor stores."""
         tokens = self._tokens
         if tokens.next.kind == "string":
             data = tokens.data()
@@ -318,13 +328,14 @@ class _ProtoParser:
         return sign + str(tokens.integer())
 
     def _options(self, options: Any, field: Any = None) -> None:
-        """The options in brackets, if any follow."""
+        """Parse the options in brackets, if any follow."""
         if self._tokens.maybe("["):
             for _ in self._tokens.separated(","):
                 self._option(options, field)
             self._tokens.expect("]")
 
     def _option(self, options: Any, field: Any = None) -> None:
+        """Parse one `name = value` option, and store it in `options` or `field`."""
         tokens = self._tokens
         names: list[tuple[str, bool]] = []
         for _ in tokens.separated("."):
@@ -346,7 +357,7 @@ class _ProtoParser:
             self._custom_value(option)
 
     def _known_option(self, options: Any, names: list[str]) -> bool:
-        """Set an option of Protobuf's own; `features.x` leads into a message."""
+        """Parse and set the value of a built-in option. Return False if `names` is not such an option."""
         *path, last = names
         for name in path:
             inner = options.DESCRIPTOR.fields_by_name.get(name)
@@ -379,6 +390,7 @@ class _ProtoParser:
         return word == "true"
 
     def _custom_value(self, option: Any) -> None:
+        """Parse the value of a custom option into an UninterpretedOption."""
         tokens = self._tokens
         if tokens.next.text == "{":
             option.aggregate_value = tokens.block()
@@ -405,21 +417,21 @@ class _ProtoParser:
 
 
 def is_repeated(field: Any) -> bool:
-    """Of a field of a message class: protobuf 7 has no `label`, 5 has nothing else."""
+    """Return whether a field is repeated. protobuf 5 has only `label`, which version 7 has removed."""
     return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == FieldDescriptor.LABEL_REPEATED)
 
 
 def is_required(field: Any) -> bool:
-    """Whether a field of a message class is required, in any version of protobuf."""
+    """Return whether a field is required, in any version of the protobuf package."""
     return bool(field.is_required if hasattr(field, "is_required") else field.label == FieldDescriptor.LABEL_REQUIRED)
 
 
 def entry_name(field: str) -> str:
-    """The name of the message that the compiler makes for a map."""
+    """Return the name of the entry message that protoc generates for a map field."""
     return "".join(part[:1].upper() + part[1:] for part in field.split("_")) + "Entry"
 
 
 def escaped(data: bytes) -> str:
-    """Bytes as they are written in a string literal."""
+    """Escape bytes for a `.proto` string literal."""
     special = {ord('"'): '\\"', ord("\\"): "\\\\", ord("\n"): "\\n", ord("\r"): "\\r", ord("\t"): "\\t"}
     return "".join(special.get(byte) or (chr(byte) if 32 <= byte < 127 else f"\\{byte:03o}") for byte in data)

@@ -1,4 +1,4 @@
-"""Source text of a file descriptor: what registries store and show, without comments."""
+"""Prints a Protobuf file descriptor as the source text that registries store, without comments."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ _LABEL_NAMES = {number: name for name, number in LABELS.items()}
 
 
 def print_file(file: Any, *, sort: bool = False, extensions: bool = True, entries: bool = False) -> str:
-    """The text. `sort` puts imports, options, fields and values of enums into one order, but no messages: records name
-    them by index. Without `extensions`, custom options are left out. With `entries`, a map is a repeated field of
-    its entry message, as in a descriptor.
+    """Return the `.proto` source text of a file descriptor.
+
+    `sort` orders imports, options, fields and enum values. Messages keep their order, because records name them by
+    index. `extensions=False` omits custom options. `entries` prints a map as a repeated field of its entry message.
     """
     return "\n".join(_ProtoPrinter(file, sort, extensions, entries).lines()) + "\n"
 
@@ -31,6 +32,7 @@ class _ProtoPrinter:
     with_entries: bool
 
     def lines(self) -> Iterator[str]:
+        """Yield the source lines of the whole `.proto` file."""
         file = self.file
         if file.syntax == "editions":
             yield f'edition = "{pb.Edition.Name(file.edition).removeprefix("EDITION_")}";'
@@ -53,7 +55,7 @@ class _ProtoPrinter:
             yield from ["", *group] if group else ()
 
     def _block(self, head: str, *groups: list[str]) -> Iterator[str]:
-        """A head with a body; an empty line separates the groups of the body."""
+        """Yield the lines of `head { ... }`, with an empty line between the groups of its body."""
         yield head + " {"
         for index, group in enumerate(filter(None, groups)):
             if index:
@@ -62,6 +64,7 @@ class _ProtoPrinter:
         yield "}"
 
     def _message(self, message: Any, head: str | None = None) -> Iterator[str]:
+        """Yield the source lines of a message. `head` replaces `message NAME` for a proto2 group."""
         nested = {
             inner.name: inner for inner in message.nested_type if not (self.with_entries and inner.options.map_entry)
         }
@@ -70,7 +73,7 @@ class _ProtoPrinter:
             for field in message.field
             if field.type == pb.FieldDescriptorProto.TYPE_GROUP
         }
-        # A group is a message inside, whose place is that of its field.
+        # A group is a nested message whose index depends on its field's position, so sorting would change it.
         in_order = self.sort and not groups
         members: dict[int, dict[int, list[str]]] = {}
         for field in message.field:
@@ -88,17 +91,17 @@ class _ProtoPrinter:
             [*self._reserved(message, MAX_FIELD, 1)],
             *members_first,
             oneofs,
-            [f"extensions {self._range(each, MAX_FIELD, 1)};" for each in message.extension_range],
+            [f"extensions {self._range(span, MAX_FIELD, 1)};" for span in message.extension_range],
             [*self._extensions(message.extension)],
             last,
             [line for enum in message.enum_type for line in self._enum(enum)],
         )
 
     def _members(self, message: Any, nested: dict[str, Any], groups: set[str]) -> Iterator[list[str]]:
-        """The fields outside of oneofs, then the messages inside.
+        """Yield groups of source lines for a message's fields outside oneofs, and for its nested messages.
 
-        Records name a message by its place among those inside, and a map counts as one. So that a text keeps these
-        places, a message that came before a map is printed before it.
+        Records name a nested message by its index, and a map also takes an index. To keep the indexes, a message that
+        was declared before a map is printed before that map.
         """
         waiting = deque(inner for inner in message.nested_type if inner.name not in groups)
         left = {inner.name for inner in waiting}
@@ -153,10 +156,10 @@ class _ProtoPrinter:
         return options + self._options(field.options)
 
     def _enum(self, enum: Any) -> Iterator[str]:
-        values, given = [], list(enum.value)
+        values, members = [], list(enum.value)
         if self.sort:  # the first one is the default
-            given[1:] = sorted(given[1:], key=lambda value: (value.number, value.name))
-        for value in given:
+            members[1:] = sorted(members[1:], key=lambda value: (value.number, value.name))
+        for value in members:
             options = self._options(value.options)
             shown = f" [{', '.join(options)}]" if options else ""
             values.append(f"{value.name} = {value.number}{shown};")
@@ -166,17 +169,17 @@ class _ProtoPrinter:
     def _reserved(self, holder: Any, most: int, beyond: int) -> Iterator[str]:
         ranges, names = list(holder.reserved_range), list(holder.reserved_name)
         if self.sort:
-            ranges.sort(key=lambda each: each.start)
+            ranges.sort(key=lambda span: span.start)
             names.sort()
         if ranges:
-            yield f"reserved {', '.join(self._range(each, most, beyond) for each in ranges)};"
+            yield f"reserved {', '.join(self._range(span, most, beyond) for span in ranges)};"
         if names:
             quote = "" if self.file.syntax == "editions" else '"'
             yield f"reserved {', '.join(quote + name + quote for name in names)};"
 
-    def _range(self, each: Any, most: int, beyond: int) -> str:
-        last = each.end - beyond
-        return str(each.start) if last == each.start else f"{each.start} to {'max' if last == most else last}"
+    def _range(self, span: Any, most: int, beyond: int) -> str:
+        last = span.end - beyond
+        return str(span.start) if last == span.start else f"{span.start} to {'max' if last == most else last}"
 
     def _extensions(self, extensions: Any) -> Iterator[str]:
         for field in extensions:
@@ -196,18 +199,19 @@ class _ProtoPrinter:
         return [f"option {option};" for option in self._options(holder.options)]
 
     def _options(self, options: Any, prefix: str = "") -> list[str]:
-        found: list[str] = []
+        """Return the options as `name = value` texts, with dotted names for nested options."""
+        texts: list[str] = []
         for field, value in options.ListFields():
             if field.name == "uninterpreted_option":
-                found += map(self._custom, value) if self.with_custom else ()
+                texts += map(self._custom, value) if self.with_custom else ()
             elif field.is_extension or (field.name == "map_entry" and not self.with_entries):
                 continue
             elif field.message_type is not None:
-                found += [] if is_repeated(field) else self._options(value, f"{prefix}{field.name}.")
+                texts += [] if is_repeated(field) else self._options(value, f"{prefix}{field.name}.")
             else:
-                for each in value if is_repeated(field) else [value]:
-                    found.append(f"{prefix}{field.name} = {self._value(field, each)}")
-        return sorted(found) if self.sort else found
+                for item in value if is_repeated(field) else [value]:
+                    texts.append(f"{prefix}{field.name} = {self._value(field, item)}")
+        return sorted(texts) if self.sort else texts
 
     def _value(self, field: Any, value: Any) -> str:
         if field.enum_type is not None:
@@ -227,11 +231,11 @@ class _ProtoPrinter:
 
 
 def _fields(lines: dict[int, list[str]], in_order: bool) -> list[str]:
-    """The lines of fields, which have their numbers as keys."""
+    """Concatenate the source lines of fields. `in_order` sorts them by field number."""
     return [line for number in (sorted(lines) if in_order else lines) for line in lines[number]]
 
 
 def json_name(name: str) -> str:
-    """The name that a field has in JSON without `json_name`."""
+    """Return a field's default JSON name, which is its name in camel case."""
     first, *others = name.split("_")
     return first + "".join(part[:1].upper() + part[1:] for part in others)

@@ -39,12 +39,12 @@ class ProtoTokens:
     def _split(self) -> list[ProtoToken]:
         tokens, position = [], 0
         while position < len(self._text):
-            found = _TOKEN.match(self._text, position)
-            if found is None:
+            match = _TOKEN.match(self._text, position)
+            if match is None:
                 self._fail_at(position, f"unexpected {excerpt(self._text[position : position + 20])!r}")
-            if found.lastgroup != "space":
-                tokens.append(ProtoToken(str(found.lastgroup), found[0], position))
-            position = found.end()
+            if match.lastgroup != "space":
+                tokens.append(ProtoToken(str(match.lastgroup), match[0], position))
+            position = match.end()
         return [*tokens, ProtoToken("", "", position)]
 
     def _fail_at(self, position: int, message: str) -> NoReturn:
@@ -52,7 +52,7 @@ class ProtoTokens:
         raise SchemaError(f"invalid Protobuf schema: line {line}: {message}")
 
     def fail(self, message: str) -> NoReturn:
-        """SchemaError at the token that was taken last."""
+        """Raise SchemaError with the line number of the last consumed token."""
         self._fail_at(self._tokens[max(0, self._index - 1)].at, message)
 
     @property
@@ -65,14 +65,14 @@ class ProtoTokens:
         return token
 
     def maybe(self, text: str) -> bool:
-        """Take a certain name or sign if it is next."""
+        """Consume the next token if it is this name or punctuation, and return whether it was."""
         if self.next.text == text and self.next.kind in ("name", "sign"):
             self.take()
             return True
         return False
 
     def separated(self, sign: str) -> Iterator[None]:
-        """Yield once for each item of a list, and take the signs between them."""
+        """Yield once for each item of a list, and consume the separators between the items."""
         yield
         while self.maybe(sign):
             yield
@@ -89,7 +89,7 @@ class ProtoTokens:
         return token.text
 
     def path(self) -> str:
-        """A name with dots in it, perhaps one before it."""
+        """Consume and return a dotted name, which may start with a dot."""
         parts = ["." if self.maybe(".") else "", self.name()]
         while self.maybe("."):
             parts += [".", self.name()]
@@ -107,7 +107,7 @@ class ProtoTokens:
             self.fail(f"expected a whole number, got {excerpt(token.text) or 'the end'}")
 
     def data(self) -> bytes:
-        """One or more strings, which belong together."""
+        """Consume adjacent string literals, and return their unescaped bytes joined together."""
         if self.next.kind != "string":
             self.fail(f"expected a string, got {excerpt(self.take().text) or 'the end'}")
         parts = []
@@ -119,7 +119,7 @@ class ProtoTokens:
         return self.data().decode("utf-8", "replace")
 
     def block(self) -> str:
-        """The text between braces, which the next token opens."""
+        """Consume a block in braces, and return its content with the whitespace collapsed."""
         self.expect("{")
         start, depth = self.next.at, 1
         while depth:
@@ -130,8 +130,8 @@ class ProtoTokens:
         return " ".join(self._text[start : token.at].split())
 
 
-def _unescaped(found: re.Match[bytes]) -> bytes:
-    octal, hexadecimal, short, long, character = found.groups()
+def _unescaped(match: re.Match[bytes]) -> bytes:
+    octal, hexadecimal, short, long, character = match.groups()
     if octal:
         return bytes((int(octal, 8) & 0xFF,))
     if hexadecimal:
