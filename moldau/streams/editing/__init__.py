@@ -1,1 +1,1 @@
-"""Editing a program that has stored state: fingerprints, what a change affects, and rebuilds."""
+"""Detects the edits of a program that has stored state, and rebuilds the state that they affect."""

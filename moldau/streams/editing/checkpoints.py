@@ -27,7 +27,10 @@ _PIECE_BYTES = 1 << 18
 
 
 class CheckpointEnd(msgspec.Struct):
-    """Completes a checkpoint. `identity` is a digest of what is rebuilt, and `is_settled` is that of `RebuildScope`."""
+    """The last record of a checkpoint, which marks it as complete.
+
+    `identity` is a digest of what is rebuilt. `is_settled` is a copy of `RebuildScope.is_settled`.
+    """
 
     identity: str
     is_settled: bool
@@ -35,7 +38,10 @@ class CheckpointEnd(msgspec.Struct):
 
 
 class Checkpoints:
-    """Reads and writes a program's checkpoints. `latest` is the last one that was complete when this was created."""
+    """Reads and writes the checkpoints of a rebuild.
+
+    `latest` is the newest complete checkpoint at the time when this object was created.
+    """
 
     def __init__(self, app: str, storage: ProgramStorage) -> None:
         self.topic, self._storage = checkpoint_topic(app), storage
@@ -49,7 +55,10 @@ class Checkpoints:
                 self.latest, self._latest_id = end, checkpoint_id
 
     def pages(self) -> Iterator[bytes]:
-        """Yield the pages of `latest`. Raise KafkaError, which repeats the start, if it was deleted meanwhile."""
+        """Yield the pages of the latest checkpoint.
+
+        Raise KafkaError if the checkpoint was deleted meanwhile. The program then retries its start.
+        """
         page, count = [], 0
         for checkpoint_id, kind, value in self._records():
             if checkpoint_id == self._latest_id and kind != _END:
@@ -66,6 +75,7 @@ class Checkpoints:
         self._storage.replace_records(self.topic, _records_of(uuid.uuid4().bytes, pages, end))
 
     def _records(self) -> Iterator[tuple[bytes, bytes, bytes]]:
+        """Yield the checkpoint id, the kind and the value of each record in the topic."""
         ranges = whole_topic(self._storage, self.topic) if self._storage.existing([self.topic]) else {}
         for chunk in self._storage.read(ranges):
             for key, value in zip(chunk.records.keys.fill_null(b""), chunk.records.values, strict=True):
@@ -73,6 +83,7 @@ class Checkpoints:
 
 
 def _records_of(checkpoint_id: bytes, pages: Iterable[bytes], end: CheckpointEnd) -> Iterator[tuple[bytes, bytes]]:
+    """Split the pages of a checkpoint into keys and values, and yield the end record last."""
     for page in pages:
         for start in range(0, len(page), _PIECE_BYTES):
             end.pieces += 1

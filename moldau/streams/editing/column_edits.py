@@ -1,23 +1,11 @@
-"""An aggregation keeps its other columns when a column is added, removed, moved or renamed.
+"""Decides whether an aggregation can keep its state after an edit of its columns.
 
-An added column stops the program. `--rebuild` fills it, and with `--keep-state` it counts from then on. A row that was
-written to an output keeps its columns until it changes. The start waits until the earlier version has stopped.
+An aggregation keeps its other columns when a column is added, removed, moved or renamed. Its `ColumnLayout` is then
+extended, so that the stored rows stay readable. A layout lists the cells of a stored row. One column may need several
+cells, such as the sum and the count of a mean.
 
-These edits of columns need a rebuild:
-
-- A name gets another aggregate, or a SQL query both gains and loses aggregates.
-- A column is added to an aggregation of updated rows, such as those of a table.
-- An expression filters by the new column, as HAVING does, or combines it with an old one. This is checked only
-  when the column is added. Without history, compute a ratio from two new columns, which have counted the same records.
-- An aggregation of a stream gets its first `count_distinct`, `quantile` or `collect`, or loses its last one. Sessions,
-  sliding windows and `emit="record"` allow that.
-
-A later step that stores whole result rows, such as a join, is rebuilt from the kept table.
-
-Implementation:
-
-Compares the columns of two shapes, and extends the `ColumnLayout`. Shapes are parsed, because manifests of earlier
-releases say nothing else about columns.
+The columns are parsed from the step's shape, which is the text that describes its state. The manifests of earlier
+releases have no other information about columns.
 """
 
 from __future__ import annotations
@@ -47,7 +35,7 @@ _CALLS_FUNCTION = re.compile(r"(accumulate|map_columns)\(")  # equal texts may t
 
 
 def new_layout(stage: Stage) -> ColumnLayout:
-    """Return the layout with which a step starts. It has no cells unless the step aggregates."""
+    """Return the column layout for a step without stored state. Only an aggregation has cells."""
     if (what := aggregation_of(stage.step)) is None:
         return UNEDITED
     if isinstance(stage.what, StoredAggregationNode):
@@ -56,7 +44,10 @@ def new_layout(stage: Stage) -> ColumnLayout:
 
 
 class ColumnEdit:
-    """Compares the stored columns of an aggregation with the program's. `kept` has new names by old ones."""
+    """Compares the stored columns of an aggregation with its columns in the edited program.
+
+    `kept` maps the old name of each remaining column to its new name.
+    """
 
     def __init__(self, stage: Stage, what: AggregationNode, old: StoredStage, new: StoredStage) -> None:
         self._stage, self._what, self._old, self._new = stage, what, old, new
@@ -80,7 +71,7 @@ class ColumnEdit:
 
     @property
     def loss(self) -> str:
-        """What keeping the state loses."""
+        """The text that tells the user what `--keep-state` would lose."""
         losses = [f"column {name} counts only from now on" for name in self.added]
         if self.added and not all(isinstance(step.what, SinkNode) for step in self._stage.step.next):
             losses.append("also in later steps that use it")
@@ -125,7 +116,10 @@ class ColumnEdit:
         return ColumnLayout(tuple(cells), old.first_cells or stored, shapes)
 
     def _stored_cells(self) -> tuple[str | None, ...]:
-        """Return the cells of the stored rows. Without a layout they follow from the shape; empty if they do not."""
+        """Return the names of the cells in the stored rows, or an empty tuple if they are unknown.
+
+        If the manifest has no layout, the names are derived from the stored description of the columns.
+        """
         if self._old.layout.cells or isinstance(self._stage.what, StoredAggregationNode):
             return self._old.layout.cells or tuple(self._before)
         cells, remainders = [], list[str | None]()
@@ -139,11 +133,14 @@ class ColumnEdit:
             if is_mean or is_needed:
                 remainders.append(name + total + REMAINDER)
             elif name in self.removed and text.startswith("sum("):
-                remainders.append(None)  # only a sum of floats had one, but a spare position at the end does no harm
+                remainders.append(None)  # Only a float sum had a remainder. A spare cell at the end is harmless.
         return (*cells, *[UPDATED] * (UPDATED in self._new.layout.cells), *remainders)
 
     def _reads_earlier_records(self) -> bool:
-        """Whether it can aggregate the records that the earlier version has repartitioned; see `with_added_fields`."""
+        """Return whether the edited step can aggregate the records that the old version repartitioned.
+
+        Those records may have only the fields that the old columns needed. See `with_added_fields`.
+        """
         what = self._what
         sent = replace(what, aggregates={name: what.aggregates[name] for name in self.kept.values()}).fields
         if sent is None:
@@ -156,7 +153,7 @@ class ColumnEdit:
 
 
 def holders_of_rows(graph: ProgramGraph, edited: Collection[Step]) -> dict[Step, Step]:
-    """Return the stages that may store whole rows of edited aggregations, each with such an aggregation."""
+    """Map each stage that may store whole rows of an edited aggregation to that aggregation."""
     roots = ((step, graph.task_root(source)) for step in graph.stages for source in graph.inputs[step])
     return {step: root for step, root in roots if root in edited and _takes_whole_rows(aggregation_of(step))}
 
@@ -166,7 +163,7 @@ def _misuses_added(step: Step, added: set[str], kept: set[str]) -> bool:
     for following in step.next:
         what, columns = following.what, [added, kept]
         if isinstance(what, SelectNode):
-            read = {name: {given} for name, given in what.passed.items()}
+            read = {name: {source} for name, source in what.passed.items()}
             read |= {name: set(fields_of(expression)) for name, expression in what.computed.items()}
             columns = [{name for name in read if read[name] & names} for names in columns]
         elif not isinstance(what, FilterNode):
@@ -185,7 +182,7 @@ def _takes_whole_rows(what: AggregationNode | None) -> bool:
 
 
 def _parsed(shape: str) -> tuple[dict[str, str], str]:
-    """Split a shape into the text of each column, by name, and the rest."""
+    """Split the description of an aggregation's state into its columns, by name, and the remaining text."""
     columns, _, rest = shape.partition(" by (")
     pieces, scales = _COLUMN.split(columns), {name: f" as {kind}" for name, kind in _SCALE.findall(rest)}
     texts = {name: text + scales.get(name, "") for name, text in zip(pieces[1::2], pieces[2::2], strict=True)}

@@ -22,7 +22,7 @@ class OnEdit(Enum):
     KEEP_STATE = "keep-state"
     REBUILD = "rebuild"
     REBUILD_ALL = "rebuild-all"
-    WATCH = "watch"  # rebuild, but continue without that if the edit allows it and the history is gone
+    WATCH = "watch"  # rebuild, but skip an optional rebuild if its input records are gone
 
     @classmethod
     def of(cls, *, rebuild: bool, keep_state: bool) -> OnEdit:
@@ -33,7 +33,9 @@ class OnEdit(Enum):
 
 
 class Decision:
-    """Says how a program starts in a mode, and changes nothing. Raises StateMismatch or ConfigError if it stops.
+    """Decides how a program starts in the given mode, without changing anything.
+
+    The constructor raises StateMismatch or ConfigError if the program must not start.
 
     Attributes:
         rebuild: What must run first, if anything.
@@ -62,11 +64,15 @@ class Decision:
             raise ProgramChanged(app, reasons, kept_losses(comparison), self._obstacle())
 
     def rebuild_less(self, error: MoldauError) -> None:
-        """After a failed rebuild, leave out what the start does not need. Raise `error` if that is nothing."""
+        """Reduce a failed rebuild to the steps that must be rebuilt before the program can start.
+
+        Raise `error` if no step can be left out.
+        """
         comparison, lacks_history = self.comparison, isinstance(error, HistoryMissing)
         required = comparison.at_least(Severity.MEANING)
         optional = comparison.at_least(self._severity).keys() - required
-        # Otherwise one old edit would block every later start that asks for a rebuild.
+        # Skip edits with which the program has already run. Otherwise one old edit would block every later start with
+        # --rebuild.
         has_run = not required and self._mode is not OnEdit.REBUILD_ALL and _has_run(comparison)
         may_omit = has_run or (lacks_history and (required or self._mode is OnEdit.WATCH))
         if not (optional and may_omit):
@@ -80,7 +86,7 @@ class Decision:
             self._plan_rebuild(Severity.MEANING)
 
     def _obstacle(self) -> HistoryMissing | None:
-        """Return why a rebuild could not start the program either, so that the stop does not advise one."""
+        """Return the reason why a rebuild is impossible, if any, so that no message recommends a rebuild."""
         try:
             self._plan_rebuild(Severity.MEANING)
         except MoldauError as error:  # the rebuild itself reports other errors
@@ -88,6 +94,7 @@ class Decision:
         return None
 
     def _plan_rebuild(self, severity: Severity) -> None:
+        """Plan a rebuild of the differences of at least `severity`, or a smaller one if records are missing."""
         self._severity = severity
         try:
             self.rebuild = Rebuild(self.comparison, self._storage, severity, self._resources)
@@ -100,7 +107,10 @@ class Decision:
 
 
 def kept_losses(comparison: Comparison) -> str:
-    """Say what `--keep-state` would lose. Return an empty string if it cannot start the program, or is not needed."""
+    """Return a text that says what `--keep-state` would lose.
+
+    The text is empty if that option is not needed, or cannot start the program.
+    """
     scope = after_kept_tables(comparison)
     rebuilt: set[Step | str] = {*scope.replaced, *scope.table_outputs} if scope else set()
     if (comparison.at_least(Severity.UNUSABLE) and not scope) or not comparison.at_least(Severity.MEANING, rebuilt):
@@ -113,12 +123,18 @@ def kept_losses(comparison: Comparison) -> str:
 
 
 def after_kept_tables(comparison: Comparison) -> RebuildScope | None:
-    """Return the rebuild of the steps whose state cannot be kept, if the kept tables are enough for it."""
+    """Return the scope of a rebuild that computes all unusable state from the kept tables.
+
+    Return None if the rows of the kept tables are not enough.
+    """
     return comparison.from_stored_tables(*comparison.changed(Severity.UNUSABLE))
 
 
 def _include_all(comparison: Comparison) -> None:
-    """Ask for a rebuild of all steps, and require it where stored tables are enough."""
+    """Mark all steps for a rebuild, as `--rebuild-all` requests.
+
+    The rebuild is mandatory for the steps and outputs that can be computed from stored tables alone.
+    """
     graph = comparison.graph
     stages = (step for step in graph.stages if not RebuildScope(graph, [step], (), is_settled=False).reads_topics)
     tables = filter(graph.table_sinks, graph.sinks)
@@ -128,9 +144,9 @@ def _include_all(comparison: Comparison) -> None:
 
 
 def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
-    """Return the severity from which differences are rebuilt, or None if nothing is."""
-    # Only an edit is a reason to rebuild unasked: the state of an earlier release just gets its fingerprints.
-    least = Severity.MEANING if mode is OnEdit.WATCH and not comparison.found else Severity.UNKNOWN
+    """Return the lowest severity of the differences to rebuild, or None if nothing is rebuilt."""
+    # Watch mode rebuilds only after an edit. State from an earlier release just gets its fingerprints.
+    least = Severity.MEANING if mode is OnEdit.WATCH and not comparison.saved else Severity.UNKNOWN
     if mode not in (OnEdit.STOP, OnEdit.KEEP_STATE) and comparison.at_least(least):
         return Severity.UNKNOWN
     if mode is OnEdit.KEEP_STATE and after_kept_tables(comparison):
@@ -139,7 +155,7 @@ def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
 
 
 def _has_run(comparison: Comparison) -> bool:
-    """Return whether the steps that differ have the code with which they ran last, apart from their columns."""
+    """Return whether all differing steps have already run with their current code. Ignore column edits."""
     stored, current = comparison.stored.stages, comparison.current.stages
     names = (step.label for step in comparison.stages if step not in comparison.column_edits)
     return all(name in stored and stored[name].logic == current[name].logic for name in names)

@@ -1,21 +1,9 @@
-"""At each start, a program is compared with the fingerprints in its topic `APP-program-manifest`.
+"""Compares a program with the manifest of its stored state, which happens at each start.
 
-Edits that are not in the introduction follow these rules:
+Each affected output and stage (a step with internal topics) gets a `Difference`. Its severity says whether the edit can
+apply from now on, needs `--keep-state`, or needs a rebuild. The comparison writes nothing.
 
-- **After a table**, `--keep-state` computes the steps that it cannot safely keep from the table's stored rows. After
-  windows, or without the rights for a rebuild, it only warns that the edited steps must give the same results.
-- **SQL.** An edit of a query with state, or of anything that it reads, stops the program. A query of a stream
-  cannot keep its state if it has a join or a union, or would store other types. The declared columns of a table with a
-  primary key follow the rules for fields, and their default is NULL.
-- **Outputs.** A new output of a table, a new SQL view and a new output with `create=True` stop the program.
-  `--keep-state` writes only later results. A created topic must be deleted before it changes between stream and table.
-- **Removed steps.** The program warns, or stops if records wait in the step. Its topics stay until a reset.
-- **Inputs.** Expired offsets and a recreated topic stop the program. `--keep-state` reads the topic from its beginning,
-  so records may count twice. After a recreated topic, an aggregation of a stream may need a reset.
-- **Names.** A renamed step keeps its topics and their ACLs, although `describe` shows the new name in them. A step that
-  is renamed and edited at once counts as new. If it starts empty, the tables after it lose its earlier rows.
-- **Fields.** All fields count as used if the class has hooks, or if a function passes the whole value on. A field
-  without a default always counts as used. A query may show the default of an unused field for older rows.
+The rules for each kind of edit are in docs/reference/streams/rebuilds.md.
 """
 
 from __future__ import annotations
@@ -79,26 +67,31 @@ _UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
 
 
 class Comparison:
-    """Compares a program with its stored state, after binding its plan to the stored names of its steps.
+    """Compares a program with its stored state, and makes its plan use the stored names of renamed steps.
 
-    `stages` and `outputs` have the differences. `found` is the manifest in the storage. `stored` is that manifest with
-    the new names of the steps in `renamed`, which has their old names; it is made up for a program without a manifest.
+    Attributes:
+        stages: The difference of each affected stage.
+        outputs: The difference of each affected output topic.
+        saved: The manifest as it was read from the storage, or None.
+        stored: `saved` with the new names of renamed steps. If there is none, it is inferred from the topics.
+        renamed: The old name of each renamed step, by its new name.
     """
 
     def __init__(self, prints: ProgramFingerprints, storage: ProgramStorage) -> None:
         self._storage = storage
-        # In this order, because another process that starts creates its topics and the manifest before it commits.
+        # Read the offsets first, because another starting process creates its topics and the manifest before it commits
+        # offsets.
         self.progress = storage.progress()
-        self.found = storage.manifest()
-        prints.graph.plan.use_stored_names(stored_names(prints, self.found or Manifest(), storage))
+        self.saved = storage.manifest()
+        prints.graph.plan.use_stored_names(stored_names(prints, self.saved or Manifest(), storage))
         graph = self.graph = ProgramGraph(prints.graph.plan)
         current = self.current = program_manifest(graph, prints)
         self._existing = storage.existing(current.topics)
-        self._consumed = {topic for (topic, _), each in self.progress.items() if each.offset > each.start}
-        self.renamed = renamed_stages(self.found or Manifest(), current)
+        self._consumed = {topic for (topic, _), task in self.progress.items() if task.offset > task.start}
+        self.renamed = renamed_stages(self.saved or Manifest(), current)
         self.stored = self._known()
         self._fields = FieldEdits(self, prints.fields, storage)
-        known = [(topic, each.id) for topic, each in self.stored.inputs.items() if topic in graph.input_topics]
+        known = [(topic, source.id) for topic, source in self.stored.inputs.items() if topic in graph.input_topics]
         self._recreated = {topic for topic, known_id in known if known_id != storage.topic_id(topic)}
         if self._recreated and not self._has_state():
             self._recreated = set()
@@ -115,14 +108,14 @@ class Comparison:
         self.partly_sent = [
             log for log in current.sent if log not in complete and self.has_read([graph.plan.sent[log].first])
         ]
-        self.column_edits: dict[Step, ColumnEdit] = {}  # those that can keep the state
+        self.column_edits: dict[Step, ColumnEdit] = {}  # only the edits that can keep the state
         differences = {
             step: self._fields.added_to(self._of_stage(stage), stage) for step, stage in graph.stages.items()
         }
         self.stages = {step: difference for step, difference in differences.items() if difference}
         self._add_column_edits()
         self.stages |= dict.fromkeys(filter(self._reads_new_table, graph.stages), _REPLACED)
-        self.outputs = {topic: found for topic in graph.sinks if (found := self._of_output(topic))}
+        self.outputs = {topic: change for topic in graph.sinks if (change := self._of_output(topic))}
         for log in () if self.stored.unfinished else self._existing.intersection(self.stored.retired, graph.plan.sent):
             root, *_, receiver = graph.plan.sent[log].path
             later = set() if root.has_event_time else graph.after([receiver])  # the results of windows expire
@@ -137,7 +130,7 @@ class Comparison:
         return stages, [topic for topic, difference in self.outputs.items() if difference.severity >= severity]
 
     def at_least(self, severity: Severity, without: Collection[Step | str] = ()) -> dict[str, Difference]:
-        """Return the differences from that severity on, by the description of their step or topic."""
+        """Return the differences of at least `severity`, keyed by "step NAME" or "output TOPIC"."""
         stages, outputs = self.changed(severity)
         named = {f"step {step.label!r}": self.stages[step] for step in stages if step not in without}
         return named | {f"output {topic!r}": self.outputs[topic] for topic in outputs if topic not in without}
@@ -145,9 +138,10 @@ class Comparison:
     def accepted(
         self, cleared: Iterable[Step] = (), filled: Collection[str] = (), replayed: Progress | None = None
     ) -> Manifest:
-        """Return the manifest with which the program starts. The steps `cleared` and outputs `filled` count as exact.
+        """Return the manifest to store when the edited program starts.
 
-        `replayed`: the offsets that a rebuild commits with it. Without them, the steps `cleared` have kept their state.
+        The steps in `cleared` and the outputs in `filled` are recorded as up to date. `replayed` has the offsets that a
+        rebuild commits with the manifest. If it is None, the steps in `cleared` have kept their state.
         """
         stages, cleared = dict(self.current.stages), set(cleared)
         stages |= {name: replace(stages[name], dropped_fields=paths) for name, paths in self._fields.dropped.items()}
@@ -157,14 +151,15 @@ class Comparison:
         for step in self.graph.stages.keys() - set(() if replayed is None else cleared):
             old, new, what = self.stored.stages.get(step.label), stages[step.label], aggregation_of(step)
             if old and what and (step in self.column_edits or old.layout.is_edited):
-                # It stays mixed, also with --keep-state, so that a later rebuild fills the added columns.
+                # The stage stays mixed even with --keep-state, so that a later rebuild fills the added columns.
                 layout = ColumnEdit(self.graph.stages[step], what, old, new).layout()
                 stages[step.label] = replace(new, layout=layout, is_mixed=True)
         retired = sorted({*self.stored.retired, *self.stored.topics} - self.current.topics)
         inputs = {topic: self.input(topic) for topic in self.graph.input_topics}
         inputs |= {topic: StoredInput(self._storage.topic_id(topic), was_recreated=True) for topic in self._recreated}
-        # A table that is written to a topic again must delete the rows that it has lost meanwhile.
-        outputs = {topic: StoredOutput(_REMOVED) for topic, each in self.stored.outputs.items() if each.meaning}
+        # Remember removed table outputs. If one is added again, it needs tombstones for the rows that were deleted
+        # meanwhile.
+        outputs = {topic: StoredOutput(_REMOVED) for topic, output in self.stored.outputs.items() if output.meaning}
         ids = {topic: self.stored.output_ids[topic] for topic in self.recreated_outputs if topic not in filled}
         legacy = self._legacy_offsets({**self.progress, **(replayed or {})})
         legacy_offsets = {f"{topic}-{partition}": offset for (topic, partition), offset in legacy.items()}
@@ -185,49 +180,53 @@ class Comparison:
         )
 
     def include(self, stages: Iterable[Step], outputs: Iterable[str], severity: Severity) -> None:
-        """Raise the severity of these stages and outputs, for changes that no fingerprint shows."""
+        """Give these stages and outputs at least `severity`, for changes that no fingerprint shows."""
         asked = Difference(severity, "everything is rebuilt")
         self.stages |= {step: max(asked, self.stages.get(step, asked)) for step in stages}
         self.outputs |= {topic: max(asked, self.outputs.get(topic, asked)) for topic in outputs}
 
     @property
     def needs_upgrade(self) -> bool:
-        """Whether it is only stopped by operators that earlier releases did not add for the same program."""
-        stopping = [step.what for step, each in self.stages.items() if each.severity >= Severity.MEANING]
+        """Whether the start is blocked only by operators that this release adds to an unchanged program."""
+        stopping = [step.what for step, change in self.stages.items() if change.severity >= Severity.MEANING]
         return (
-            self.found is None
+            self.saved is None
             and bool(stopping)
-            and all(isinstance(each, RowVersionsNode | VersionsNode) for each in stopping)
+            and all(isinstance(node, RowVersionsNode | VersionsNode) for node in stopping)
         )
 
     @property
     def removed_outputs(self) -> list[str]:
-        """The topics to which the earlier version wrote a table, and this one does not."""
-        tables = (topic for topic, each in self.stored.outputs.items() if each.meaning not in (None, _REMOVED))
+        """The topics to which the earlier version wrote a table, and which the program no longer writes."""
+        tables = (topic for topic, output in self.stored.outputs.items() if output.meaning not in (None, _REMOVED))
         return sorted(topic for topic in tables if topic not in self.graph.sinks)
 
     @property
     def moved_inputs(self) -> list[str]:
-        """The inputs whose offsets a tool has set. Unlike the program's own, those have no metadata."""
-        if self.found is None or not self.graph.stages:
+        """The input topics whose offsets were set by a tool. Such offsets lack the program's metadata."""
+        if self.saved is None or not self.graph.stages:
             return []
         return sorted(
-            {topic for (topic, _), each in self.progress.items() if each.is_foreign} & self.graph.plan.sources.keys()
+            {topic for (topic, _), task in self.progress.items() if task.is_foreign} & self.graph.plan.sources.keys()
         )
 
     @property
     def recreated_outputs(self) -> list[str]:
+        """The output topics that were deleted or recreated since the manifest was stored."""
         known = self.stored.output_ids if self._consumed else {}
         return [topic for topic, current in self._output_ids.items() if known.get(topic, "") not in ("", current)]
 
     @property
     def unfilled_streams(self) -> set[str]:
-        """Those of `ProgramGraph.created_streams` that are new, or were deleted."""
+        """The stream outputs that the program creates itself, and that are new or were deleted."""
         return set(self.graph.created_streams) - (self.stored.outputs.keys() - self.recreated_outputs)
 
     @property
     def edited_streams(self) -> list[str]:
-        """Those of `ProgramGraph.created_streams` that keep the results of an earlier version, even in a rebuild."""
+        """The stream outputs that the program has created, and that hold results of an earlier version.
+
+        Even a rebuild does not replace those results.
+        """
         return [
             topic
             for topic in sorted(set(self.graph.created_streams) - self.unfilled_streams)
@@ -237,12 +236,15 @@ class Comparison:
 
     @property
     def interrupted_streams(self) -> list[str]:
-        """Those of `ProgramGraph.created_streams` that missed records during a downgrade."""
+        """The stream outputs that the program has created, and that missed records during a downgrade."""
         continued = sorted(set(self.graph.created_streams) - self.unfilled_streams)
         return [topic for topic in continued if self._was_downgraded(self.graph.sinks[topic])]
 
     def has_outdated_calls(self, step: Step) -> bool:
-        """Return whether records may wait in an async step after the old code. A rebuild would repeat all calls."""
+        """Return whether an edited async step may hold waiting records that the old code has produced.
+
+        Such records do not cause a rebuild, because it would repeat all async calls.
+        """
         old, new = self.stored.stages.get(step.label), self.current.stages[step.label]
         is_edited = isinstance(step.what, AsyncNode) and old is not None and old.used[1] not in ("", new.used[1])
         return is_edited and self.has_waiting_records(self.graph.stages[step])
@@ -261,7 +263,10 @@ class Comparison:
                 )
 
     def check_recreated_inputs(self) -> None:
-        """Raise InputRecreated for partial aggregates, which store their input's id and reject another one."""
+        """Raise InputRecreated if an aggregation has state from an input topic that was recreated.
+
+        Partial aggregates store the id of their input topic, and reject any other id.
+        """
         for name, table in self.graph.plan.tables.items():
             topic = self.graph.plan.stream_of(table.step).topic
             is_affected = topic in self._recreated and table.changelog in self._existing
@@ -269,7 +274,7 @@ class Comparison:
                 raise InputRecreated(name, topic)
 
     def has_unread_records(self, repartition_topics: Iterable[str]) -> bool:
-        """Records that only pass the time on do not count."""
+        """Return whether these repartition topics have unread records, other than time updates."""
         unread = {
             place: range(max(held.start, self.progress[place].offset if place in self.progress else 0), held.stop)
             for topic in repartition_topics
@@ -282,22 +287,30 @@ class Comparison:
         )
 
     def has_lost_offsets(self) -> bool:
-        """Whether there is state but no offset, as when the group has expired. All records would count twice."""
-        if self.progress or self._recreated or self.found is None or self.found.unfinished is not None:
+        """Return whether the program has state but no offsets, for example because its group has expired.
+
+        All input records would then be counted twice.
+        """
+        if self.progress or self._recreated or self.saved is None or self.saved.unfinished is not None:
             return False
-        # Asked again, because another process may have made the program's first commit meanwhile.
+        # Fetch the offsets again, because another process may have made the first commit meanwhile.
         return self._has_state() and not self._storage.progress(stable=True)
 
     def input(self, topic: str) -> StoredInput:
-        """Where the program began to read a topic. Without a record of that, a topic that was read began at zero."""
+        """Return a topic's id and the offsets at which the program began to read it.
+
+        If the topic was read but the manifest does not list it, reading is assumed to have begun at offset 0.
+        """
         if topic in self.stored.inputs and self._consumed:
             return self.stored.inputs[topic]
         extent = self._storage.extent(topic)
-        return StoredInput(extent.id, [] if topic in self._consumed else [each.start for each in extent.partitions])
+        return StoredInput(
+            extent.id, [] if topic in self._consumed else [offsets.start for offsets in extent.partitions]
+        )
 
     def _known(self) -> Manifest:
         """Return what is known about the stored state, under the current names of its steps."""
-        known = self.found and with_new_names(self.found, self.renamed)
+        known = self.saved and with_new_names(self.saved, self.renamed)
         if known is not None and not (self.progress or known.unfinished or self._storage.existing(known.topics)):
             return Manifest(retired=known.retired)  # its topics and offsets were deleted by hand
         if known is not None and (known.version == FINGERPRINT_VERSION or known.unfinished):
@@ -307,7 +320,7 @@ class Comparison:
             for step, stage in self.graph.stages.items()
             if self._existing.issuperset(topics_of(stage)) or _may_start_empty(step)
         }
-        outputs = {topic: StoredOutput("", each.writers) for topic, each in self.current.outputs.items()}
+        outputs = {topic: StoredOutput("", output.writers) for topic, output in self.current.outputs.items()}
         for topic in self.graph.created_streams:
             if not any(offsets.stop for offsets in self._storage.extent(topic).partitions):
                 del outputs[topic]
@@ -377,32 +390,41 @@ class Comparison:
         return MIXED if old.is_mixed else None
 
     def _reads_new_table(self, step: Step) -> bool:
-        """Return whether a stored table follows a new aggregation, which would never retract the earlier rows."""
+        """Return whether an existing table now reads a new aggregation.
+
+        The new aggregation would never retract the rows that the table already has.
+        """
         known = self.stored.stages
         senders = (sent for port in self.graph.inputs[step] for sent in self.graph.inputs[port] if sent.is_table)
         new = [root for root in map(self.graph.task_root, senders) if aggregation_of(root) and root.label not in known]
         return step.is_table and step.label in known and self.has_read(new)
 
     def _add_column_edits(self) -> None:
-        """Describe the edits of columns, without hiding another reason to stop."""
+        """Add the column edits to the differences of the stages. Keep any other reason to stop."""
         for step, edit in self.column_edits.items():
-            own = Difference(Severity.MEANING if edit.added else Severity.FORWARD, str(edit), edit.loss)
-            self.stages[step] = own.including(self.stages.get(step))
+            difference = Difference(Severity.MEANING if edit.added else Severity.FORWARD, str(edit), edit.loss)
+            self.stages[step] = difference.including(self.stages.get(step))
         for step, table in holders_of_rows(self.graph, self.column_edits).items():
             if step.label in self.stored.stages:
                 self.stages[step] = Difference(Severity.UNUSABLE, f"it holds rows with other columns of {table.label}")
 
     def _corrected_columns(self, ends: list[Step]) -> list[str]:
-        """Return the former declarations that may have made records unreadable. Unused ones are in no fingerprint."""
+        """Return the old SQL column declarations before `ends` that were edited and may have skipped records.
+
+        These need their own check, because unused columns are not part of any fingerprint.
+        """
         topics = self._consumed.intersection(self.stored.skipping, map(topic_read_by, self.graph.before(ends)))
         old, new = self.stored.declared, self.current.declared
         return sorted(column for topic in topics for column in old.get(topic, ()) if column not in new.get(topic, ()))
 
     def _may_have_moved(self, old_query: str, query: str) -> bool:
-        """The inputs of a SQL query, and queries without names, are known by positions that an edit may swap."""
+        """Return whether an edit may have assigned a SQL query's state to another query or input.
+
+        Unnamed queries and the inputs of a query are identified by their positions, which an edit may swap.
+        """
         before, now = ({stage.query for stage in manifest.stages.values()} for manifest in (self.stored, self.current))
-        own = (step for step in self.graph.stages if self.current.stages[step.label].query == query)
-        return query in before or old_query in now or any(len(self.graph.inputs[step]) > 1 for step in own)
+        steps = (step for step in self.graph.stages if self.current.stages[step.label].query == query)
+        return query in before or old_query in now or any(len(self.graph.inputs[step]) > 1 for step in steps)
 
     def has_waiting_records(self, stage: Stage) -> bool:
         """Return whether records may wait in a stage or in its repartition topic."""
@@ -411,7 +433,7 @@ class Comparison:
         return self.has_unread_records(filter(None, [stage.repartition]))
 
     def _of_new_stage(self, stage: Stage) -> Difference | None:
-        """Return what a stage without stored state would miss."""
+        """Return a difference that says what a new stage would miss by starting empty, or None."""
         if self._existing.intersection(topics_of(stage), self.stored.retired):
             return Difference(Severity.UNUSABLE, "it was removed and added again, so its state is outdated")
         if isinstance(stage, JoinPlan):
@@ -419,8 +441,8 @@ class Comparison:
             if stage.copied and stage.table not in self.stored.topics and topic in self._consumed:
                 return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows of {topic} that were read")
         missed = [sent for sent in self.graph.remembered_inputs(stage.step) if self.has_read([sent])]
-        # It would get retractions of rows that it has never had.
-        if tables := [each for each in missed if each.is_table or (each.is_updating and not each.has_event_time)]:
+        # The stage would get retractions of rows that it never had.
+        if tables := [sent for sent in missed if sent.is_table or (sent.is_updating and not sent.has_event_time)]:
             return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows that {tables[0].label} has")
         if (
             missed
@@ -471,19 +493,25 @@ class Comparison:
         return Difference(Severity.MEANING, "its rows were computed in another way", loss) if old else _UNKNOWN
 
     def _loss_after_table(self, receivers: list[Step]) -> str:
-        """Say what keeping the state does to these receivers of updated rows, after an edit before them."""
+        """Return the text that says what `--keep-state` does to steps that receive updated rows."""
         stored = {sent.path[-1] for topic, sent in self.graph.plan.sent.items() if topic not in self.partly_sent}
         return _OLD_RESULTS if all(step in stored for step in receivers if step.is_updating) else _WRONG_RETRACTIONS
 
     def _without_risk(self, difference: Difference, stages: list[Step], outputs: list[str]) -> Difference:
-        """Require a rebuild of a stage or an output that keeping could make wrong, if stored tables are enough."""
+        """Mark a difference as needing a rebuild if keeping the state could cause wrong retractions.
+
+        This applies only if the rebuild can run from stored tables alone, and the ACLs allow it.
+        """
         scope = self.from_stored_tables(stages, outputs) if _WRONG_RETRACTIONS in difference.loss else None
         if scope is None or not self._storage.has_rights(scope.outputs, scope.topics):
             return difference
         return difference._replace(severity=Severity.UNUSABLE)
 
     def from_stored_tables(self, stages: list[Step], outputs: list[str]) -> RebuildScope | None:
-        """Return the scope of a rebuild if stored tables are enough. A new aggregation counts as an empty table."""
+        """Return the scope of a rebuild that reads only stored tables, or None if they are not enough.
+
+        A new aggregation counts as an empty table.
+        """
         scope = RebuildScope(self.graph, stages, outputs, is_settled=False)
         if scope.reads_topics or not scope.seeds or any(map(clock_option, scope.replaced)):
             return None
@@ -496,10 +524,13 @@ class Comparison:
         """Return whether records may wait in a stored stage, because it was not idle at its last commit."""
         key = frontier_key(self.stored.stored_name(name))
         frontiers = filter(None, (task.frontiers.get(key) for task in self.progress.values()))
-        return not all(each.idle or each.ended for each in frontiers)
+        return not all(frontier.idle or frontier.ended for frontier in frontiers)
 
     def _legacy_offsets(self, progress: Progress) -> dict[tuple[str, int], int]:
-        """Return the offsets without frontiers, as a release that ignores the manifest commits them."""
+        """Return the input offsets that were committed by an old release that ignores the manifest.
+
+        Such offsets have no frontiers in their metadata.
+        """
         return {
             place: task.offset
             for place, task in progress.items()
@@ -509,6 +540,7 @@ class Comparison:
         }
 
     def _was_downgraded(self, ends: list[Step]) -> bool:
+        """Return whether an older release has meanwhile read a topic that leads to these steps."""
         return not self._downgraded_inputs.isdisjoint(map(topic_read_by, self.graph.before(ends)))
 
     def _has_state(self) -> bool:
@@ -520,7 +552,10 @@ class Comparison:
 
 
 def _of_sql_columns(step: Step, old: set[str], new: set[str]) -> Difference:
-    """Describe an edit of stored columns. Only a table can keep its rows: other steps may identify them by content."""
+    """Return the difference for a SQL step whose stored columns have changed from `old` to `new`.
+
+    Only a topic's table can keep its rows, because other steps may identify a row by its content.
+    """
     gained = ", ".join(sorted(new - old))
     loss = f"its rows have NULL in {gained} until they change" if gained else "its rows keep their other columns"
     severity = Severity.MEANING if stores_topic_rows(step, or_versions=True) else Severity.UNUSABLE
@@ -528,7 +563,7 @@ def _of_sql_columns(step: Step, old: set[str], new: set[str]) -> Difference:
 
 
 def _fits(old: str, new: str | None) -> bool:
-    """Return whether the stored values of a SQL column are valid for its new type. None means that it was removed."""
+    """Return whether values of the SQL type `old` are valid as `new`, which is None for a removed column."""
     if old in _INTEGERS and new in _INTEGERS:
         return _INTEGERS.index(old) <= _INTEGERS.index(new)
     if (was := _DECIMAL.fullmatch(old)) and (now := _DECIMAL.fullmatch(new or "")):
@@ -537,6 +572,10 @@ def _fits(old: str, new: str | None) -> bool:
 
 
 def _may_start_empty(step: Step) -> bool:
-    """Released programs ran without these operators. Their tables can fill them, but have stored no headers."""
+    """Return whether a step may be added to an existing program without a rebuild.
+
+    Earlier releases ran without these operators. The operators can be filled from their tables, provided that they need
+    no headers, which the tables have not stored.
+    """
     is_filled = isinstance(step.what, VersionsNode) and not stored_metadata(step) - {EVERYTHING}
     return is_filled or isinstance(step.what, OutputKeysNode)

@@ -1,4 +1,8 @@
-"""Finds where the stopped program's stream outputs end. Its later results were still on their way, or still open."""
+"""Finds the stream time up to which a stopped program has written its stream outputs.
+
+Later results are called due: at the stop, they were still in internal topics or in open windows. A rebuild must write
+the due results without repeating the earlier ones.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +22,13 @@ from moldau.streams.engine.stream_time import UNKNOWN
 
 
 def is_settled(comparison: Comparison) -> bool:
-    """Whether no record is on its way between the tasks of the stopped program."""
+    """Return whether the stopped program has no unread repartitioned records and no unfinished rebuild."""
     topics = [topic for topic in comparison.stored.topics if topic.endswith("-repartition")]
     return comparison.stored.unfinished is None and not comparison.has_unread_records(topics)
 
 
 def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, settled: bool) -> int | None:
-    """The stream time from which an output may lack results; None if it lacks none."""
+    """Return the stream time from which an output may lack results, or None if it lacks none."""
     stored, graph = comparison.stored, comparison.graph
     if topic in comparison.unfilled_streams:
         return UNKNOWN
@@ -35,13 +39,13 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
     leading = graph.before(graph.stream_sinks(topic))
     # Windows and outer joins wait for time to pass, so they owe results even when all records are processed.
     is_prompt = settled and not any(step.is_updating and step.has_event_time for step in leading)
-    # Records at the frontier itself wait in the replay as they did before, but only in the same steps.
+    # Records exactly at the frontier wait in the replay as they did before, provided that the steps are the same.
     passes_frontier = is_prompt and stored.outputs[topic].stages == comparison.current.outputs[topic].stages
     # A shorter gap divides the open sessions, which began before the frontier.
     had_sessions = any(not stage.shape or "session(" in stage.shape for stage in stored.stages.values())
     is_divided = had_sessions and any(_has_other_sessions(step, comparison) for step in leading)
     times = [_newest_result(topic, storage)] if is_divided else []
-    # So do smaller windows, whose frontier the steps after them do not have.
+    # Smaller windows also divide the open ones. Use their own frontier, because later steps do not have it.
     known = [step for step in leading if step.has_event_time and grouping_of(step) and step.label in stored.stages]
     resized = [
         step.label for step in known if stored.stages[step.label].shape != comparison.current.stages[step.label].shape
@@ -50,17 +54,18 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
         if not name or (is_prompt and name in graph.plan.joins and _follows_joins_only(name, comparison)):
             continue
         frontiers = _frontiers([name], comparison)
-        if is_prompt and frontiers and all(each.ended for each in frontiers):
+        if is_prompt and frontiers and all(frontier.ended for frontier in frontiers):
             continue
-        time = min((each.time for each in frontiers if not (each.idle and each.time == UNKNOWN)), default=UNKNOWN)
+        time = min((task.time for task in frontiers if not (task.idle and task.time == UNKNOWN)), default=UNKNOWN)
         times.append(_newest_result(topic, storage) if time == UNKNOWN else time + passes_frontier)
     return min(times, default=None)
 
 
 def written_times(topics: Collection[str], comparison: Comparison, storage: ProgramStorage) -> dict[Step, int]:
-    """Return for the steps that lead to these outputs the time before which the old version has emitted their results.
+    """Return, for each step that leads to these outputs, the time before which its results were emitted.
 
-    With a longer grace period, or without an earlier pause, the replay holds some back, and they would come again.
+    A replay may still hold some of those results back, because it has a longer grace period or no pauses. They would
+    then be written twice.
     """
     graph, stored, times = comparison.graph, comparison.stored, dict[Step, int]()
     for topic in (topic for topic in topics if any(stored.outputs[topic].writers)):
@@ -79,7 +84,7 @@ def written_times(topics: Collection[str], comparison: Comparison, storage: Prog
 
 
 def inexact_results(topic: str, comparison: Comparison, replaced: set[Step]) -> Iterator[str]:
-    """Yield why the results that follow a rebuild may not fit the written ones."""
+    """Yield warnings about how an output's results after a rebuild may conflict with its earlier results."""
     graph = comparison.graph
     for step in sorted(replaced & graph.before(graph.stream_sinks(topic)), key=lambda step: step.number):
         if isinstance(step.what, ProcessNode) and step in comparison.stages:
@@ -106,12 +111,16 @@ def _frontiers(names: Collection[str], comparison: Comparison) -> list[Frontier]
 
 
 def _around_final_results(comparison: Comparison) -> set[Step]:
-    """Return the steps that must not close early, because the correction of a final result stops the program."""
+    """Return the steps before and after each step that emits only final results.
+
+    These steps must not close windows early, because a correction of a final result stops the program.
+    """
     finals = [step for step in comparison.graph.stages if isinstance(step.what, FinalResultsNode)]
     return comparison.graph.before(finals) | comparison.graph.after(finals)
 
 
 def _has_other_windows(step: Step, comparison: Comparison) -> bool:
+    """Return whether a step's window definition differs from the stored one."""
     group, old = grouping_of(step), comparison.stored.stages.get(step.label)
     # A renamed step may continue any stored one. An empty shape is unknown.
     shapes = [stage.shape for stage in ([old] if old else comparison.stored.stages.values()) if stage.shape]
@@ -119,6 +128,7 @@ def _has_other_windows(step: Step, comparison: Comparison) -> bool:
 
 
 def _has_other_sessions(step: Step, comparison: Comparison) -> bool:
+    """Return whether a step has session windows that are new or differ from the stored ones."""
     group, old = grouping_of(step), comparison.stored.stages.get(step.label)
     if group is None or not isinstance(group.window, Session):
         return False
@@ -126,13 +136,16 @@ def _has_other_sessions(step: Step, comparison: Comparison) -> bool:
 
 
 def _follows_joins_only(name: str, comparison: Comparison) -> bool:
-    """Then no record waits in any state."""
+    """Return whether all stages before this join are table joins too, so that no state holds records back."""
     graph, joins = comparison.graph, comparison.graph.plan.joins
     return all(step.label in joins for step in graph.before([joins[name].step]).intersection(graph.stages))
 
 
 def _newest_result(topic: str, storage: ProgramStorage) -> int:
-    """For an output without a frontier, such as a new one or that of an earlier release."""
+    """Return the highest timestamp of the final results in an output topic.
+
+    It stands in for the committed frontier when there is none, as for a new output or after an upgrade.
+    """
     topics = storage.routed_topics() if topic == ANY_TOPIC else {topic}
-    chunks = (chunk for each in topics for chunk in storage.read(whole_topic(storage, each), transactional=True))
+    chunks = (chunk for name in topics for chunk in storage.read(whole_topic(storage, name), transactional=True))
     return max((time for chunk in chunks for _, time, _ in final_results(chunk)), default=UNKNOWN)

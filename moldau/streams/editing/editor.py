@@ -1,10 +1,7 @@
-"""State without fingerprints gets them at its first start, so run the unchanged program once before you edit it.
+"""Carries out the `Decision` of a start: rebuilds state, stores the manifest and logs the changes.
 
-With `--rebuild`, that first start rebuilds everything.
-
-Implementation:
-
-Carries out the `Decision` of a start: rebuilds the state, stores the manifest, and logs what has changed.
+State without fingerprints is assumed to match the program, and gets them at its first start. With `--rebuild`, that
+first start rebuilds everything.
 """
 
 from __future__ import annotations
@@ -30,7 +27,11 @@ logger = logging.getLogger("moldau.streams.progress")
 
 
 class ProgramEditor:
-    """Create it before the program's functions run: they may change the values that fingerprints include."""
+    """Brings a program's stored state in line with its code, before the program starts.
+
+    Create the editor before any of the program's functions run, because they may change values that the fingerprints
+    include.
+    """
 
     def __init__(self, plan: ExecutionPlan) -> None:
         self.graph = ProgramGraph(plan)
@@ -45,7 +46,10 @@ class ProgramEditor:
         return comparison
 
     def prepare(self, storage: ProgramStorage, mode: OnEdit, resources: ReplayResources) -> Manifest:
-        """Create the program's topics, and store and return its manifest. Raises StateMismatch and TaskFailed."""
+        """Prepare a start: run any rebuild, create the topics, and store and return the manifest.
+
+        Raise StateMismatch if the state does not fit the program, and TaskFailed if a record fails in the rebuild.
+        """
         first, keeps = self.compare(storage), mode is OnEdit.KEEP_STATE
         self._assumed |= {name for name, stage in first.stored.stages.items() if not stage.shape}
         for topic in first.interrupted_streams:
@@ -68,14 +72,14 @@ class ProgramEditor:
                     self.compare(storage), storage, mode if keeps else OnEdit.STOP, resources
                 ).comparison
             manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()
-            needs_manifest = comparison.found is not None or self.graph.stages or self.graph.plan.created_outputs
-            if needs_manifest and manifest != comparison.found:
+            needs_manifest = comparison.saved is not None or self.graph.stages or self.graph.plan.created_outputs
+            if needs_manifest and manifest != comparison.saved:
                 storage.replace_topics(())  # first, because a step of the manifest must have its topics
                 storage.save(manifest)
                 _log_changes(comparison, keeps=keeps)
         self.graph.plan.use_layouts(manifest.layouts)
         _log_removals(first)
-        if first.found is None and not first.progress:
+        if first.saved is None and not first.progress:
             _warn_of_earlier_rows(self.graph, storage)
         for topic in first.edited_streams:
             logger.warning("output %r: %s", topic, EDITED_STREAM)
@@ -95,7 +99,8 @@ class ProgramEditor:
     def distrust(self, storage: ProgramStorage, name: str) -> None:
         """Record that a step has rejected its state, so that a rebuild includes it.
 
-        Fingerprints that this start has only assumed are removed, so that the earlier version can start again.
+        If this start only assumed that the state matched, its fingerprints are removed. The earlier version of the
+        program can then start again.
         """
         manifest = storage.manifest()
         later = self.graph.after(step for step in self.graph.stages if step.label == name)
@@ -132,6 +137,7 @@ class ProgramEditor:
 
 
 def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
+    """Warn about the edits with which the program starts without a rebuild."""
     for name, difference in comparison.at_least(Severity.FORWARD).items():
         if keeps:
             loss = f", so {difference.loss}" if difference.severity is Severity.MEANING else ""
@@ -149,7 +155,7 @@ def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
                 "If such a function can give another result for the same row, start once with --rebuild-all",
                 table.label,
             )
-    if any(each.severity is Severity.UNKNOWN for each in comparison.stages.values()):
+    if any(change.severity is Severity.UNKNOWN for change in comparison.stages.values()):
         logger.warning(
             "the stored state has no fingerprints yet, and is taken to be this program's. If the program was edited "
             "since it last ran, start it once with --rebuild-all"
@@ -157,8 +163,11 @@ def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
 
 
 def _warn_of_repartitioned_records(plan: ExecutionPlan, storage: ProgramStorage) -> None:
-    """Without offsets, nothing tells the consumed records that were not purged from those that still wait."""
-    topics = {each.repartition for plans in (plan.tables, plan.joins, plan.operators) for each in plans.values()}
+    """Warn that the repartition topics will be read again, because the offsets are lost.
+
+    Without offsets, records that were consumed but not yet purged look the same as unread records.
+    """
+    topics = {stage.repartition for plans in (plan.tables, plan.joins, plan.operators) for stage in plans.values()}
     if unpurged := sorted(filter(storage.has_records, storage.existing(topics - {""}))):
         logger.warning(
             "the offsets are lost, so %s will be read again. If the program did not stop cleanly, the state counts "

@@ -1,4 +1,7 @@
-"""The errors of an edited program. Whoever runs the program replaces the commands in them with complete ones."""
+"""The errors that stop an edited program.
+
+Their messages contain placeholder commands, which the caller completes with `with_commands`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,11 @@ RESET_ADVICE = (
 
 
 class ProgramChanged(StateMismatch):
-    """An edit stops the program. `reasons` are by step or output. `losses` is empty if the state cannot be kept."""
+    """The program cannot start, because its stored state does not fit an edit.
+
+    `reasons` has a text for each step or output. `losses` says what `--keep-state` would lose, and is empty if the
+    state cannot be kept.
+    """
 
     def __init__(
         self, app: str, reasons: Mapping[str, str], losses: str, obstacle: HistoryMissing | None = None
@@ -34,7 +41,7 @@ class ProgramChanged(StateMismatch):
 
 
 class HistoryMissing(StateMismatch):
-    """A rebuild cannot give the right result. `losses` are those of keeping the state, if they are known."""
+    """A rebuild cannot compute the right result. `losses` says what `--keep-state` would lose, if known."""
 
     def __init__(self, reason: str, losses: str = "", *, may_keep: bool = True) -> None:
         self.reason = reason
@@ -49,11 +56,11 @@ class HistoryMissing(StateMismatch):
 
 
 class ProgramIsRunning(MoldauError):
-    """A rebuild has given up waiting for the program's processes."""
+    """A rebuild has timed out while waiting for the program's processes to stop."""
 
 
 class InputRecreated(StateMismatch):
-    """State can be neither kept nor rebuilt."""
+    """An input topic was recreated, so a step's state can be neither kept nor rebuilt."""
 
     def __init__(self, step: str, topic: str) -> None:
         MoldauError.__init__(
@@ -77,11 +84,11 @@ class OffsetsLost(StateMismatch):
 
 
 class RebuildInterrupted(Exception):
-    """A stop was requested."""
+    """A stop was requested during a rebuild."""
 
 
 def by_text(texts: Mapping[str, str]) -> str:
-    """Join texts that are given by step or output, so that each text appears once."""
+    """Format a mapping of names to texts as one line, grouping the names that have the same text."""
     names_by_text: dict[str, list[str]] = {}
     for name, text in texts.items():
         names_by_text.setdefault(text, []).append(name)
@@ -89,7 +96,7 @@ def by_text(texts: Mapping[str, str]) -> str:
 
 
 def with_commands(text: str, commands: Mapping[str, str]) -> str:
-    """Replace REBUILD, KEEP_STATE and RESET in a message."""
+    """Replace the placeholder commands in a message with the complete commands."""
     for general, complete in commands.items():
         text = text.replace(general, complete)
     return text

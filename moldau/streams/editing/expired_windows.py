@@ -1,7 +1,8 @@
 """Decides whether the expired records of a stream belong only to windows that have closed.
 
-The timestamps of expired records are unknown. But unless a partition's first remaining record was late, none of them
-had closed that record's windows. That bounds the windows that a replay computes incompletely.
+The timestamps of expired records are unknown. A partition's first remaining record is assumed not to be late, which
+means that no expired record had closed its windows. This gives an upper bound for the windows that a replay computes
+incompletely.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, com
 def incomplete_until(step: Step, time: int, closed: int, scope: RebuildScope) -> Iterator[tuple[Step, int]]:
     """Yield `step` and each rebuilt step after it, with the time up to which its results lack expired records.
 
-    `time` is that of `step`, and `closed` the time that the program's windows have reached. FUTURE means that the
-    state would lack records too.
+    `time` is this limit for `step` itself. `closed` is the time up to which the program has closed its windows. A step
+    is yielded with FUTURE if its state would lack records too.
     """
     yield step, time
     graph = scope.graph

@@ -1,4 +1,4 @@
-"""Finds what the edits of classes mean for stored values: fields that rows lack, and fields that a state loses."""
+"""Finds how edited classes affect stored values: which fields the rows lack, and which are lost."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from moldau.streams.state.processor_state import InvalidState
 
 
 class ComparedProgram(Protocol):
-    """The part of a `Comparison` that is known before its differences."""
+    """The part of a `Comparison` that is available while its differences are being computed."""
 
     graph: ProgramGraph
     stored: Manifest
@@ -35,7 +35,10 @@ class ComparedProgram(Protocol):
 
 
 class FieldEdits:
-    """Adds the differences of fields to a `Comparison`. `dropped` has each processor's `StoredStage.dropped_fields`."""
+    """Adds the differences that edited fields cause to a `Comparison`.
+
+    `dropped` has the new `StoredStage.dropped_fields` of each processor.
+    """
 
     def __init__(self, comparison: ComparedProgram, fields: FieldUse, storage: ProgramStorage) -> None:
         self._comparison, self._fields, self._storage = comparison, fields, storage
@@ -45,7 +48,7 @@ class FieldEdits:
         self.dropped: dict[str, list[str]] = {}
 
     def added_to(self, difference: Difference | None, stage: Stage) -> Difference | None:
-        """Return how a stage differs, given the difference of its fingerprints."""
+        """Return a stage's `difference`, combined with the differences that edited fields cause."""
         if difference and difference.severity is Severity.UNUSABLE:
             return difference
         difference = self._of_rows(stage.step, difference)
@@ -54,7 +57,10 @@ class FieldEdits:
         return difference
 
     def lacking(self, cleared: set[Step], *, are_rebuilt: bool) -> dict[str, dict[str, bool]]:
-        """Return `Manifest.lacking`, after the steps `cleared` were rebuilt, or else kept with `--keep-state`."""
+        """Return the fields that each stage's rows may lack, to be stored as `Manifest.lacking`.
+
+        The steps in `cleared` were rebuilt if `are_rebuilt` is true. Otherwise `--keep-state` has accepted them.
+        """
         lacking = dict(self._lacking)
         for step in filter(lacking.get, cleared):
             kept = {} if are_rebuilt else lacking[step]
@@ -62,7 +68,7 @@ class FieldEdits:
         return {step.label: fields for step, fields in lacking.items() if fields}
 
     def _ignore_unused_fields(self) -> None:
-        """Give `stored` the current fingerprints where only unused fields have changed."""
+        """Copy the current fingerprints into the stored manifest wherever only unused fields have changed."""
         graph, stored = self._graph, self._stored
         for step in (step for step in graph.stages if step.label in stored.stages):
             old, new = stored.stages[step.label], self._current.stages[step.label]
@@ -79,11 +85,17 @@ class FieldEdits:
                 stored.outputs[topic] = replace(earlier, meaning=output.meaning, logic=logic)
 
     def _skips_records(self, ends: list[Step]) -> bool:
-        """Return whether a source skips unreadable records. The type of any field then decides which ones count."""
+        """Return whether a source before these steps skips unreadable records.
+
+        In that case, even the type of an unused field decides which records are processed.
+        """
         return any(isinstance(step.what, SourceNode) and step.what.tolerant for step in self._graph.before(ends))
 
     def _lacking_fields(self, stage: Stage) -> dict[str, bool]:
-        """Return the fields that a stage's stored rows or waiting records may lack, as in `Manifest.lacking`."""
+        """Return the fields that a stage's stored rows or waiting records may lack.
+
+        A field maps to True if the user has accepted that it gets its default.
+        """
         step = stage.step
         old, new = self._stored.stages.get(step.label), self._current.stages[step.label]
         if old is None or not self._comparison.has_read([step]):
@@ -99,7 +111,7 @@ class FieldEdits:
         remembered = [] if only_waits else self._graph.remembered_inputs(step)
         inputs = zip(self._graph.inputs[step], new.rows, strict=True)
         held = {ANY_FIELD}.union(*(row for sent, row in inputs if sent in remembered)) if remembered else set()
-        # An old version that still runs may send such records at any time.
+        # An old version that still runs may send records without the new fields at any time.
         if (
             lacking.keys() <= held
             or (gained and self._storage.is_running())
@@ -109,7 +121,7 @@ class FieldEdits:
         return {path: lacking[path] for path in lacking if path in held}
 
     def _of_rows(self, step: Step, difference: Difference | None) -> Difference | None:
-        """Add the fields that a stage's rows lack to its other difference."""
+        """Return a stage's `difference`, extended by the fields that its stored rows lack."""
         lacking = {path for path, is_accepted in self._lacking[step].items() if not is_accepted}
         if step.is_table and (required := ", ".join(sorted(lacking & self._fields.required_by(step)))):
             return Difference(Severity.UNUSABLE, f"its stored rows lack the field {required} (give it a default)")
@@ -126,7 +138,7 @@ class FieldEdits:
         return MIXED if self._lacking[step] else difference  # so that a rebuild reads the rows again, if it can
 
     def _of_stored_state(self, processor: OperatorPlan, other: Difference | None) -> Difference | None:
-        """Return the difference of an edited processor that would lose stored values, including its other one."""
+        """Return a difference if an edited processor would lose stored values, combined with `other`."""
         name = processor.step.label
         if (old := self._stored.stages.get(name)) is None:
             return None
@@ -144,7 +156,10 @@ class FieldEdits:
 
 
 def _lost_fields(processor: OperatorPlan, storage: ProgramStorage) -> list[str]:
-    """Return `ProcessorStates.lost_fields` of all partitions. Raise InvalidState if a state cannot be read at all."""
+    """Return the fields in a processor's stored states that its state class no longer has.
+
+    Raise InvalidState if a state cannot be read at all.
+    """
     lost: set[str] = set()
     for place, offsets in whole_topic(storage, processor.changelog).items():
         with closing(MemoryBudget()) as budget:

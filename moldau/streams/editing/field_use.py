@@ -1,6 +1,7 @@
 """Finds which fields of its classes a program uses, and which ones its steps store.
 
-Fields are matched by name, and a step that is not understood uses all of them. A mistake thus only stops a program.
+Fields are matched by name. A step that cannot be analyzed counts as using all fields. So at worst, the analysis stops a
+program needlessly.
 """
 
 from __future__ import annotations
@@ -36,7 +37,8 @@ from moldau.worker.fingerprints.type_structure import class_options, field_optio
 
 ANY_FIELD = "*"  # the fields of a dict, or unknown ones
 
-# These steps use only what their `_SELECTORS` read. Others write whole values, or identify a row by its content.
+# These steps use only the fields that their `_SELECTORS` read. Other steps write whole values, or identify a row by its
+# content.
 _STATELESS = SourceNode | FilterNode | MapNode | KeyNode | BranchNode | BranchArm | PeekNode
 _TABLES = LatestRowsNode | CapturedRowsNode | TableJoinNode | MatchNode | TopicVersionsNode | JoinVersionsNode
 _SELECTIVE = _STATELESS | _TABLES | JoinNode | TableLookupNode | MergeNode | DeduplicationNode | ProcessNode | AsyncNode
@@ -73,7 +75,10 @@ def declared_fields(annotation: Any, seen: list[Any], *, is_nested: bool = False
 
 
 def _declared_table(cls: Any) -> RowFormat | None:
-    """Return the format of a SQL table with a key and declared columns. Others leave unused columns out themselves."""
+    """Return the row format if `cls` belongs to a SQL table with a primary key and declared columns.
+
+    Other SQL tables already leave out their unused columns.
+    """
     form = row_format(cls)
     return form if form and form.key_columns and form.schema is None else None
 
@@ -125,7 +130,7 @@ class FieldUse:
         return {field.path for field in fields if field.is_required or field.outer in names or is_only_queried}
 
     def required_by(self, stage: Step) -> set[str]:
-        """Return the top-level fields without which the stage cannot read any stored value."""
+        """Return the top-level fields that a stored value must have to be readable by the stage."""
         fields = (field for fields in self.stored_by(stage) for field in fields)
         return {field.path for field in fields if field.is_required and "." not in field.path} - {ANY_FIELD}
 
@@ -135,6 +140,7 @@ class FieldUse:
         return self.declared[value.type]
 
     def _read_by(self, step: Step) -> Iterator[str]:
+        """Yield the names of the fields that one step reads."""
         what = step.what
         for sent in [step] if isinstance(what, SourceNode | CapturedRowsNode) else self._graph.inputs[step]:
             if not has_independent_fields(sent.value.type):
@@ -169,8 +175,8 @@ class FieldUse:
 
 
 def renamed_fields(select: SelectNode) -> dict[str, str]:
-    """Return the fields that a select passes on under another name. Passing one on unchanged does not use it."""
-    return {name: given for name, given in select.passed.items() if name != given}
+    """Return the fields that a select renames. Fields that it passes on unchanged do not count as used."""
+    return {name: source for name, source in select.passed.items() if name != source}
 
 
 def _columns(step: Step, sent: Step) -> Iterable[str] | None:

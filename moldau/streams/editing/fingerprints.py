@@ -3,10 +3,12 @@
     logic      everything that decides the step's records
     meaning    only what must not change while later state exists
 
-A stream's records are never taken back, so a change to its steps can apply from then on. An updated row keeps its old
-results, so every step after a table, or after other updated results, is part of the meaning.
+A stream's records are never retracted, so a change to its steps can apply from then on. Rows that can be updated keep
+the results that the old code has computed. So every step after a table, or after other updated results, is part of the
+meaning.
 
-Both exist a second time, without the fields that nothing uses. Steps count with their stored names; see `renames`.
+Each fingerprint has a second variant that ignores unused fields. Steps are identified by their stored names; see
+`renames`.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ from moldau.streams.engine.frontiers import flow_name
 from moldau.worker.fingerprints.code_fingerprints import function_fingerprint, type_fingerprint
 from moldau.worker.fingerprints.type_structure import class_options
 
-# Fields of nodes that decide no result, or that follow from others.
+# Fields of nodes that affect no result, or that are derived from other fields.
 _IGNORED = frozenset(
     {"errors", "dead_letters", "idle_ms", "keep_ms", "revise_ms", "revise_bytes", "history_ms", "history_rows"}
     | {"concurrency", "timeout_ms", "retries", "combine", "output", "text", "is_named", "partitioned_by_key"}
@@ -62,7 +64,7 @@ _PLACE = " in the partitions of "
 
 
 class ProgramFingerprints:
-    """Describes a program's functions and types once, and computes its fingerprints for any stored names."""
+    """Computes a program's fingerprints. Its functions and types are analyzed only once."""
 
     def __init__(self, graph: ProgramGraph) -> None:
         self.graph = graph
@@ -73,17 +75,20 @@ class ProgramFingerprints:
         self.classes = {type_fingerprint(cls): cls for cls in classes}
 
     def used_by(self, ends: list[Step], names: Mapping[str, str]) -> _Fingerprints:
-        """Return the fingerprints without the fields that neither `ends` nor the steps before them use."""
+        """Return fingerprints that cover only the fields used by `ends` and the steps before them."""
         stateless = {name: "" for name, join in self.graph.plan.joins.items() if not topics_of(join)}
         return _Fingerprints(self, {**names, **stateless}, self.fields.read_by(self.graph.before(ends)))
 
     def output_logic(self) -> str:
-        """Return the fingerprint of all steps that lead to an output. The manifest leaves out most streams."""
+        """Return one fingerprint of all steps that lead to any output.
+
+        The manifest cannot serve for this, because it has no fingerprints for most stream outputs.
+        """
         logic = _Fingerprints(self, {}).logic
         return _digest([logic(sink) for sinks in self.graph.sinks.values() for sink in sinks])
 
     def is_same(self, stage: Stage, old: StoredStage, names: Mapping[str, str]) -> bool:
-        """Return whether a stage computes what `old` did, if steps have these stored names."""
+        """Return whether a stage computes the same as the stored stage `old`, given these stored step names."""
         step = stage.step
         if old.shape.partition(_PLACE)[:2] != _shape(stage).partition(_PLACE)[:2] or old.lacks(_stored_fields(step)):
             return False
@@ -91,7 +96,10 @@ class ProgramFingerprints:
         return is_equal or old.used[1] == self.used_by([step], names).logic(step)
 
     def _template(self, step: Step, ignored: frozenset[str], *, omits_passed: bool) -> str:
-        """Return the text of a step, with placeholders. `omits_passed`: without fields that a select only passes on."""
+        """Return the text from which a step's fingerprint is made, with placeholders for names and types.
+
+        `omits_passed` leaves out the fields that a select passes on unchanged.
+        """
         what: object = step.what
         if isinstance(what, InputNode):
             what = what.by
@@ -106,7 +114,7 @@ class ProgramFingerprints:
 
 
 def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = None) -> Manifest:
-    """Return the fingerprints of all stages and outputs, under the stored names of the graph's plan."""
+    """Build a program's manifest, with the fingerprints of all its stages and outputs."""
     program, names = program or ProgramFingerprints(graph), dict(graph.plan.stored_names)
     prints = _Fingerprints(program, names)
     manifest = Manifest({step.label: prints.stage(stage) for step, stage in graph.stages.items()}, names=names)
@@ -141,7 +149,10 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
 
 
 class _Fingerprints:
-    """Computes fingerprints for the stored names `names`. With `used`, only fields with these names count."""
+    """Computes fingerprints, with the stored step names in `names`.
+
+    If `used` is given, only the fields that it names are included.
+    """
 
     def __init__(self, program: ProgramFingerprints, names: Mapping[str, str], used: set[str] | None = None) -> None:
         self._program, self._graph, self._names, self._used = program, program.graph, names, used
@@ -149,28 +160,32 @@ class _Fingerprints:
         self.meaning = cache(self._meaning)
 
     def stage(self, stage: Stage) -> StoredStage:
+        """Return the manifest entry of a stage."""
         step, shape = stage.step, _shape(stage)
         inputs = self._graph.remembered_inputs(step)
         own = self._own(step, _IGNORED | _LOGIC_ONLY) if any(map(is_updated, inputs)) else ""
         if isinstance(stage, JoinPlan) and stage.copied:
             own = self._program.copy_text(stage.what)
         meaning = _digest([own, *map(self.meaning, inputs)])
-        # Waiting records have passed the earlier steps. They alone are no reason to repeat all async calls.
+        # Records that wait in an async step have passed the old steps before it. That does not justify a rebuild, which
+        # would repeat all async calls.
         logic = meaning if isinstance(step.what, AsyncNode) and not inputs else self.logic(step)
         return StoredStage(topics_of(stage), shape, meaning, logic, _stored_fields(step), layout=new_layout(stage))
 
     def output(self, topic: str) -> tuple[str | None, str]:
-        """Return the meaning and the logic of a `StoredOutput`."""
+        """Return the two fingerprints of an output topic: `StoredOutput.meaning` and `StoredOutput.logic`."""
         graph = self._graph
         tables = sorted(map(self.meaning, graph.table_sinks(topic)))
         logic = _digest(sorted(map(self.logic, graph.sinks[topic]))) if topic in graph.created_streams else ""
         return _digest(tables) if tables else None, logic
 
     def _logic(self, step: Step) -> str:
-        inputs = [self.logic(each) for each in self._graph.inputs[step]]
+        """Return the fingerprint of everything that decides a step's records."""
+        inputs = [self.logic(source) for source in self._graph.inputs[step]]
         return inputs[0] if isinstance(step.what, PeekNode) else _digest([self._own(step, _IGNORED), *inputs])
 
     def _meaning(self, step: Step) -> str:
+        """Return the fingerprint of what must not change in a step while later steps have state."""
         inputs = self._graph.inputs[step]
         if isinstance(step.what, SourceNode):
             return self._own(step, _IGNORED | _LOGIC_ONLY) if step.is_table else step.what.topic
@@ -182,14 +197,15 @@ class _Fingerprints:
             return step.label
         if any(map(is_updated, inputs)):
             return _digest([self._own(step, _IGNORED | _LOGIC_ONLY), *map(self.meaning, inputs)])
-        return self._names.get(step.label, step.label)  # it retracts what it has stored, whatever has computed that
+        return self._names.get(step.label, step.label)  # it retracts its stored rows, whichever code computed them
 
     def _own(self, step: Step, ignored: frozenset[str]) -> str:
-        """Return the text of a step, without the steps before it."""
+        """Return the text that describes one step in a fingerprint, without the steps before it."""
         omits_passed = self._used is not None and isinstance(step.what, SelectNode)
         return _PLACEHOLDER.sub(self._filled, self._program.template(step, ignored, omits_passed=omits_passed))
 
     def _filled(self, placeholder: re.Match[str]) -> str:
+        """Return the stored name or the type description that replaces a placeholder in a step's text."""
         kind, text = placeholder.groups()
         if kind == "name":
             return self._names.get(text, text)
@@ -202,12 +218,13 @@ class _Fingerprints:
 
 
 def _copy_text(join: JoinNode) -> str:
-    """Return what a join's copy of a table depends on. The copy has the values as they are in the topic."""
+    """Return the text to fingerprint for a join's copy of a table. The copy stores the values undecoded."""
     table = join.table
     return _text([table.topic, table.timestamp, table.key_format, *table.key_types], _IGNORED, [table.value.type])
 
 
 def _column_types(steps: Iterable[Step]) -> dict[str, str]:
+    """Return the SQL type of each column of these steps, keyed by STEP.COLUMN."""
     formats = ((step.label, form) for step in steps if (form := row_format(step.value.type)) is not None)
     return dict(
         sorted((f"{label}.{name}", str(kind)) for label, form in formats for name, kind in form.columns.items())
@@ -215,6 +232,7 @@ def _column_types(steps: Iterable[Step]) -> dict[str, str]:
 
 
 def _shape(stage: Stage) -> str:
+    """Return the text that describes the layout of a stage's state."""
     if isinstance(stage, JoinPlan):
         return "a table for lookups"
     if isinstance(stage, OperatorPlan):
@@ -227,6 +245,7 @@ def _shape(stage: Stage) -> str:
 
 
 def _stored_fields(step: Step) -> list[str] | None:
+    """Return the fields that a join of streams stores. Return None for whole values and for other steps."""
     if not isinstance(step.what, StreamJoinNode):
         return None
     left, right = map(step.what.stored_fields, (0, 1))
@@ -236,9 +255,10 @@ def _stored_fields(step: Step) -> list[str] | None:
 
 
 def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
-    """Describe a part of a node. `takes`: the types that functions get.
+    """Return a stable text for a topology node or one of its values, to be hashed into a fingerprint.
 
-    A default is left out, so that a new option changes no fingerprint.
+    `takes` has the argument types of the node's functions. Options with their default value are left out, so that a new
+    option changes no fingerprint.
     """
     text = partial(_text, ignored=ignored, takes=takes)
     if isinstance(value, ColumnFunctionExpr):
@@ -262,13 +282,13 @@ def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
     if isinstance(value, type) or get_origin(value) is not None:
         return type_fingerprint(value)
     if dataclasses.is_dataclass(value) and type(value).__module__.startswith("moldau."):
-        fields = [each for each in dataclasses.fields(value) if each.name not in ignored]
-        texts = {each.name: text(getattr(value, each.name)) for each in fields}
+        fields = [field for field in dataclasses.fields(value) if field.name not in ignored]
+        texts = {field.name: text(getattr(value, field.name)) for field in fields}
         if isinstance(value, AggregationNode | JoinNode | OperatorNode):
             texts["name"] = repr(f"<moldau name {value.name}>")
         if isinstance(value, FinalResultsNode):
             texts["reader"] = repr(f"<moldau reader {value.name}>")
-        defaults = {each.name: text(each.default) for each in fields if each.default is not dataclasses.MISSING}
+        defaults = {field.name: text(field.default) for field in fields if field.default is not dataclasses.MISSING}
         return f"{type(value).__name__}{sorted(texts.items() - defaults.items())}"
     return function_fingerprint(value, takes=takes)
 

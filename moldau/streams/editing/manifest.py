@@ -1,4 +1,7 @@
-"""What a program's stored state and outputs were computed from. It is stored in `APP-program-manifest`."""
+"""Defines the manifest, which records the code and inputs that produced a program's state and outputs.
+
+It is stored in the topic `APP-program-manifest`.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ import msgspec
 
 from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
 
-# Raise it when the fingerprints of an unchanged program change. Those of another version count as unknown.
+# Increase this when the fingerprints of an unchanged program change. Fingerprints of another version count as unknown.
 FINGERPRINT_VERSION = 1
 
 
@@ -16,8 +19,8 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
     Attributes:
         topics: Its internal topics.
         shape: The layout of its state, as text.
-        meaning: The fingerprint of what makes its state wrong if it changes.
-        logic: The fingerprint of all that leads to it.
+        meaning: The fingerprint of the code that cannot change without making the state wrong.
+        logic: The fingerprint of the step and all steps before it.
         fields: For a join of streams, the fields that it stores; None for whole values.
         is_mixed: Earlier records were processed with other logic.
         query: The fingerprint of the text of its SQL query, if it has one.
@@ -26,7 +29,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
         used: `meaning` and `logic` without the fields that neither it nor an earlier step uses.
         rows: For each input, the fingerprints of the fields in the whole values that it takes, by their paths.
         dropped_fields: For a processor, the fields of its stored state that the user has agreed to lose.
-        layout: For an aggregation, where its rows store each column. Once it is edited, the state needs it.
+        layout: For an aggregation, where its rows store each column. Needed to read them after a column edit.
     """
 
     topics: list[str]
@@ -44,7 +47,10 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
     layout: ColumnLayout = UNEDITED
 
     def lacks(self, fields: list[str] | None) -> bool:
-        """Return whether it is a join of streams that has not stored all of these fields. None means whole values."""
+        """Return whether this stage is a join of streams that has not stored all of `fields`.
+
+        If `fields` is None, whole values are needed.
+        """
         return self.fields is not None and (fields is None or not set(fields) <= set(self.fields))
 
 
@@ -77,7 +83,10 @@ class StoredInput(msgspec.Struct):
 
 
 class UnfinishedRebuild(msgspec.Struct):
-    """What a rebuild has begun to replace. `since`: for each stream output, the time from which results may be due."""
+    """Lists the stages and outputs that a rebuild has begun to replace.
+
+    `since` has, for each stream output, the stream time from which results may be missing.
+    """
 
     stages: list[str]
     outputs: list[str]
@@ -85,7 +94,10 @@ class UnfinishedRebuild(msgspec.Struct):
 
 
 class Manifest(msgspec.Struct):
-    """`retired`: the internal topics of removed steps. `rebuilds` counts the times that state was replaced."""
+    """Describes the version of a program that has produced the stored state and the outputs.
+
+    `retired` lists the internal topics of removed steps. `rebuilds` counts how often state was replaced.
+    """
 
     stages: dict[str, StoredStage] = {}
     outputs: dict[str, StoredOutput] = {}
@@ -94,14 +106,14 @@ class Manifest(msgspec.Struct):
     rebuilds: int = 0
     unfinished: UnfinishedRebuild | None = None
     output_ids: dict[str, str] = {}  # of the topics that hold all rows of their tables or streams
-    legacy_offsets: dict[str, int] | None = None  # by TOPIC-PARTITION, those without frontiers; others show a downgrade
-    declared: dict[str, list[str]] = {}  # by the topics of SQL tables, the columns with their types
-    skipping: list[str] = []  # those of these topics whose unreadable records are or were skipped
-    names: dict[str, str] = {}  # by stage, the name in its topics, frontiers and fingerprints, if that is another one
+    legacy_offsets: dict[str, int] | None = None  # by TOPIC-PARTITION; other offsets without frontiers show a downgrade
+    declared: dict[str, list[str]] = {}  # the columns and types of SQL tables, by topic
+    skipping: list[str] = []  # the topics in `declared` whose unreadable records are or were skipped
+    names: dict[str, str] = {}  # the stored name of each stage, if it differs from the current name
     # By stage, the fields that its rows may lack. True: the user has accepted that they get their defaults.
     lacking: dict[str, dict[str, bool]] = {}
     sent: list[str] = []  # the changelogs of sent results
-    partly_sent: list[str] = []  # those that lack the rows from before they were created
+    partly_sent: list[str] = []  # the changelogs in `sent` that lack the rows from before their creation
     version: int = FINGERPRINT_VERSION
 
     def stored_name(self, name: str) -> str:

@@ -1,4 +1,4 @@
-"""A test driver's topics and offsets, as a `ProgramStorage`."""
+"""Implements `ProgramStorage` on a test driver's topics and offsets."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ _CHUNKS = 2  # as on a cluster, a replay has several commits
 
 @dataclass
 class MemoryStorage:
-    """Has every topic, with its whole history.
+    """An in-memory `ProgramStorage`, in which every topic exists and no record expires.
 
-    `log` gives a topic's records by partition. `sent` has the offsets in outputs at which the test has written.
+    `log` returns a topic's records by partition. `sent` has the output offsets that the test itself has written.
     """
 
     partitions: int
@@ -93,13 +93,13 @@ class MemoryStorage:
         return nullcontext()
 
     def require_rights(self, outputs: Collection[str], replaced: Collection[str]) -> None:
-        """A test driver has no ACLs."""
+        """Do nothing, because a test driver has no ACLs."""
 
     def has_rights(self, outputs: Collection[str], replaced: Collection[str]) -> bool:  # noqa: ARG002
         return True
 
     def open_writer(self, topics: Collection[str]) -> None:
-        """A test driver has no transactions."""
+        """Do nothing, because a test driver has no transactions."""
 
     def replace_topics(self, topics: Collection[str]) -> None:
         for topic in topics:
@@ -113,11 +113,11 @@ class MemoryStorage:
 
 
 def record_columns(records: Sequence[Any], position: int) -> RecordColumns:
-    """A test driver's records, of which the first has the offset `position`."""
+    """Convert a test driver's records to columns. The first record gets the offset `position`."""
     return from_lists(
-        [each.key for each in records],
-        [each.value for each in records],
-        [each.timestamp for each in records],
+        [record.key for record in records],
+        [record.value for record in records],
+        [record.timestamp for record in records],
         range(position, position + len(records)),
-        [each.headers for each in records],
+        [record.headers for record in records],
     )

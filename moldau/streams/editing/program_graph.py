@@ -1,4 +1,4 @@
-"""A program's topology as an edit sees it: the steps with stored state, what leads to them, and the outputs."""
+"""Describes a program's topology for edits: the steps with state, their inputs, and the outputs."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ ANY_TOPIC = "*"  # the output of a route that does not declare its topics
 
 
 class ProgramGraph:
-    """`stages` has each step with internal topics after those that it reads. `sinks` are by topic."""
+    """The steps of a program, with methods that follow their connections in both directions.
+
+    `stages` has the steps with internal topics, in topological order. `sinks` has the writing steps of each topic.
+    """
 
     def __init__(self, plan: ExecutionPlan) -> None:
         self.plan = plan
@@ -43,25 +46,31 @@ class ProgramGraph:
 
     @property
     def created_streams(self) -> list[str]:
-        """The outputs without tables that the program creates, such as SQL views. They should hold all results."""
+        """The stream outputs that the program creates, such as SQL views. They should hold all results."""
         return [topic for topic in self.plan.created_outputs if not self.table_sinks(topic)]
 
     def remembered_inputs(self, step: Step) -> list[Step]:
-        """The inputs of a stage whose earlier records leave a trace in its state. Those of others only wait there."""
+        """Return the inputs whose past records affect a stage's state.
+
+        Records of its other inputs only wait in the stage for a while.
+        """
         if isinstance(step.what, MergeNode | AsyncNode | JoinNode) and not step.is_table:
             return []
         return self.inputs[step][1:] if isinstance(step.what, TableLookupNode) else self.inputs[step]
 
     def before(self, ends: Iterable[Step], stop: Callable[[Step], bool] = lambda _: False) -> set[Step]:
-        """`ends` and the steps that lead to them, up to and including those for which `stop` is true."""
+        """Return `ends` and all steps that lead to them.
+
+        A step for which `stop` is true is included, but its inputs are not followed.
+        """
         return _reachable(ends, lambda step: [] if stop(step) else self.inputs[step])
 
     def after(self, starts: Iterable[Step]) -> set[Step]:
-        """`starts` and the steps that they lead to."""
+        """Return `starts` and all steps that they lead to."""
         return _reachable(starts, lambda step: [step.what.operator] if isinstance(step.what, InputNode) else step.next)
 
     def task_root(self, step: Step) -> Step:
-        """The source or stage whose task runs a stateless step."""
+        """Return the source or stage whose task runs a stateless step."""
         while self.inputs[step]:
             stage = self.stages.get(step)
             if stage is not None and (stage.repartition or not isinstance(stage, JoinPlan)):
@@ -70,7 +79,7 @@ class ProgramGraph:
         return step
 
     def table_sinks(self, topic: str) -> list[Step]:
-        """The steps that write the rows of a table to a topic, or several records for each row."""
+        """Return the steps that write a table to a topic, as one or several records per row."""
         return [sink for sink in self.sinks[topic] if sink.is_table or sink.follows_table]
 
     def stream_sinks(self, topic: str) -> list[Step]:
@@ -78,26 +87,32 @@ class ProgramGraph:
 
 
 def topics_of(stage: Stage) -> list[str]:
-    """The internal topics of a stage."""
+    """Return the internal topics of a stage."""
     return list(filter(None, [stage.repartition, state_topic(stage)]))
 
 
 def state_topic(stage: Stage) -> str:
-    """The changelog, or a join's copy of its table. Empty for a join that reads the table's own topic."""
+    """Return the topic with a stage's state: its changelog, or a join's copy of its table.
+
+    Return "" for a join that reads the table's own topic.
+    """
     if isinstance(stage, JoinPlan):
         return stage.table if stage.copied else ""
     return stage.changelog
 
 
 def topic_read_by(step: Step) -> str:
-    """The topic of a source, or of a join's table; otherwise empty."""
+    """Return the topic that a source reads, or the topic of a join's table. Return "" for other steps."""
     if isinstance(step.what, JoinNode):
         return step.what.table.topic
     return step.what.topic if isinstance(step.what, SourceNode) else ""
 
 
 def stores_topic_rows(step: Step, *, or_versions: bool = False) -> bool:
-    """Return whether a step stores the current row of each key in an input topic, or optionally its versions."""
+    """Return whether a step stores the current row of each key in an input topic.
+
+    With `or_versions`, a step that stores the versions of those rows counts too.
+    """
     is_versioned = or_versions and isinstance(step.what, TopicVersionsNode)
     return is_versioned or isinstance(step.what, LatestRowsNode | CapturedRowsNode)
 
@@ -117,9 +132,9 @@ def clock_option(step: Step) -> str:
 
 
 def _reachable(starts: Iterable[Step], neighbours: Callable[[Step], list[Step]]) -> set[Step]:
-    found, todo = set[Step](), list(starts)
+    visited, todo = set[Step](), list(starts)
     while todo:
-        if (step := todo.pop()) not in found:
-            found.add(step)
+        if (step := todo.pop()) not in visited:
+            visited.add(step)
             todo += neighbours(step)
-    return found
+    return visited

@@ -1,4 +1,4 @@
-"""Computes the state of edited steps again, beside the old version if that runs.
+"""Recomputes the state of edited steps, while the old version of the program may still run.
 
     replay up to the committed offsets -> wait until the old version has stopped -> replay the rest -> `Switch`
 
@@ -43,7 +43,10 @@ _CHECKPOINT_SHARE = 0.1  # of the time; each checkpoint copies the whole state
 
 
 class Rebuild:
-    """Plans a rebuild of the differences of at least `severity`. Raises HistoryMissing if it is not possible."""
+    """Plans and runs a rebuild of the differences that have at least `severity`.
+
+    The constructor raises HistoryMissing if the rebuild is not possible.
+    """
 
     def __init__(
         self, comparison: Comparison, storage: ProgramStorage, severity: Severity, resources: ReplayResources
@@ -59,7 +62,8 @@ class Rebuild:
         try:
             self._plan(RebuildScope(comparison.graph, *changed, is_settled=settled))
         except HistoryMissing:
-            # Earlier versions are dispensable unless the results of earlier lookups are part of the new state.
+            # Try again with only the current rows of tables. That is exact if no lookup result is part of the new
+            # state.
             current = RebuildScope(comparison.graph, *changed, is_settled=settled, has_versions=False)
             is_exact = not any(isinstance(step.what, TableLookupNode) for step in current.needing_history())
             if not is_exact or current.seeds == self.scope.seeds:
@@ -67,7 +71,7 @@ class Rebuild:
             self._plan(current)
 
     def losses(self) -> Iterator[str]:
-        """Yield how the results will differ from those of a program that always had the new code."""
+        """Yield warnings about how the results will differ from a run that always had the new code."""
         if self.history.expired:
             yield "written windows stay, but queries and new outputs lack the closed ones whose records have expired"
         if not self.scope.has_versions:
@@ -97,11 +101,13 @@ class Rebuild:
                 yield f"check the consumers of {topic}: {problem}"
 
     def run(self, compare: Callable[[], Comparison], logic: str) -> bool:
-        """Rebuild and switch. Return False if the plan is out of date, as when another process was faster.
+        """Compute the new state and replace the old state with it.
 
-        `logic` is its `output_logic`. Raises HistoryMissing, ProgramIsRunning and TaskFailed before any change.
+        Return False if the plan is out of date, for example because another process has rebuilt first. `logic` is the
+        result of `ProgramFingerprints.output_logic`. HistoryMissing, ProgramIsRunning and TaskFailed are raised before
+        anything has changed.
         """
-        storage, scope, manifest = self._storage, self.scope, self._comparison.found
+        storage, scope, manifest = self._storage, self.scope, self._comparison.saved
         storage.require_rights(scope.outputs, scope.topics)
         names = [step.label for step in scope.graph.stages if step in scope.replaced]
         names += [f"output {topic}" for topic in sorted(filled_outputs(self._comparison, scope))]
@@ -127,11 +133,13 @@ class Rebuild:
         return is_trimmed and not self._storage.is_only_compacted(topic)
 
     def _continued_streams(self) -> list[str]:
+        """Return the affected stream outputs that keep the results of the earlier version."""
         return sorted(
             self.scope.stream_outputs & self._comparison.stored.outputs.keys() - self._comparison.unfilled_streams
         )
 
     def _plan(self, scope: RebuildScope) -> None:
+        """Adopt `scope` and find the offsets to replay. Raise HistoryMissing if needed records are gone."""
         self.scope = scope
         history = self.history = self._history(ReplayPosition())
         compacted = set(filter(self._storage.is_only_compacted, history.gapless))
@@ -140,7 +148,10 @@ class Rebuild:
             history.check_gaps(chunk)
 
     def _history(self, position: ReplayPosition) -> History:
-        """Return the rest of the history. Raise HistoryMissing if the state or a due result needs expired records."""
+        """Return the offsets that remain to be replayed after `position`.
+
+        Raise HistoryMissing if the state or an unwritten result depends on expired records.
+        """
         comparison, storage, scope, graph = self._comparison, self._storage, self.scope, self.scope.graph
         history = find_history(comparison, scope, storage, position)
         since = self._since() if history.expired else {}
@@ -157,9 +168,10 @@ class Rebuild:
         return history
 
     def _since(self, *, with_waiting: bool = False) -> dict[str, int | None]:
-        """Return the stream time from which each stream output may lack results. A new one gets only complete ones.
+        """Return, for each stream output, the stream time from which the rebuild must write results.
 
-        `with_waiting` includes the results that a settled program holds back, and that a replay holds back too.
+        A new output gets no results that depend on expired records. `with_waiting` also includes the results that still
+        wait in a step after all records are processed.
         """
         comparison, topics, settled = self._comparison, self.scope.stream_outputs, self._is_settled and not with_waiting
         since = {topic: due_since(topic, comparison, self._storage, settled=settled) for topic in topics}
@@ -178,8 +190,8 @@ class Rebuild:
         return sha256(msgspec.json.encode(parts, order="deterministic")).hexdigest()
 
     def _follow(self, comparison: Comparison) -> bool:
-        """Continue with the comparison of the stopped program. Return whether the plan still fits it."""
-        if comparison.found != self._comparison.found or (self._comparison.progress and not comparison.progress):
+        """Adopt the comparison made after the old version stopped. Return whether the plan is still valid."""
+        if comparison.saved != self._comparison.saved or (self._comparison.progress and not comparison.progress):
             return False
         self._comparison, self._is_settled, scope = comparison, is_settled(comparison), self.scope
         stages, outputs = comparison.changed(self._severity)
@@ -190,6 +202,7 @@ class Rebuild:
 
     @contextmanager
     def _opened_store(self) -> Iterator[None]:
+        """Open the replay's store, and load the latest checkpoint if it belongs to this rebuild."""
         checkpoints = self._checkpoints
         with closing(ReplayStore(self._resources.memory(self.scope))) as self._store:
             if checkpoints.latest is not None and checkpoints.latest.identity == self._identity:
@@ -204,7 +217,7 @@ class Rebuild:
 
     @contextmanager
     def _replayed(self, since: dict[str, int | None]) -> Iterator[Replay]:
-        """Run a round up to the committed offsets."""
+        """Replay the inputs up to the committed offsets, and yield the open `Replay`."""
         history = self._history(self._store.position)
         self.scope.graph.plan.use_layouts(self._comparison.accepted(self.scope.replaced, replayed={}).layouts)
         self._save_due_s = time.monotonic() + self._resources.checkpoint_s
@@ -220,11 +233,13 @@ class Rebuild:
             self._save()
 
     def _save(self) -> None:
+        """Save a checkpoint and schedule the next one."""
         began_s = time.monotonic()
         self._checkpoints.save(self._store.dump(), CheckpointEnd(self._identity, self.scope.is_settled))
         self._save_due_s = began_s + max(self._resources.checkpoint_s, (time.monotonic() - began_s) / _CHECKPOINT_SHARE)
 
     def _switch(self) -> None:
+        """Replay the remaining records, then store the new state and correct the outputs."""
         comparison, storage, since = self._comparison, self._storage, self._since()
         with self._replayed(since) as replay:
             written = written_times(self._continued_streams(), comparison, storage)

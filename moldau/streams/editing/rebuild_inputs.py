@@ -1,18 +1,8 @@
-"""A rebuild first checks that it can compute the right result. It changes nothing in these cases:
+"""Finds the records that a rebuild replays, and checks that the topics still hold them.
 
-- Retention has deleted records that the state includes, or their topic was recreated. Windows other than sessions
-  need only the records from the last closed window on, unless another step before or after them remembers more.
-- Compaction has removed records of a stream, or versions of a table whose lookups feed the state.
-- A step depends on the clock: an aggregation with `ttl=`, `time="processing"`, or wall-clock timers. Those timers
-  show only during the rebuild, so `diff` cannot report them.
-
-A lookup in a computed table whose results feed no state starts from the stored rows instead, with a warning.
-
-`moldau streams reset` needs no history. It deletes snapshots and spilled state only on its own machine.
-
-Implementation:
-
-Finds the records that a rebuild replays, and checks that the topics still hold them.
+A rebuild is rejected if retention or compaction has removed records that it needs, or if their topic was recreated. It
+is also rejected if a step depends on the clock, because no topic says when a record was processed. Expired records of a
+stream are only reported, since they may belong to closed windows; see `expired_windows`.
 """
 
 from __future__ import annotations
@@ -36,14 +26,14 @@ Ranges = dict[Partition, range]
 
 @dataclass
 class History:
-    """The offsets to replay. `gapless`: the topics in which compaction must not have removed any."""
+    """The offsets to replay. In the `gapless` topics, compaction must not have removed any record."""
 
     tables: Ranges = field(default_factory=dict)
     global_tables: Ranges = field(default_factory=dict)
     streams: Ranges = field(default_factory=dict)
     gapless: set[str] = field(default_factory=set)
     grown: set[str] = field(default_factory=set)  # the topics of stored tables that may have gained partitions
-    expired: dict[tuple[Step, Partition], str] = field(default_factory=dict)  # what these streams lack
+    expired: dict[tuple[Step, Partition], str] = field(default_factory=dict)  # describes each stream's expired offsets
 
     @property
     def size(self) -> int:
@@ -59,14 +49,15 @@ class History:
 def find_history(
     comparison: Comparison, scope: RebuildScope, storage: ProgramStorage, position: ReplayPosition
 ) -> History:
-    """Return the offsets from `position` to the committed ones, where the kept steps stand.
+    """Return the offsets that a rebuild must replay, from `position` up to the committed offsets.
 
-    Raises HistoryMissing, except for expired records of streams: the caller decides whether it needs those.
+    Raise HistoryMissing if needed records are gone. Expired records of streams are only listed in `History.expired`,
+    and the caller decides whether it needs them.
     """
     graph, history, needed = scope.graph, History(), scope.needing_history()
     _reject_clocks(scope)
     lookups = graph.before(step for step in needed if isinstance(step.what, JoinNode | TableLookupNode))
-    for step in sorted(filter(topic_read_by, scope.running), key=lambda each: each.number):
+    for step in sorted(filter(topic_read_by, scope.running), key=lambda reader: reader.number):
         topic, is_table = topic_read_by(step), reads_table(step)
         extent, known = storage.extent(topic), comparison.input(topic)
         is_needed = step in needed or (step in scope.replaced and graph.plan.joins[step.label].copied)
@@ -103,7 +94,10 @@ def reads_table(step: Step) -> bool:
 
 
 def _may_read_ahead(topic: str, comparison: Comparison, scope: RebuildScope) -> bool:
-    """Whether a table is read to its end, for the records that were waiting for it. No kept step may miss a row."""
+    """Return whether a rebuild may read a table's topic past the committed offsets, to its end.
+
+    That helps the records that were waiting for the table. It is allowed only if no kept step would miss a row.
+    """
     graph = comparison.graph
     for step in graph.inputs:
         if topic_read_by(step) != topic:
@@ -112,17 +106,20 @@ def _may_read_ahead(topic: str, comparison: Comparison, scope: RebuildScope) -> 
             stage = graph.stages.get(step)
             if isinstance(stage, JoinPlan) and stage.copied and step not in scope.replaced:
                 return False
-        elif not step.is_table or any(_has_effect(each) and each not in scope.running for each in graph.after([step])):
+        elif not step.is_table or any(
+            _has_effect(later) and later not in scope.running for later in graph.after([step])
+        ):
             return False
     return True
 
 
 def _has_effect(step: Step) -> bool:
-    """SQL leaves selects and filters whose results nothing reads."""
+    """Return whether a step is used. SQL plans can contain selects and filters that nothing reads."""
     return not isinstance(step.what, SelectNode | FilterNode) or any(map(_has_effect, step.next))
 
 
 def _reject_clocks(scope: RebuildScope) -> None:
+    """Raise HistoryMissing if a step to rebuild depends on the wall clock."""
     for step in scope.replaced:
         if option := clock_option(step):
             raise HistoryMissing(f"{step.label} has {option}, and no topic says when its records were processed")

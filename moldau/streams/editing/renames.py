@@ -1,8 +1,8 @@
 """Recognises steps that only have a new name.
 
-A step keeps the name under which it first stored state. That *stored name* is in its topics, frontiers and
-fingerprints, so a rename changes nothing but the manifest. A step was renamed if it has the fingerprints of an earlier
-step under that step's stored name.
+A step keeps the name under which it first stored state. This *stored name* appears in its topics, frontiers and
+fingerprints, so a rename changes only the manifest. To detect a rename, the new step is fingerprinted with an earlier
+step's stored name. If the fingerprints match, it is the same step.
 """
 
 from __future__ import annotations

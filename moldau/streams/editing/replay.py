@@ -1,23 +1,11 @@
-"""A rebuild has no pauses and reads tables first, so some results differ from those of a program that kept running.
+"""Computes the new state of a rebuild, by replaying the input topics in this process.
 
-- A record that found no row, because its key was created later, now finds that key's oldest row.
-- Each step continues after the newest result that it has written. What is due before that time completes at once, as
-  after idleness, even with a longer `grace`.
-- An edit that makes a processor emit later or sooner repeats or omits the results within the difference. Windows whose
-  final results a later step takes, such as a processor, may open again and repeat theirs. The rebuild warns of both.
-- Records that wait in an async step keep what the earlier steps made of them. Drain them with `--once` before you move
-  a step across the async step.
-- Early results are not retracted, and sessions with another gap may overlap written ones. The rebuild warns of both.
-- A new input stream is read after the rebuild, so the rows that depend on it are missing until then.
+A replay writes only to its own store, so a failure changes nothing. Tables are read before streams, so that no lookup
+waits. Internal topics are replaced by queues, which are emptied after each chunk of records. `peek`, `foreach` and dead
+letters are skipped.
 
-`peek`, `foreach` and dead letters are skipped, also for the records that were on their way at the stop. Dropped records
-are counted in the log.
-
-Implementation:
-
-Computes the new state in this process. It writes only to its store, so a failure changes nothing.
-
-Tables are read before streams, so that no lookup waits. Internal topics are queues that are emptied after each chunk.
+Because a replay has no pauses and reads tables first, some results can differ from a live run. The cases are listed in
+docs/reference/streams/rebuilds.md.
 """
 
 from __future__ import annotations
@@ -59,7 +47,10 @@ _UNREAD = TaskProgress(0, "", {})
 
 @dataclass
 class ReplayResources:
-    """`report` gets the offsets that are replayed so far, and their total. It may raise RebuildInterrupted."""
+    """The formats, clock, memory and directory that a replay uses.
+
+    `report` is called with the number of replayed offsets and the total. It may raise RebuildInterrupted.
+    """
 
     formats: TopicFormats
     clock: Callable[[], EngineClock]
@@ -69,7 +60,10 @@ class ReplayResources:
     checkpoint_s: float = math.inf  # the least time between checkpoints
 
     def memory(self, scope: RebuildScope) -> MemoryBudget:
-        """Return one share of the budget: for the engine, the `ReplayStore`, or the stored table that is being read."""
+        """Return one share of the memory budget.
+
+        The engine, the `ReplayStore` and the stored table that is being read each get an equal share.
+        """
         return MemoryBudget(self.memory_bytes // (3 if scope.seeds else 2), self.directory)
 
     def engine(self, scope: RebuildScope, partitions: Mapping[str, int], write: RecordWriter) -> ReplayEngine:
@@ -78,10 +72,10 @@ class ReplayResources:
 
 
 class Replay:
-    """Runs one round of a rebuild: restores an engine from the store, as any restart does, and feeds it the history.
+    """Runs one round of a rebuild: restores an engine from the store, and feeds it the input records.
 
-    `since`: for each stream output, the stream time from which its results are kept; None for none.
-    `on_settled` is called whenever the store could be saved as a checkpoint.
+    `since` has, for each stream output, the stream time from which its results are kept. None discards them all.
+    `on_settled` is called whenever the store can be saved as a checkpoint.
     """
 
     def __init__(
@@ -118,7 +112,11 @@ class Replay:
         self.engine.memory.close()
 
     def run(self, history: History, stored: Mapping[Partition, TaskProgress]) -> None:
-        """Process the history, which ends at the offsets in `stored`. Raises TaskFailed and HistoryMissing."""
+        """Replay the records of `history`, first the tables and then the streams.
+
+        `stored` has the committed offsets. Raise TaskFailed if a record fails, and HistoryMissing if the right result
+        cannot be computed.
+        """
         engine, self._history = self.engine, history
         self._position.rounds += 1
         seeds = [stage for step, stage in self._scope.graph.stages.items() if step in self._scope.seeds]
@@ -143,10 +141,11 @@ class Replay:
     ) -> dict[Partition, TaskProgress]:
         """End the last round, and return the offsets and metadata that belong to the new state.
 
-        Each step in `written` first emits its results before that time. Of those, the ones from `since` are kept.
+        First, each step in `written` emits its results up to the time given there. An output keeps these results only
+        from its time in `since` on.
         """
         engine, sources = self.engine, self._history.tables | self._history.streams
-        self._on_settled = lambda: None  # what follows is right only if the old version does not run again
+        self._on_settled = lambda: None  # no more checkpoints: they would be wrong if the old version ran again
         self._catch_up(written, _first_times(self._writers, since))
         if stuck := [topic for (topic, _), records in self._queues.items() if records]:
             raise HistoryMissing(f"the records of {stuck[0]} wait for a table that does not catch up")
@@ -170,6 +169,7 @@ class Replay:
         return engine
 
     def _replay_tables(self, history: History) -> None:
+        """Feed the engine the global tables, and then the other topics that are read as tables."""
         tables = self.engine.join_tables
         for (topic, partition), records, *_ in self._read(history.global_tables):
             self._storage.fetch_schemas(tables.row_schema_ids(topic, records))
@@ -191,6 +191,7 @@ class Replay:
         self._settle()
 
     def _replay_stored(self, table: StoredTable, changelog: Ranges) -> None:
+        """Restore a kept table from its changelog, and run the steps after it on its rows."""
         reading = self._new_engine({})
         with closing(reading.memory):
             for place, offsets in changelog.items():
@@ -209,8 +210,11 @@ class Replay:
         return Changelog(batches, offsets.stop)
 
     def _replay_streams(self, ranges: Ranges, stored: Mapping[Partition, TaskProgress]) -> None:
+        """Feed the engine these offsets of the streams, and tell it where each partition ends."""
         held = {
-            at: each for topic in {at[0] for at in ranges} for at, each in whole_topic(self._storage, topic).items()
+            at: offsets
+            for topic in {at[0] for at in ranges}
+            for at, offsets in whole_topic(self._storage, topic).items()
         }
 
         def finish(place: Partition) -> None:
@@ -232,7 +236,10 @@ class Replay:
         self._settle()
 
     def _catch_up(self, written: Mapping[Step, int], since: Mapping[Step, int]) -> None:
-        """Emit what the stopped program had emitted, and the replay still holds back. Earlier steps go first."""
+        """Emit the results that the old version had already emitted, but that the replay still holds back.
+
+        The steps are advanced in topological order.
+        """
         for step in filter(self._scope.running.__contains__, self._scope.graph.stages):
             for task in self.engine.operators.values():
                 if task.plan.step is step and isinstance(task.operator, TableLookupOperator | StoredAggregation):
@@ -242,6 +249,7 @@ class Replay:
             self._settle()
 
     def _read(self, ranges: Ranges) -> Iterator[Chunk]:
+        """Yield the records at these offsets, check them for gaps and report the progress."""
         reached = {place: offsets.start for place, offsets in ranges.items()}
         for chunk in self._storage.read(ranges):
             self._history.check_gaps(chunk)
@@ -257,7 +265,7 @@ class Replay:
         self._positions[place] = end
 
     def _settle(self) -> None:
-        """Commit, and feed the internal topics, until nothing more happens."""
+        """Commit and feed the queued internal records until no work is left. Then update the replay's position."""
         engine, has_fed = self.engine, True
         while has_fed or engine.has_more_work:
             engine.reached(self._positions)
@@ -284,10 +292,13 @@ class Replay:
         self._on_settled()
 
     def _has_tables(self, place: Partition) -> bool:
-        """Only operators wait. Other joins have their tables at once, or do not run and never get them."""
+        """Return whether a queued partition may be fed, because the tables that it looks up have caught up.
+
+        Only operators wait. Other joins either have their tables from the start, or do not run in this replay.
+        """
         tables, history = self.engine.join_tables, self._history
         ranges = history.global_tables | history.streams | history.tables
-        ends = {each: ranges.get(each, range(0)).stop for each in tables.awaited(*place)}
+        ends = {table: ranges.get(table, range(0)).stop for table in tables.awaited(*place)}
         return tables.have_rows(*place, ends) or place[0] not in self._operator_topics
 
     def _write(
@@ -300,6 +311,7 @@ class Replay:
         headers: Headers | None = None,
         written: OffsetCallback | None = None,  # noqa: ARG002 - a replay takes no snapshots
     ) -> None:
+        """Add a record to the replay's results, and queue it if a running step reads its topic."""
         time = self.engine.clock.now_ms if timestamp is None else timestamp
         if topic in self._queued_topics:
             partition = partition_of(key or b"", self._partitions[topic]) if partition < 0 else partition
@@ -310,7 +322,10 @@ class Replay:
 def first_time(
     source: Step, ranges: Ranges, times: str, scope: RebuildScope, storage: ProgramStorage, resources: ReplayResources
 ) -> int:
-    """Return the event time of a stream's first record in one partition. Without records, return that in `times`."""
+    """Return the event time of a stream's first record in one partition.
+
+    If the partition has no records, return the committed stream time, which is encoded in `times`.
+    """
     (place,) = ranges
     engine = resources.engine(scope, storage.partition_counts(scope.topics), lambda *_, **__: None)
     engine.restrict({source}, {})
@@ -329,7 +344,7 @@ def first_time(
 
 
 def _writing_steps(scope: RebuildScope, topic: str) -> list[Step]:
-    """Return the sinks of a stream output. A route writes to its declared topics itself, and stands for their sinks."""
+    """Return the steps that write a stream output. A route writes its topics itself, so it replaces its sinks."""
     pairs = ((scope.graph.inputs[sink][0], sink) for sink in scope.graph.stream_sinks(topic))
     return [before if isinstance(before.what, RouteNode) else sink for before, sink in pairs]
 

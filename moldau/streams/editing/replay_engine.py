@@ -34,11 +34,15 @@ StoredTable = TablePlan | OperatorPlan
 
 
 class _ReplayedTime(StreamTime):
-    """At the end of its records, a partition is as idle as it was at the program's last commit."""
+    """The stream time of a replayed partition.
+
+    After its last record, the partition gets the idle state that it had at the program's last commit.
+    """
 
     final: TimeProgress | None = None
 
     def finish(self, quiet_ms: int, frontier: Frontier) -> None:
+        """Freeze the progress at the committed idle state. The partition had no records for `quiet_ms`."""
         idle_ms, self._earlier_quiet_ms = self._source.idle_ms, quiet_ms
         has_idled = idle_ms is not None and quiet_ms >= idle_ms and self.shown != UNKNOWN
         self.final = TimeProgress(self.shown, self.shown + quiet_ms * has_idled, frontier.idle, frontier.ended)
@@ -48,23 +52,31 @@ class _ReplayedTime(StreamTime):
 
 
 class ReplayEngine(StreamEngine):
-    """Call `restrict` before `open`. Its sources first read as tables, and after `begin_streams` as streams."""
+    """An engine that runs only the steps that a rebuild needs.
+
+    Call `restrict` before `open`. At first only the table sources read records, and after `begin_streams` only the
+    stream sources.
+    """
 
     def restrict(self, running: set[Step], since: Mapping[Step, int]) -> None:
-        """`since`: the stream time from which these steps get records."""
+        """Run only the steps in `running`. A step in `since` gets only records from that stream time on."""
         self._running, self._since = running, since
         self.newest: dict[Step, int] = {}  # for the same steps, the highest stream time of their records
         self._readers: dict[Partition, list[StreamReader]] = {}
 
     def begin_streams(self) -> None:
+        """Switch all source tasks from reading tables to reading streams."""
         for place, readers in self._readers.items():
             task = self._tasks[place]
             assert isinstance(task, SourceTask)
             task.streams, task.copies = self._replayed(readers, is_table=False), []
 
     def finish_stream(self, place: Partition, stored: TaskProgress, *, is_at_end: bool) -> None:
-        """A partition's records were fed. `is_at_end`: the topic has no more."""
-        quiet_ms = max(int(each.partition("+")[2] or 0) for each in stored.times.split(","))
+        """Restore a partition's committed idle state, after all its records were replayed.
+
+        `is_at_end` says that the partition has no records after the replayed ones.
+        """
+        quiet_ms = max(int(time.partition("+")[2] or 0) for time in stored.times.split(","))
         for reader in self._replayed(self._readers[place], is_table=False):
             assert isinstance(reader.time, _ReplayedTime)
             # Earlier releases stored no frontier, and a new input has none.
@@ -74,9 +86,10 @@ class ReplayEngine(StreamEngine):
             reader.time.finish(quiet_ms, stored.frontiers.get(frontier_key(""), assumed))
 
     def advance(self, step: Step, written: int, since: Mapping[Step, int]) -> None:
-        """Have the next commits emit a step's results before `written`, as if its input had been idle for that long.
+        """Make the next commits emit a step's results before the time `written`, as if its input were idle.
 
-        `since` replaces that of `restrict`, because results that were waiting in the old version may be among them.
+        `since` replaces the times passed to `restrict`, because the emitted results may include some that the old
+        version had not written yet.
         """
         frontiers = (flows[step].frontier for flows in self._flows.values() if step in flows)
         # Records with the time of the newest result may still have to wait. Windows can have a time for each partition.
@@ -89,12 +102,12 @@ class ReplayEngine(StreamEngine):
                     task.least_closing = _closing_time(step, getattr(task, "operator", None), written)
 
     def source_times(self, place: Partition, stored: str) -> str:
-        """`times`, with the stored ones for the streams that were not replayed."""
+        """Return a source task's encoded stream times. A stream that was not replayed keeps its time in `stored`."""
         known = dict(enumerate(stored.split(",")))
-        return ",".join(each.time.encode() or known.get(at, "") for at, each in enumerate(self._readers[place]))
+        return ",".join(reader.time.encode() or known.get(at, "") for at, reader in enumerate(self._readers[place]))
 
     def task_times(self) -> dict[Partition, str]:
-        """Return the `times` with which each task can be opened again."""
+        """Return each task's encoded stream times, with which `open` can restore the task."""
         return {
             place: self.source_times(place, "") if place in self._readers else self.times(*place)
             for place in self._tasks
@@ -104,14 +117,17 @@ class ReplayEngine(StreamEngine):
         return next(reader.time.shown for reader in self._readers[place] if reader.flow.root is source)
 
     def stored_rows(self, table: StoredTable, partition: int, log: Changelog) -> Iterator[ColumnBatch]:
-        """The rows of a table's partition. The engine must not commit meanwhile."""
+        """Restore a table's partition from its changelog and yield its rows.
+
+        The engine must not commit during the iteration.
+        """
         if isinstance(table, TablePlan):
             aggregated = self._table(table, partition)
             with closing(aggregated.state) as state:
                 aggregated.restore(log, UNKNOWN)
                 for rows in (rows for window in state.windows() for rows in state.slices(window)):
-                    for some in rows.iter_slices(_SEED_ROWS):
-                        yield result_batch(aggregated.aggregator.finish(some), table.step, self.clock.now_ms)
+                    for piece in rows.iter_slices(_SEED_ROWS):
+                        yield result_batch(aggregated.aggregator.finish(piece), table.step, self.clock.now_ms)
             del self.tables[table.what.name, partition]
             return
         with closing(self._operator(table, partition, {table.changelog: log})) as task:
@@ -123,7 +139,10 @@ class ReplayEngine(StreamEngine):
         del self.operators[table.what.name, partition]
 
     def seeder(self, table: StoredTable, partition: int, store: ReplayStore) -> Callable[[ColumnBatch | None], None]:
-        """A function that runs the steps after a table on some of its rows, or only sends the table's progress."""
+        """Return a function that runs the steps after a table on a batch of the table's rows.
+
+        When it is called with None, the function only tells those steps that the table is idle.
+        """
         topic = table.repartition or self.plan.tables[table.what.name].source
         flow = self._flow(table.step, topic, partition, UNKNOWN, {})
         logs = {
@@ -136,7 +155,7 @@ class ReplayEngine(StreamEngine):
                 keys, unknown = batch.frame[KEY], np.full(len(batch), -1)
                 record = OriginalRecord(table.what.name, partition, None, None, None, None)
                 rejections = DroppedRecords(flow.policy, len(batch), lambda at: record._replace(key=keys[at]))
-                for relay in (each for each in flow.shuffles if each.is_relay):
+                for relay in (shuffle for shuffle in flow.shuffles if shuffle.is_relay):
                     relay.add_rows(_relayed(batch))
                 flow.run(batch, rejections, unknown, unknown)
             flow.commit(TimeProgress(idle=batch is None), self.clock.now_ms)
@@ -152,7 +171,10 @@ class ReplayEngine(StreamEngine):
         return task
 
     def _replayed(self, readers: list[StreamReader], *, is_table: bool) -> list[StreamReader]:
-        return [each for each in readers if each.flow.root in self._running and each.flow.root.is_table == is_table]
+        """Return the table readers, or else the stream readers, that run in this replay."""
+        return [
+            reader for reader in readers if reader.flow.root in self._running and reader.flow.root.is_table == is_table
+        ]
 
     def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
         flow = super()._flow(root, topic, partition, time, logs)
@@ -164,6 +186,7 @@ class ReplayEngine(StreamEngine):
         super()._open_sent(topic, partition, {log: logs[log] for log in running.intersection(logs)})
 
     def _admitted(self, step: Step, batch: ColumnBatch) -> ColumnBatch | None:
+        """Return the part of a batch that a step may process in this replay, or None if there is none."""
         if step in self._since:
             batch = batch.having(batch.frame.filter(pl.col(STREAM_TIME) >= self._since[step]))
             self.newest[step] = int(batch.frame[STREAM_TIME].to_numpy().max(initial=self.newest.get(step, UNKNOWN)))
@@ -171,7 +194,7 @@ class ReplayEngine(StreamEngine):
 
 
 def _closing_time(step: Step, operator: object, time: int) -> int:
-    """Return the time of a step's input at which it has emitted all results before `time`."""
+    """Return the time that a step's input must reach for the step to emit all results before `time`."""
     if isinstance(operator, DynamicWindows):
         return operator.closing_time(time)
     if isinstance(join := step.what, StreamJoinNode):
@@ -181,7 +204,7 @@ def _closing_time(step: Step, operator: object, time: int) -> int:
 
 
 def _relayed(batch: ColumnBatch) -> pl.DataFrame:
-    """Return the records that a topic's table would have read for these changes."""
+    """Convert a table's changes to the records of a table topic: new values, and tombstones for deletes."""
     frame = batch.frame.with_columns(ValueSerde(batch.value).encode_column(batch.selected()).alias(VALUE))
     if CHANGE in frame.columns:
         frame = frame.filter(pl.col(CHANGE) != int(ChangeKind.UPDATE_BEFORE))

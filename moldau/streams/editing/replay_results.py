@@ -1,24 +1,16 @@
-"""After a rebuild, a table's output gets tombstones for the keys that are gone, and then the rows that differ.
+"""Collects the records that a replay writes, and finds which of them the output topics lack.
 
-They have the present time, and rows from a stored table have no headers. The rebuild finds the old keys in the topic,
-and deletes only those that the program wrote last. If one of its streams writes there too, it warns and deletes
-nothing.
+A table's output needs the rows that differ, and tombstones for the keys that are gone. A stream's output keeps its
+records, and needs only the results whose key and timestamp it does not have yet.
 
-The output of a stream or window keeps its results. It gets those that were still due, unless it has one with the same
-key and timestamp. A new output of a rebuilt step gets all results.
-
-Implementation:
-
-Puts what a replay writes into its `ReplayStore`, and finds what the outputs lack of it.
-
-Each key starts with its kind and a topic:
+Everything is kept in the `ReplayStore`. Each key there starts with its kind and a topic:
 
     "t" + key                    a table's last records, and the number of their commit
-    "o" + key                    the values with which that key ends in the output topic
-    "p" + partition + key        who has written that partition's row for the key in the output topic
+    "o" + key                    the key's last values in the output topic
+    "p" + partition + key        whether this program wrote the key's last record in that output partition
     "r" + number                 a stream's result
-    "i" + checksum + number      empty: finds that result for its retraction
-    "n" + timestamp + key        how many of those results the output topic has already
+    "i" + checksum + number      no value; an index through which a retraction finds its result
+    "n" + timestamp + key        how many such results the output topic already has
 """
 
 from __future__ import annotations
@@ -49,7 +41,10 @@ Write = tuple[str, bytes | None, bytes | None, int | None, int, Headers | None]
 
 
 class ReplayResults:
-    """`tables` and `streams` are the output topics, including those that routes have chosen."""
+    """Holds the state and the results of a replay, and compares the results with the output topics.
+
+    `tables` and `streams` are the output topics, including the topics that routes have chosen.
+    """
 
     def __init__(self, scope: RebuildScope, store: ReplayStore) -> None:
         graph, plan = scope.graph, scope.graph.plan
@@ -72,7 +67,7 @@ class ReplayResults:
         return self._position.outputs - self.tables
 
     def forget_passed(self, since: Mapping[str, int | None]) -> None:
-        """Drop the results of earlier rounds from the streams in which the old version has passed them all."""
+        """Discard a stream output's collected results if the old version has meanwhile passed all of them."""
         for topic in self.streams:
             time = since[output := self._output(topic)]
             if time is None or self._position.newest[output] < time:
@@ -82,7 +77,7 @@ class ReplayResults:
     def add(
         self, topic: str, key: bytes | None, value: bytes | None, time: int, partition: int, headers: Headers | None
     ) -> None:
-        """Dead letters, and the records of the steps that are kept, are discarded."""
+        """Store a record that the replay has written. Discard dead letters and the records of kept steps."""
         store, output = self._store, self._output(topic)
         if topic in self._changelogs:
             store.put_or_delete(topic_prefix(STATE, topic) + time_key(partition) + (key or b""), value)
@@ -102,7 +97,7 @@ class ReplayResults:
             self._add_result(topic, key, value, time, partition, headers)
 
     def compare(self, storage: ProgramStorage) -> None:
-        """Read the output topics."""
+        """Read the output topics, and record which rows and results they already have."""
         if ANY_TOPIC in self._scope.table_outputs:
             self._position.outputs |= storage.routed_topics() - self._scope.graph.sinks.keys()
         for topic in sorted(self.tables):
@@ -116,12 +111,16 @@ class ReplayResults:
                 self._store.spill()
 
     def state(self) -> Iterator[Write]:
+        """Yield the records of the rebuilt changelogs."""
         for topic in sorted(self._changelogs.intersection(self._scope.topics)):
             for key, value in self._store.entries(STATE, topic):
                 yield topic, key[8:], value, None, key_time(key), None
 
     def changed_rows(self, topic: str) -> Iterator[Write]:
-        """They get the present time, because retention would delete them with an old one."""
+        """Yield the rebuilt rows that differ from the rows in the output topic.
+
+        They are written with the current time, because retention could delete records with old timestamps.
+        """
         for key, entry in self._store.entries(_TABLE, topic):
             _, records = decode(entry)
             if self._store.get(topic_prefix(_OUTPUT, topic) + key) != encode([value for value, _ in records]):
@@ -129,27 +128,31 @@ class ReplayResults:
                     yield topic, key, value, None, -1, headers and list(map(tuple, headers))
 
     def gone_rows(self, topic: str, *, own: bool = True) -> Iterator[Write]:
-        """Yield tombstones for the keys that the table lacks, and that this program wrote last, or else another.
+        """Yield tombstones for the keys that are in the output topic, but not in the rebuilt table.
 
-        Each goes to the partition that has the row, which added partitions may have left behind.
+        `own` selects the keys that this program wrote last. If it is false, the keys of other producers are selected.
+        Each tombstone goes to the partition that holds the row, even if added partitions have moved the key.
         """
         for entry, writer in self._store.entries(_PLACED, topic):
             if (writer == _OWN) == own and self._store.get(topic_prefix(_TABLE, topic) + entry[8:]) is None:
                 yield topic, entry[8:], None, None, key_time(entry), None
 
     def has_new_keys(self, topic: str) -> bool:
-        """Whether the table has a key that its output lacks."""
+        """Return whether the rebuilt table has a key that its output topic lacks."""
         return any(
             self._store.get(topic_prefix(_OUTPUT, topic) + key) is None for key, _ in self._store.entries(_TABLE, topic)
         )
 
     def has_other_key_schemas(self, topic: str) -> bool:
-        """Whether a key that is gone starts with another schema id than the table's keys."""
+        """Return whether a key to be deleted has a different schema id than the rebuilt table's keys."""
         current = next((key[:ID_BYTES] for key, _ in self._store.entries(_TABLE, topic)), b"")
         return any(not (key or b"").startswith(current) for _, key, *_ in self.gone_rows(topic))
 
     def due_results(self, topic: str) -> Iterator[Write]:
-        """The edit may have changed a result's value, so its key and timestamp identify it."""
+        """Yield the replayed stream results that the output topic does not have yet.
+
+        Results are matched by key and timestamp, because the edit may have changed their values.
+        """
         for _, entry in self._store.entries(_RESULT, topic):
             key, value, time, partition, headers = decode(entry)
             if written := decode(self._store.get(count_key := _count_key(topic, key, time)) or b""):
@@ -160,7 +163,10 @@ class ReplayResults:
     def _add_result(
         self, topic: str, key: bytes | None, value: bytes | None, time: int, partition: int, headers: Headers | None
     ) -> None:
-        """A retraction cancels its result, because the replay's order decides which results are only temporary."""
+        """Store a stream's result. For a retraction, delete the retracted result instead.
+
+        Temporary results are not kept, because they depend on the order of the replay.
+        """
         store, index = self._store, topic_prefix(_INDEX, topic) + sha256(encode((key, value, time))).digest()
         if RETRACTION not in dict(headers or ()):
             self._position.results += 1
@@ -173,6 +179,7 @@ class ReplayResults:
             store.delete(topic_prefix(_RESULT, topic) + earlier[0].removeprefix(index))
 
     def _note_rows(self, topic: str, chunk: Chunk, partitions: int, writer: bytes) -> None:
+        """Record each key's latest values and writer, from a chunk of a table's output topic."""
         store, is_exploded = self._store, self._output(topic) in self._exploded
         keys, placed = chunk.records.keys, topic_prefix(_PLACED, topic) + time_key(chunk.place[1])
         homes = partitions_of(keys.fill_null(b""), partitions).tolist() if len(keys) else []
@@ -191,16 +198,21 @@ class ReplayResults:
             store.put_or_delete(stored_key, None if value is None else encode(values))
 
     def _note_results(self, topic: str, chunk: Chunk) -> None:
+        """Count the replayed results that a chunk of the output topic already contains."""
         for key, time, sign in final_results(chunk):
             if written := self._store.get(count_key := _count_key(topic, key, time)):
                 self._store.put(count_key, encode(max(0, decode(written) + sign)))
 
     def _output(self, topic: str) -> str:
+        """Return the output to which a topic belongs: the topic itself, or ANY_TOPIC if a route chose it."""
         return topic if topic in self._declared else ANY_TOPIC
 
 
 def final_results(chunk: Chunk) -> Iterator[tuple[bytes | None, int, int]]:
-    """The key and the timestamp of each record that is no early result, with -1 for a retraction and else 1."""
+    """Yield the key, timestamp and sign of each record, skipping early results.
+
+    The sign is -1 for a retraction, and 1 otherwise.
+    """
     records = chunk.records
     cells = [None] * len(records) if records.headers is None else records.headers.to_list()
     rows = zip(records.keys.to_list(), records.timestamps.tolist(), cells, strict=True)

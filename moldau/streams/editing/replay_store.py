@@ -3,7 +3,7 @@
 Each key starts with its kind and a topic:
 
     "s" + partition + key        a changelog's last value
-    "d" + partition + key        a replayed row of a stored table, after the number of the round that last saw it
+    "d" + partition + key        the number of the last round that saw a stored table's row, and then the row
     "m" + key                    the partition and the timestamp of a key's last record, for `moved_keys`
 
 `replay_results` has further kinds.
@@ -61,7 +61,7 @@ class ReplayPosition(msgspec.Struct):
 
 
 class ReplayStore(KeyedStore):
-    """A store with a memory budget of its own, because it outlives the engines that fill it."""
+    """Stores a replay's data. It has its own memory budget, because it outlives the engines that fill it."""
 
     def __init__(self, memory: MemoryBudget) -> None:
         super().__init__(memory, logged=False)
@@ -77,7 +77,10 @@ class ReplayStore(KeyedStore):
         self._memory.close()
 
     def pages(self, prefix: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
-        """Yield the entries that have this prefix, without it. The store may change and spill between pages."""
+        """Yield pages of the entries whose keys start with `prefix`, with the prefix removed.
+
+        The store may change and spill between pages.
+        """
         start = prefix
         while True:
             page, size = [], 0
@@ -104,7 +107,10 @@ class ReplayStore(KeyedStore):
         yield from map(encode, self.pages(b""))
 
     def load(self, pages: Iterator[bytes], check: Callable[[ReplayPosition], object]) -> None:
-        """Fill the empty store from the pages of a checkpoint, unless `check` raises for its position."""
+        """Fill the empty store from the pages of a checkpoint.
+
+        `check` is called first with the checkpoint's position. If it raises, the store stays empty.
+        """
         check(position := decode(next(pages), type=prepared(ReplayPosition)))
         self.position = position
         for page in pages:

@@ -1,4 +1,4 @@
-"""Describes for `moldau streams diff` what each way to start an edited program would do."""
+"""Builds the report of `moldau streams diff`: what each start option would do to an edited program."""
 
 from __future__ import annotations
 
@@ -23,20 +23,23 @@ from moldau.streams.errors import StateMismatch
 
 
 class EditReport(NamedTuple):
-    """Each row has a step or an output, what `--rebuild` does to it, and why."""
+    """The output of `moldau streams diff`. Each row has a step or an output, what `--rebuild` does to it, and why."""
 
     rows: list[tuple[str, str, str]]
     notes: list[str]
 
 
 def edit_report(comparison: Comparison, storage: ProgramStorage, resources: ReplayResources) -> EditReport:
-    """Take the decisions of a start, without acting on them. Raise ConfigError if an output topic does not fit."""
+    """Report what a start would do with each option, without changing anything.
+
+    Raise ConfigError if an output topic does not fit the program.
+    """
     scope = RebuildScope(comparison.graph, (), (), is_settled=True)
     try:
         notes = [_plain_start(Decision(comparison, storage, OnEdit.STOP, resources))]
     except (ProgramChanged, HistoryMissing):
         notes = ["The program does not start without an option."]
-    except StateMismatch as error:  # no edit has caused it, and it names the options itself
+    except StateMismatch as error:  # not caused by an edit; the message already names the options
         return EditReport([], [f"The program does not start: {error}."])
     advice = [f"It starts with `{KEEP_STATE}`. Then {losses}."] if (losses := kept_losses(comparison)) else []
     if not losses and after_kept_tables(comparison):
@@ -59,6 +62,7 @@ def edit_report(comparison: Comparison, storage: ProgramStorage, resources: Repl
 
 
 def _plain_start(decision: Decision) -> str:
+    """Return a sentence that says what a start without options does."""
     if decision.rebuild is not None:
         return "The program rebuilds the steps that this release adds, and then starts."
     if decision.comparison.at_least(Severity.FORWARD):
@@ -69,6 +73,7 @@ def _plain_start(decision: Decision) -> str:
 
 
 def _step_rows(comparison: Comparison, scope: RebuildScope) -> Iterator[tuple[str, str, str]]:
+    """Yield a report row for each stage: its name, what a rebuild does to it, and why."""
     feeding = comparison.graph.before(comparison.stages)
     for step in comparison.graph.stages:
         if step in comparison.stages:
@@ -87,6 +92,7 @@ def _step_rows(comparison: Comparison, scope: RebuildScope) -> Iterator[tuple[st
 
 
 def _output_rows(comparison: Comparison, scope: RebuildScope) -> Iterator[tuple[str, str, str]]:
+    """Return a report row for each affected output: its name, what a rebuild does to it, and why."""
     rows = {topic: ("changed", difference.reason) for topic, difference in comparison.outputs.items()}
     rows |= dict.fromkeys(scope.table_outputs, ("correct", "it gets the rows that differ"))
     for topic in scope.stream_outputs:

@@ -1,7 +1,8 @@
-"""A rebuild computes the affected steps and all steps after them, up to the committed offsets.
+"""Determines which steps a rebuild runs, and which state and outputs it replaces.
 
-It starts from the nearest unchanged stored table, or else from the topics. Windows, processors, joins of streams, and
-computed tables that a stream looks up do not store their earlier results. So they are rebuilt with any step after them.
+A rebuild computes the affected steps and all steps after them. It starts from the nearest unchanged stored table,
+called a seed, or else from the input topics. Windows, processors, joins of streams, and computed tables that a stream
+looks up do not store their earlier results. So they are rebuilt together with any step after them.
 """
 
 from __future__ import annotations
@@ -19,13 +20,15 @@ from moldau.streams.operators.factory import OPERATORS
 
 
 class RebuildScope:
-    """`changed` and `outputs` must be rebuilt. `is_settled`: no record is on its way between the program's tasks.
+    """The steps and topics that are involved in rebuilding the stages `changed` and the topics `outputs`.
 
-    A stored table has exactly the rows that it has emitted, so it can stand for all steps before it. Any other stage on
-    the way must run again. It is then replaced too, because its old state may owe other results than the new one.
+    A stored table has exactly the rows that it has emitted, so the steps before it need not run. Any other stage before
+    a rebuilt step must run again. Its state is then replaced too, because the old and the new state may hold back
+    different results.
 
     Attributes:
-        has_versions: If not, a lookup starts from the current rows of a topic's stored table.
+        is_settled: Whether all records in the repartition topics were read.
+        has_versions: If false, a lookup starts from the current rows of a topic's stored table.
         replaced: The stages that get new topics.
         seeds: The stored tables whose rows are replayed.
         running: All steps that run in the replay.
@@ -64,21 +67,24 @@ class RebuildScope:
 
     @property
     def sent(self) -> set[str]:
-        """The changelogs of sent results that are replaced. A seed's other receivers keep theirs."""
+        """The changelogs of sent results that are replaced, because their receiving steps run again."""
         return {topic for topic, sent in self.graph.plan.sent.items() if sent.path[-1] in self.running}
 
     @property
     def reads_topics(self) -> bool:
-        """Whether it needs input topics, and not only stored tables."""
+        """Whether the rebuild needs input topics, and not only stored tables."""
         return any(map(topic_read_by, self.running))
 
     def needing_history(self) -> set[Step]:
-        """The steps whose every earlier record leaves a trace in what is rebuilt."""
-        ends = [each for step in self.replaced for each in self.graph.remembered_inputs(step)]
+        """Return the steps whose complete history affects the rebuilt state or the table outputs."""
+        ends = [source for step in self.replaced for source in self.graph.remembered_inputs(step)]
         return self.graph.before([*ends, *self._table_sinks()], self._is_seed) - self.seeds
 
     def outputs_read_again(self) -> list[str]:
-        """The outputs whose readers in the program are not corrected. A table that is read as a table is."""
+        """Return the outputs that the program also reads, and whose readers the rebuild does not correct.
+
+        A table output that is read as a table is left out, because its readers get the corrections.
+        """
         graph = self.graph
         streams = (topic for topic, roots in graph.plan.sources.items() if not all(root.is_table for root in roots))
         return sorted(self.stream_outputs.intersection(graph.input_topics) | self.table_outputs.intersection(streams))
@@ -87,13 +93,18 @@ class RebuildScope:
         return [sink for topic in self.table_outputs for sink in self.graph.table_sinks(topic)]
 
     def _extend(self) -> bool:
+        """Add the steps and outputs that the current scope makes necessary. Return whether the scope grew."""
         graph, known = self.graph, (len(self.replaced), len(self._versioned))
         later = graph.after([*self.replaced, *self._changed_sinks])
         self.replaced |= later.intersection(graph.stages)
         self.table_outputs |= {topic for topic in graph.sinks if later.intersection(graph.table_sinks(topic))}
         streams = {topic: later.intersection(graph.stream_sinks(topic)) for topic in graph.sinks}
         self.stream_outputs = {topic for topic, sinks in streams.items() if sinks} - self.table_outputs
-        ends = [*self.replaced, *self._table_sinks(), *(sink for each in self.stream_outputs for sink in streams[each])]
+        ends = [
+            *self.replaced,
+            *self._table_sinks(),
+            *(sink for topic in self.stream_outputs for sink in streams[topic]),
+        ]
         needed = graph.before(ends, self._is_seed)
         self.seeds = set(filter(self._is_seed, needed))
         self.running = needed - self.seeds
@@ -108,6 +119,7 @@ class RebuildScope:
         return known != (len(self.replaced), len(self._versioned))
 
     def _is_seed(self, step: Step) -> bool:
+        """Return whether a step is a kept table from whose stored rows the rebuild can start."""
         stage = self.graph.stages.get(step)
         if stage is None or isinstance(stage, JoinPlan) or step in self.replaced or step in self._versioned:
             return False

@@ -26,7 +26,10 @@ from moldau.streams.state.keyed_store import time_key
 
 
 def changed_rows(table: Step, partition: int, rows: Iterable[ColumnBatch], store: ReplayStore) -> Iterator[ColumnBatch]:
-    """Yield the changes from the rows that earlier rounds have replayed to `rows`, and remember those."""
+    """Yield the inserts, updates and deletes by which `rows` differ from the rows of the last replay round.
+
+    `rows` are saved in `store` for the next round.
+    """
     prefix, serde = topic_prefix(SEEDED, table.label) + time_key(partition), ValueSerde(table.value)
     this_round = time_key(store.position.rounds)
 
@@ -55,7 +58,7 @@ def changed_rows(table: Step, partition: int, rows: Iterable[ColumnBatch], store
 
 
 def timeless_rows(keys: Sequence[bytes], values: Sequence[Any], value: ValueType) -> ColumnBatch:
-    """Return a batch of rows that a lookup finds at any time."""
+    """Return a batch of rows with the timestamp 0, so that a lookup finds them at any time."""
     times = [pl.lit(0, pl.Int64).alias(name) for name in (TIME, STREAM_TIME)]
     numbers = [row_numbers(name, len(keys)) for name in (ROW, ORIGIN)]
     return ColumnBatch(pl.Series(KEY, keys, pl.Binary).to_frame().with_columns(*times, *numbers), value, list(values))

@@ -7,6 +7,8 @@ from typing import NamedTuple
 
 
 class Severity(IntEnum):
+    """How much an edit affects stored state."""
+
     UNKNOWN = 0  # there is no fingerprint to compare
     FORWARD = 1  # the change can apply from now on
     MEANING = 2  # the program stops, unless its user accepts the loss
@@ -21,7 +23,7 @@ class Difference(NamedTuple):
     loss: str = ""
 
     def including(self, other: Difference | None) -> Difference:
-        """Add another difference of the same step, if that one stops the program."""
+        """Return this difference combined with `other`. Ignore `other` if it does not stop the program."""
         if other is None or other.severity < Severity.MEANING:
             return self
         return Difference(other.severity, f"{other.reason}, and {self.reason}", f"{other.loss}, and {self.loss}")

@@ -1,4 +1,4 @@
-"""What checking and rebuilding a program need from a cluster, or from a test driver's topics."""
+"""Defines the interface through which edits and rebuilds access a cluster or a test driver's topics."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from moldau.streams.engine.topic_formats import SchemaIds
 
 
 class TaskProgress(NamedTuple):
-    """A committed offset and its metadata. `start`: the offset at which the partition's streams have started."""
+    """A committed offset and its metadata. `start` is the offset at which the streams began to read."""
 
     offset: int
     times: str
@@ -32,7 +32,10 @@ class TopicExtent(NamedTuple):
 
 
 class Chunk(NamedTuple):
-    """Committed records of a partition, up to the offset `end`. `has_gap`: compaction has removed some of them."""
+    """Committed records of a partition, up to the offset `end`.
+
+    `has_gap` is true if compaction has removed records from this range.
+    """
 
     place: Partition
     records: RecordColumns
@@ -41,38 +44,46 @@ class Chunk(NamedTuple):
 
 
 class ProgramStorage(Protocol):
+    """Gives access to a program's topics, offsets and manifest."""
+
     def manifest(self) -> Manifest | None: ...
 
     def save(self, manifest: Manifest) -> None: ...
 
     def routed_topics(self) -> set[str]:
-        """The topics that routes without declared topics have chosen so far."""
+        """Return the topics that routes without declared topics have chosen so far."""
 
     def progress(self, *, stable: bool = False) -> dict[Partition, TaskProgress]:
-        """`stable` waits for open transactions, as every call does during `exclusive`."""
+        """Return the program's committed offsets with their metadata.
+
+        The call waits for open transactions if `stable` is true, or while `exclusive` is held.
+        """
 
     def topic_id(self, topic: str) -> str:
-        """Empty for a topic that does not exist."""
+        """Return a topic's id, or "" if the topic does not exist."""
 
     def has_records(self, topic: str) -> bool:
-        """Whether it holds a committed record."""
+        """Return whether a topic holds a committed record."""
 
     def existing(self, topics: Collection[str]) -> set[str]: ...
 
     def extent(self, topic: str) -> TopicExtent:
-        """A topic that does not exist has no partitions."""
+        """Return a topic's id and offset ranges. A topic that does not exist has no partitions."""
 
     def is_only_compacted(self, topic: str) -> bool:
-        """Whether it keeps the latest record of every key, whatever its log start offsets are."""
+        """Return whether a topic is compacted without retention, so that it keeps every key's latest record."""
 
     def read(self, ranges: Mapping[Partition, range], *, transactional: bool = False) -> Iterator[Chunk]:
-        """`transactional`: skip the records that no stream program can have written."""
+        """Yield the committed records at these offsets.
+
+        `transactional` skips records outside transactions, which no stream program can have written.
+        """
 
     def read_output(self, topic: str) -> Iterator[tuple[Chunk, bool]]:
         """Yield the records of an output topic, and whether this program has written them."""
 
     def replace_records(self, topic: str, records: Iterable[tuple[bytes, bytes]]) -> None:
-        """Append keys and values to a topic with one partition, and delete its earlier records. Log a failure."""
+        """Append records to a topic with one partition, and delete its earlier records. Failures are only logged."""
 
     def delete_topic(self, topic: str) -> None:
         """Delete a topic if it exists."""
@@ -83,22 +94,28 @@ class ProgramStorage(Protocol):
     def fetch_schemas(self, ids: SchemaIds) -> None: ...
 
     def partition_counts(self, replaced: Collection[str]) -> dict[str, int]:
-        """The partitions of the program's topics once `replaced` are created again. Changes nothing."""
+        """Return the partition counts that the program's topics will have after `replaced` are recreated."""
 
     def exclusive(self, is_needed: Callable[[], bool]) -> AbstractContextManager[None]:
-        """Keeps the program's other processes from running, unless `is_needed` turns false while it waits."""
+        """Return a lock that keeps the program's other processes from running.
+
+        Waiting for the lock ends early if `is_needed` returns false.
+        """
 
     def require_rights(self, outputs: Collection[str], replaced: Collection[str]) -> None:
-        """Raise unless the outputs may be read and written, and the internal topics deleted and created."""
+        """Raise an error if the ACLs forbid reading or writing `outputs`, or recreating the topics `replaced`."""
 
     def has_rights(self, outputs: Collection[str], replaced: Collection[str]) -> bool:
         """Return whether `require_rights` would pass."""
 
     def open_writer(self, topics: Collection[str]) -> None:
-        """Prepare `write` for these topics, during `exclusive`. That aborts what a killed rebuild has left open."""
+        """Prepare `write` for these topics, and abort any open transaction of a killed rebuild.
+
+        The caller must hold `exclusive`.
+        """
 
     def replace_topics(self, topics: Collection[str]) -> None:
-        """Delete these internal topics, and create all that the program lacks."""
+        """Delete these internal topics, and then create all missing topics of the program."""
 
     def write(
         self,
@@ -109,11 +126,12 @@ class ProgramStorage(Protocol):
         partition: int,
         headers: Headers | None,
     ) -> None:
-        """The record is committed by `finish` at the latest."""
+        """Write a record. It is committed by `finish` at the latest."""
 
     def finish(self, manifest: Manifest, progress: Mapping[Partition, TaskProgress]) -> None:
         """Store the manifest and the offsets atomically."""
 
 
 def whole_topic(storage: ProgramStorage, topic: str) -> dict[Partition, range]:
+    """Return the range of offsets that each partition of a topic holds."""
     return {(topic, number): offsets for number, offsets in enumerate(storage.extent(topic).partitions)}

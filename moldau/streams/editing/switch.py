@@ -2,8 +2,8 @@
 
     mark the manifest -> replace the topics -> write state and outputs -> manifest and offsets
 
-Until the mark, nothing has changed. From then on no version of the program starts until a rebuild has finished, and
-the next one finds what is still to be written by comparing the outputs again.
+Nothing changes before the manifest is marked. After that, no version of the program starts until a rebuild has
+finished. If the switch is interrupted, the next rebuild compares the outputs again and writes what they still lack.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ class Switch:
         self._comparison, self._storage, self._scope = comparison, storage, scope
 
     def run(self, results: ReplayResults, progress: Progress, since: Mapping[str, int | None]) -> None:
-        """Store the new state with its offsets, `progress`. `since` is that of the last `Replay`."""
+        """Store the new state, correct the outputs, and commit the offsets in `progress`.
+
+        `since` has the stream time from which each stream output gets results, as passed to the last `Replay`.
+        """
         comparison, storage, scope = self._comparison, self._storage, self._scope
         logger.info("rebuild: comparing the outputs")
         results.compare(storage)
@@ -50,6 +53,7 @@ class Switch:
         return self._comparison.stored.rebuilds + 1
 
     def _mark(self, names: list[str], since: Mapping[str, int | None]) -> None:
+        """Record in the manifest that these stages are being replaced, so that the program cannot start."""
         stored = self._comparison.stored
         earlier = stored.unfinished or UnfinishedRebuild([], [], {})
         outputs = sorted({*earlier.outputs, *self._scope.table_outputs, *self._scope.stream_outputs})
@@ -58,6 +62,7 @@ class Switch:
         self._storage.save(replace(stored, unfinished=unfinished, retired=retired, rebuilds=self._next_number))
 
     def _write_outputs(self, results: ReplayResults) -> None:
+        """Write tombstones and changed rows to the table outputs, and missing results to the stream outputs."""
         for topic in sorted(results.tables):
             # Tombstones go first: an old and a new key, such as 21 and 21.0, may be the same row for a consumer.
             gone = 0
@@ -81,6 +86,7 @@ class Switch:
             logger.info("rebuild: %s gets %d results that were due", topic, self._write(results.due_results(topic)))
 
     def _why_not_deleted(self, topic: str, results: ReplayResults) -> str:
+        """Return why an output's obsolete keys must not get tombstones, or "" if they may."""
         output = topic if topic in self._scope.graph.sinks else ANY_TOPIC
         if self._scope.graph.stream_sinks(output):
             return "streams write to it too"

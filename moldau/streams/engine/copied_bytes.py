@@ -1,4 +1,7 @@
-"""Marks the keys and values that a stream may copy from another tenant's topic without decoding them."""
+"""Marks the keys and values that a stream may copy from another tenant's topic without decoding them.
+
+Imported schema ids are not unique across tenants, so a header must say where such data comes from.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,11 @@ _SMALL_ID = b"\0\0"  # how data with an imported schema id begins
 
 
 def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: ValueType) -> pl.Series | None:
-    """The headers that the results of these records inherit. A mark has no effect on bytes that a step has changed."""
+    """Return the headers that the results of these records inherit.
+
+    An origin header is added if a key or value may be copied undecoded from another tenant's topic. That header has no
+    effect if a step changes the bytes.
+    """
     origins, topic = policy.origins, policy.source.topic
     is_raw = value_type.type is bytes and policy.source.format not in REGISTRY_FORMATS
     has_keys = records.keys.null_count() < len(records)

@@ -1,4 +1,4 @@
-"""The engine: all tasks of one process. It turns input records into writes, without cluster, clock or disk.
+"""Runs all tasks of one process, and turns input records into writes without any I/O of its own.
 
 A worker feeds it and performs the writes in transactions; the test driver does the same in memory. The outputs, state
 changes and input offsets of one commit must be written atomically.
@@ -58,11 +58,14 @@ _SHUFFLE_WRITERS: dict[type, type[ShuffleWriter]] = {
     RecentResultsNode: RecentShuffleWriter,
 }
 _COMMIT_BYTES = 16 << 20
-_TIGHT_ROWS = 1 << 14  # that aggregations take in one commit while memory is tight
+_TIGHT_ROWS = 1 << 14  # the most rows that aggregations take in one commit while memory is tight
 
 
 class StreamEngine:
-    """Runs all tasks. `partitions`: the partition count of each topic. The caller keeps `clock` current."""
+    """Runs all tasks of one process.
+
+    `partitions` has the partition count of each topic. The caller keeps `clock` current.
+    """
 
     def __init__(
         self,
@@ -106,7 +109,7 @@ class StreamEngine:
         return [table for table in self.plan.tables.values() if (table.repartition or table.source) == topic]
 
     def logs(self, topic: str) -> list[str]:
-        """The topics whose partition must be read completely before `open`."""
+        """Return the topics from which the tasks of `topic` restore their state in `open`."""
         if topic in self._sides:
             return [topic]
         sent = [log for log, plan in self.plan.sent.items() if plan.source == topic]
@@ -115,7 +118,7 @@ class StreamEngine:
         return [table.changelog for table in self._tables_in(topic)] + sent
 
     def shape(self, log: str) -> str:
-        """The state schema that a snapshot of one of `logs` must have."""
+        """Return the state schema that a snapshot of the changelog `log` must have."""
         for table in self.plan.tables.values():
             if table.changelog == log:
                 return Aggregator(table.what, table.layout).columns_shape
@@ -128,30 +131,33 @@ class StreamEngine:
         )
 
     def states(self) -> dict[Partition, Stateful]:
-        """The state that can be snapshotted, by changelog partition."""
+        """Return the states that can be snapshotted, by changelog partition."""
         tables = {(table.changelog, partition): table for (_, partition), table in self.tables.items()}
-        operators = {(self.plan.operators[name].changelog, at): each for (name, at), each in self.operators.items()}
+        operators = {(self.plan.operators[name].changelog, at): task for (name, at), task in self.operators.items()}
         return {**tables, **operators, **self.join_tables.opened, **self.sent}
 
     def is_open(self, topic: str, partition: int) -> bool:
-        """Whether a partition has a task, and so its state is restored."""
+        """Return whether a partition has a task, which means that its state is restored."""
         return (topic, partition) in self._tasks
 
     def watermarks(self) -> dict[int, int]:
-        """The time up to which each source, table and operator closes windows, by `Step.number`. For any thread."""
-        found: dict[int, list[TimeProgress]] = {}
+        """Return the time up to which each source, table and operator closes windows, by `Step.number`.
+
+        Any thread may call this.
+        """
+        by_step: dict[int, list[TimeProgress]] = {}
         for task in list(self._tasks.values()):
             for root, progress in task.progress if isinstance(task, SourceTask) else ():
-                found.setdefault(root.number, []).append(progress)
+                by_step.setdefault(root.number, []).append(progress)
         for (name, _), table in list(self.tables.items()):
-            found.setdefault(self.plan.tables[name].step.number, []).append(table.progress)
+            by_step.setdefault(self.plan.tables[name].step.number, []).append(table.progress)
         for operator in list(self.operators.values()):
-            found.setdefault(operator.plan.step.number, []).append(operator.progress)
-        times = {number: combined_progress(each).closing for number, each in found.items()}
+            by_step.setdefault(operator.plan.step.number, []).append(operator.progress)
+        times = {number: combined_progress(partitions).closing for number, partitions in by_step.items()}
         return {number: time for number, time in times.items() if 0 <= time < FUTURE}
 
     def partition_times(self) -> dict[Step, list[tuple[int, Partition]]]:
-        """For each source, the stream times of those of its partitions that have one."""
+        """Return the known stream times of each source's partitions."""
         times: dict[Step, list[tuple[int, Partition]]] = {}
         for place, task in self._tasks.items():
             for root, progress in task.progress if isinstance(task, SourceTask) else ():
@@ -160,22 +166,26 @@ class StreamEngine:
         return times
 
     def repartition_partitions(self) -> list[Partition]:
-        """The assigned partitions of repartition topics."""
+        """Return the assigned partitions of repartition topics."""
         topics = {*self._merges, *self._joins, *self._operators}
         return [place for place in list(self._tasks) if place[0] in topics]
 
     def is_replayed(self, topic: str) -> bool:
-        """Whether a topic is replayed from the beginning at each start, ignoring its committed offset."""
+        """Return whether a topic is read from its beginning at each start, ignoring its committed offset."""
         return topic in self._sides
 
     def ready(self, topic: str, partition: int) -> bool:
-        """Whether a partition may be read. Before it is fed, `join_tables` must also have the rows that it awaits."""
+        """Return whether a partition may be read, because its task has no backlog.
+
+        Before feeding the records, the caller must also check that `join_tables` has the rows that they need.
+        """
         return not self._has_backlog((topic, partition))
 
     def open(self, topic: str, partition: int, times: str, logs: Logs) -> None:
-        """Start the task of a partition. `times` is what `times()` returned when its offset was committed.
+        """Start the task of a partition, and restore its state from `logs`.
 
-        Raises StateMismatch, and what reading `logs` raises; then the task is closed.
+        `times` is what `times()` returned when the partition's offset was committed. Raise StateMismatch if the state
+        does not fit. After any error, the task is closed.
         """
         try:
             self._open(topic, partition, times, logs)
@@ -201,7 +211,7 @@ class StreamEngine:
         self._open_sent(topic, partition, logs)
 
     def _open_sent(self, topic: str, partition: int, logs: Logs) -> None:
-        """Restore those of a task's changelogs of sent results that are in `logs`."""
+        """Restore the results that a task has sent to later steps, for the changelogs that are in `logs`."""
         for log, plan in self.plan.sent.items():
             if plan.source == topic and log in logs:
                 sent = self.sent[log, partition] = SentResults(plan, (log, partition), self.write, self.memory)
@@ -225,11 +235,11 @@ class StreamEngine:
                 table.state.close()
 
     def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> SchemaIds:
-        """The schemas that `formats` must have fetched before `records` are fed: `feed` never asks the registry."""
+        """Return the ids of the schemas to fetch before `records` are fed. `feed` never calls the registry."""
         return self.join_tables.schema_ids(topic, partition, records)
 
     def feed(self, topic: str, partition: int, records: RecordColumns) -> None:
-        """Process records. Raises TaskFailed."""
+        """Process a partition's records. Raise TaskFailed if a record stops the program."""
         self.fed[topic] += len(records)
         if faust := self.plan.faust_changelogs.get(topic):
             keys, values = list(map(faust.key, records.keys)), list(map(faust.value, records.values))
@@ -238,13 +248,16 @@ class StreamEngine:
         self._tasks[topic, partition].feed(records)
 
     def wait(self, topic: str, partition: int, now_ms: int | None) -> None:
-        """A partition was read to its end. `now_ms`: the time of the last empty fetch at its high watermark."""
+        """Tell a source task that its partition was read to the end.
+
+        `now_ms` is the time of the last empty fetch at the high watermark.
+        """
         task = self._tasks[topic, partition]
         if isinstance(task, SourceTask) and now_ms is not None:  # the other tasks get their time from their senders
             task.wait(now_ms)
 
     def reached(self, positions: Mapping[Partition, int]) -> None:
-        """Before a commit: every record before these offsets was fed."""
+        """Tell the tasks that all records before these offsets were fed. Call this before a commit."""
         for place, offset in positions.items():
             if isinstance(task := self._tasks.get(place), SourceTask):
                 task.reached(offset)
@@ -258,20 +271,23 @@ class StreamEngine:
         for place, task in list(self._tasks.items()):
             had_time = budget.has_time
             task.commit(now_ms)
-            if had_time and not budget.has_time:  # the others come first next time
-                self._tasks = {other: each for other, each in self._tasks.items() if other != place} | {place: task}
+            if had_time and not budget.has_time:  # this task used up the time, so it goes last next time
+                self._tasks = {other: kept for other, kept in self._tasks.items() if other != place} | {place: task}
         self.join_tables.commit()
         self.missing_fields.report()
         self.memory.check()
 
     def committed(self) -> None:
-        """The transaction was committed: queries may see it. Uses no disk, so a rebalance callback may call it."""
+        """Make the state of the committed transaction visible to queries.
+
+        This does not use the disk, so a rebalance callback may call it.
+        """
         self.memory.committed()
         for table in self.tables.values():
             table.committed()
 
     def backlogged(self) -> list[Partition]:
-        """The partitions whose work did not fit into the last commit. They are not `ready` until it is done."""
+        """Return the partitions whose work did not fit into the last commit. They are not `ready` yet."""
         return [place for place in self._tasks if self._has_backlog(place)]
 
     @property
@@ -282,7 +298,10 @@ class StreamEngine:
 
     @property
     def is_full(self) -> bool:
-        """Whether to commit early. Operators work in the commit, and must store the input that they had no time for."""
+        """Whether so much input is pending that the caller should commit early.
+
+        Operators do their work during the commit, and must store any input that they have no time for.
+        """
         if self.memory.is_tight:
             stored = (task.operator for task in self.operators.values() if isinstance(task.operator, StoredAggregation))
             rows = sum(table.pending_rows for table in self.tables.values())
@@ -297,12 +316,15 @@ class StreamEngine:
         return any(table is not None and table.has_backlog for table in tables)
 
     def times(self, topic: str, partition: int) -> str:
-        """The stream times to store with the partition's committed offset."""
+        """Return the encoded stream times to store with the partition's committed offset."""
         task = self._tasks[topic, partition]
         return task.times() if isinstance(task, SourceTask | JoinTask) else ""
 
     def frontiers(self, topic: str, partition: int, roots: Collection[Step] | None = None) -> Frontiers:
-        """How far the task has written its results, or only those of `roots`, to store with its offset too."""
+        """Return how far a task has written its results, to be stored with its committed offset.
+
+        If `roots` is given, only these steps are included.
+        """
         flows = self._flows.get((topic, partition), {})
         ordered = sorted(flows, key=lambda root: not root.is_table)  # a topic's stream wins over its table
         return {self._frontier_key(root): flows[root].frontier for root in ordered if roots is None or root in roots}
@@ -311,6 +333,7 @@ class StreamEngine:
         return frontier_key(self.plan.stored_name(flow_name(root)))
 
     def _source(self, topic: str, partition: int, times: str, logs: Logs) -> SourceTask:
+        """Create the task of an input partition."""
         known = times.split(",")
         streams = []
         for index, root in enumerate(self.plan.sources.get(topic, [])):
@@ -324,6 +347,7 @@ class StreamEngine:
         return SourceTask(streams, copies, lambda: self.start_offsets.get((topic, partition), 0))
 
     def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
+        """Create the subtopology that starts at `root`, and attach its aggregations, joins and operators."""
         write = self.write if early_interval_of(root) is None else early_writer(self.write, self.clock)
         flow = Subtopology(root, write, self._policy(root), self.formats, self.missing_fields)
         flow.frontier = self.stored_frontiers.get((topic, partition), {}).get(self._frontier_key(root), Frontier())
@@ -349,14 +373,15 @@ class StreamEngine:
                 targets = self.partitions[join.repartition]
                 flow.attach(join.step, JoinRepartitioner(join, place, targets, self.write, self.clock))
         for operator in self.plan.operators.values():
-            for each in operator.inputs.values():
-                if each.root is root:
+            for port in operator.inputs.values():
+                if port.root is root:
                     target = (operator.repartition, self.partitions[operator.repartition])
                     writer = _SHUFFLE_WRITERS.get(type(operator.what), ShuffleWriter)
-                    flow.attach(each.step, writer(each, place, target, self.write, flow.policy))
+                    flow.attach(port.step, writer(port, place, target, self.write, flow.policy))
         return flow
 
     def _operator(self, plan: OperatorPlan, partition: int, logs: Logs) -> OperatorTask:
+        """Create and register the task for one partition of an operator."""
         flow = self._flow(plan.step, plan.repartition, partition, UNKNOWN, logs)
         policies = [self._policy(plan.inputs[index].root) for index in sorted(plan.inputs)]
         task = OperatorTask(plan, partition, flow, policies, self.write, self.clock, logs[plan.changelog], self.memory)
@@ -369,6 +394,7 @@ class StreamEngine:
         return StreamTableJoin(join, partial(self.join_tables.of, join, partition), self.formats)
 
     def _table(self, plan: TablePlan, partition: int) -> TablePartition:
+        """Create and register one partition of an aggregation, with the steps that process its results."""
         flow = self._flow(plan.step, plan.repartition or plan.source, partition, UNKNOWN, {})
         policy = self._policy(plan.step)
         table: TablePartition
@@ -409,6 +435,7 @@ class StreamEngine:
         return table
 
     def _owns_total(self, topic: str, partition: int) -> bool:
+        """Return whether this partition holds the single row of an aggregation without keys."""
         return partition == partition_of(TOTAL.encode(), self.partitions[topic])
 
     def _policy(self, root: Step) -> ErrorPolicy:

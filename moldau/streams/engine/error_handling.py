@@ -1,17 +1,10 @@
-"""A record that fails is handled as its input's `errors` and `dead_letters` say. Other branches still process it.
+"""Handles the records that fail or are dropped: counts them, writes dead letters or stops the program.
 
-A record fails in these cases:
+The `errors` and `dead_letters` options of a record's input decide what happens. A record that fails in one branch is
+still processed by the other branches, and is counted only once.
 
-- Its value cannot be decoded, its output cannot be encoded, or its timestamp is missing or negative.
-- `group_by_key` gets a key that is not a string.
-- A function raises an exception, or returns a value that cannot be stored as its declared type.
-- An integer overflows, or an expression results in a time outside the years 1 to 9999 in UTC.
-- The broker permanently rejects its output, for example for its size or timestamp.
-
-A dead letter has the record's own headers and Kafka Streams' `__streams.errors.*` headers, with your code's frames in
-`__streams.errors.stacktrace`. It has the source record's offset, or for a table's result the table and key. Its topic
-must differ from the input. If the broker rejects it, the program warns and writes an empty value with the key
-`TOPIC-PARTITION@OFFSET`. The header `__streams.errors.omitted` then has the broker's reason.
+A dead letter has the record's own headers and Kafka Streams' `__streams.errors.*` headers. If the broker rejects it, an
+empty value with the key `TOPIC-PARTITION@OFFSET` is written instead.
 """
 
 from __future__ import annotations
@@ -56,8 +49,8 @@ FUTURE = "future"
 BROKEN = "broken"
 REPEATED = "repeated"
 
-# What computing with a record's values may raise. A panic in polars is no `Exception`, although it is declared as one.
-# Nothing cancels the engine, so a CancelledError comes from a user's function.
+# The errors that computing with a record's values may raise. A polars panic is not an `Exception` at run time, although
+# it is declared as one. Nothing cancels the engine, so a CancelledError comes from a user's function.
 RECORD_ERRORS = cast(tuple[type[Exception], ...], (Exception, PanicException, CancelledError))
 
 _HINT = '; errors="skip" skips such records, dead_letters="TOPIC" keeps them'
@@ -78,9 +71,11 @@ Places = npt.NDArray[np.uint32]
 
 
 class RecordWriter(Protocol):
-    """Write a record. `partition` -1 partitions by key. `written` receives the offset before the commit.
+    """A function that writes a record.
 
-    Raises Unwritable for a record that the broker will never accept, and WriteFailed for a transient error.
+    If `partition` is -1, the key chooses the partition. `written` is called with the offset before the commit.
+
+    The function raises Unwritable if the broker will never accept the record, and WriteFailed for a transient error.
     """
 
     def __call__(
@@ -95,8 +90,8 @@ class RecordWriter(Protocol):
     ) -> None: ...
 
 
-# A faster `RecordWriter` for a topic, keys, values, timestamps and a partition. It returns how many of the first
-# records it has written. The caller writes the others one by one.
+# A faster `RecordWriter` that takes a topic, keys, values, timestamps and a partition. It may stop early, and returns
+# the number of written records. The caller writes the rest one by one.
 BulkWriter = Callable[[str, Sequence[bytes | None], Sequence[bytes | None], Sequence[int] | None, int], int]
 
 
@@ -109,7 +104,7 @@ class OriginalRecord(NamedTuple):
     key: bytes | None
     value: bytes | None
     timestamp: int | None
-    headers: bytes | None = None  # of `pack_headers`
+    headers: bytes | None = None  # encoded by `pack_headers`
 
 
 @dataclass(eq=False)
@@ -122,14 +117,14 @@ class ErrorPolicy:
     clock: EngineClock
     recent: RecentDrops
     origins: OriginMarker | None = None
-    has_intermediate_rows: bool = False  # those of an updating SQL query
+    has_intermediate_rows: bool = False  # true for an updating SQL query
 
     def remember(self, reason: str, place: tuple[str, int, int | None], message: str = "") -> None:
         """Keep the topic, partition and offset of a dropped record as an example."""
         self.recent.add(reason, place, self.clock.now_ms, message)
 
     def fail(self, record: OriginalRecord, error: Exception) -> None:
-        """Raises TaskFailed unless the stream tolerates errors."""
+        """Report a failed record and write its dead letter. Raise TaskFailed if the stream tolerates no errors."""
         if not self.source.tolerant:
             hint = _changes_hint(record, self.source) if isinstance(error, Broken) and not self.source.changes else ""
             if self.has_intermediate_rows and not isinstance(error, Broken | Unwritable):
@@ -155,12 +150,12 @@ class ErrorPolicy:
                 f"{message}; its dead letter would be read again forever, "
                 "so dead_letters= must name another topic than the stream's own",
             )
-        told = {"exception": exception, "message": message[:_MESSAGE_MAX], "topic": record.topic}
-        told |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}
+        details = {"exception": exception, "message": message[:_MESSAGE_MAX], "topic": record.topic}
+        details |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}
         if stack:
-            told["stacktrace"] = stack
-        headers: Headers = [each for each in unpack_headers(record.headers) if not each[0].startswith(_ERRORS)]
-        headers += _error_headers(told)
+            details["stacktrace"] = stack
+        headers: Headers = [header for header in unpack_headers(record.headers) if not header[0].startswith(_ERRORS)]
+        headers += _error_headers(details)
         if self.origins is not None and record.offset is not None:
             headers += self.origins.added_headers(record.topic, record.key, record.value, headers)
         # The timestamp may be the very reason why the broker rejected the record.
@@ -168,21 +163,24 @@ class ErrorPolicy:
         try:
             self.write(self.source.dead_letters, record.key, record.value, time, headers=headers)
         except Unwritable as error:
-            self._write_reference(self.source.dead_letters, record, told | {"omitted": str(error)})
+            self._write_reference(self.source.dead_letters, record, details | {"omitted": str(error)})
 
-    def _write_reference(self, topic: str, record: OriginalRecord, told: dict[str, str]) -> None:
-        """Replace a rejected dead letter with one that only says where the record is. A compacted topic needs a key."""
-        position = f"{record.topic}-{record.partition}@{told['offset']}"
-        headers = _error_headers({name: text[:_BRIEF_MAX] for name, text in told.items()})
+    def _write_reference(self, topic: str, record: OriginalRecord, details: dict[str, str]) -> None:
+        """Replace a rejected dead letter with a small one that only says where the record is.
+
+        The position is also its key, because a compacted topic needs a key.
+        """
+        position = f"{record.topic}-{record.partition}@{details['offset']}"
+        headers = _error_headers({name: text[:_BRIEF_MAX] for name, text in details.items()})
         try:
             self.write(topic, position.encode(), b"", None, headers=headers)
         except Unwritable as error:
-            raise _task_failed(record, f"{told['message']}; its dead letter was rejected: {error}") from error
-        logger.warning("the dead letter of %s has only the record's position, because %s", position, told["omitted"])
+            raise _task_failed(record, f"{details['message']}; its dead letter was rejected: {error}") from error
+        logger.warning("the dead letter of %s has only the record's position, because %s", position, details["omitted"])
 
 
 class DroppedRecords:
-    """The dropped records of one batch. A record counts once, however many branches drop it."""
+    """Tracks the dropped records of one batch. A record counts once, even if several branches drop it."""
 
     def __init__(self, policy: ErrorPolicy, count: int, original: Callable[[int], OriginalRecord]) -> None:
         self.original = original
@@ -193,11 +191,15 @@ class DroppedRecords:
         self.replaced: set[int] = set()  # retractions that come from stored results, so their failures do not matter
 
     def mark_old_values(self, places: Places) -> None:
-        """These records retract earlier ones, which were counted and reported if they were dropped."""
+        """Mark the records at these indexes as retractions, so that they are not counted as dropped.
+
+        If the retracted records were dropped, they were already counted and reported.
+        """
         self._counted[places] = True
         self._old_values = places
 
     def count(self, reason: str, places: npt.ArrayLike) -> None:
+        """Count the records at these indexes as dropped, and keep a few as examples."""
         at = np.unique(np.asarray(places, np.int64))
         at = at[~self._counted[at]]
         self._policy.dropped[reason] += len(at)
@@ -206,7 +208,7 @@ class DroppedRecords:
         self._counted[at] = True
 
     def fail(self, place: int, error: Exception) -> None:
-        """Raises TaskFailed unless the stream tolerates errors."""
+        """Report the record at index `place` as failed, once. Raise TaskFailed if the stream tolerates no errors."""
         is_old = self._old_values is not None and place in self._old_values
         if is_old and self._policy.source.tolerant and not isinstance(error, Unwritable):
             return
@@ -217,6 +219,7 @@ class DroppedRecords:
             self._counted[place] = True
 
     def future(self, places: Places) -> None:
+        """Count the records whose timestamps are too far in the future, and write their dead letters."""
         self.count(FUTURE, places)
         message = f"the timestamp is more than {self._policy.source.ahead_ms} ms ahead of the clock"
         for place in sorted(set(places.tolist()) - self._reported):
@@ -224,7 +227,10 @@ class DroppedRecords:
             self._policy.dead_letter(self.original(place), "FutureTimestamp", message)
 
     def attempt(self, batch: ColumnBatch, compute: Callable[[ColumnBatch], T]) -> Iterator[T]:
-        """Run a computation that has no side effects. If it raises, bisect the batch to find the failing records."""
+        """Yield the results of `compute` for a batch, leaving out and reporting the records that fail.
+
+        The batch may be bisected to find those records, so `compute` must have no side effects.
+        """
         try:
             result = compute(batch)
         except RECORD_ERRORS as error:
@@ -248,7 +254,10 @@ class DroppedRecords:
 
 
 def reported_row(frame: pl.DataFrame, at: int = 0) -> dict[str, Any]:
-    """Return a failed or dropped row. A cell that Python cannot represent, which may be why it failed, is None."""
+    """Return a failed or dropped row as a dict.
+
+    A cell that Python cannot represent becomes None. Such a cell may be the reason why the row failed.
+    """
     row: dict[str, Any] = dict.fromkeys(frame.columns)
     for column in frame[at]:
         with suppress(*RECORD_ERRORS):
@@ -257,14 +266,17 @@ def reported_row(frame: pl.DataFrame, at: int = 0) -> dict[str, Any]:
 
 
 def _changes_hint(record: OriginalRecord, source: SourceNode) -> str:
-    """Debezium's envelope is visible in JSON. In a binary format, only a header suggests it."""
+    """Return a hint to use `changes="debezium"` if a record looks like a change event, or else "".
+
+    In JSON, Debezium's envelope is visible. In a binary format, only a header suggests it.
+    """
     if all(f'"{field}":'.encode() in (record.value or b"") for field in ENVELOPE_FIELDS):
         return _CHANGES_HINT
     return _CAPTURE_HINT if source.format != JSON and WRITER_HEADER.encode() in (record.headers or b"") else ""
 
 
-def _error_headers(told: dict[str, str]) -> Headers:
-    return [(f"{_ERRORS}{name}", text.encode(errors="replace").decode()) for name, text in told.items()]
+def _error_headers(details: dict[str, str]) -> Headers:
+    return [(f"{_ERRORS}{name}", text.encode(errors="replace").decode()) for name, text in details.items()]
 
 
 def _task_failed(record: OriginalRecord, why: str) -> TaskFailed:

@@ -1,4 +1,4 @@
-"""How far each task has written its results. A rebuild needs that to neither repeat nor omit a stream's results."""
+"""Tracks how far each task has written its results, so that a rebuild neither repeats nor omits any."""
 
 from __future__ import annotations
 
@@ -11,10 +11,11 @@ from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 
 
 class Frontier(NamedTuple):
-    """Results before the stream time `time` are written. The flags are those of `TimeProgress`.
+    """Says how far a task has written: all results before the stream time `time` are out.
 
-    `time` goes back when idleness ends, but `written` never does. It is the stream time after the newest result that
-    the frontier has ever reached. It is unknown for sources, and in the state of earlier releases.
+    `idle` and `ended` are as in `TimeProgress`. `time` goes back when idleness ends, but `written` never does.
+    `written` is the stream time just after the newest result that the frontier has ever passed. It is unknown for
+    sources, and in the state of earlier releases.
     """
 
     time: int = UNKNOWN
@@ -36,16 +37,19 @@ Frontiers = dict[str, Frontier]  # by `frontier_key`
 
 
 def flow_name(root: Step) -> str:
-    """The name of the stage that starts a task's steps; empty for a source."""
+    """Return the name of the stage at which a task's steps start, or "" for a source."""
     return "" if isinstance(root.what, SourceNode) else root.label
 
 
 def frontier_key(name: str) -> str:
-    """A checksum, because frontiers are stored in the metadata of offsets, which brokers limit."""
+    """Return a short checksum of a step's name, under which its frontier is stored.
+
+    Frontiers are stored in offset metadata, whose size the brokers limit.
+    """
     return f"{zlib.crc32(name.encode()):x}"
 
 
 def grouping_of(step: Step) -> Grouping | None:
-    """The grouping of a step that aggregates, in any engine."""
+    """Return the grouping of any kind of aggregation, or None for another step."""
     what = getattr(step.what, "aggregation", step.what)
     return what.group if isinstance(what, AggregationNode) else None

@@ -30,14 +30,17 @@ from moldau.streams.state.snapshot_file import PendingSnapshot
 logger = logging.getLogger("moldau.streams")
 
 LOOKUP_SHAPE = "versions by key"
-_PRUNED_AT_ONCE = 20_000  # besides as many as were added
+_PRUNED_AT_ONCE = 20_000  # versions per commit, plus as many as were added since the last one
 _LAST_MS = 1 << 61
 
 Partition = tuple[str, int]
 
 
 class RowTimes:
-    """The time of a table's records. One whose `timestamp` cannot be read has its record timestamp, like a deletion."""
+    """Reads the event times of a table's records.
+
+    The record's own timestamp is used for a tombstone, and for a value whose `timestamp` field cannot be read.
+    """
 
     def __init__(self, table: TableSource, formats: TopicFormats) -> None:
         self._decode = formats.row_decoder(table, table.value).decode
@@ -56,12 +59,15 @@ class RowTimes:
 
 
 class JoinTable:
-    """One partition of a table, or all of a global one, and the task that reads it. `joins` are those that use it."""
+    """Holds the rows that `joins` look up: one partition of a table, or a whole global table.
+
+    It is also the task that reads those rows, either from the table's source topic or from a co-partitioned copy.
+    """
 
     def __init__(self, joins: Sequence[JoinPlan], partition: int, context: TableContext) -> None:
         tables = [join.what.table for join in joins]
-        self.offset = 0  # the next one of the topic that it is read from
-        self.source_offsets: dict[int, int] = {}  # it has the source topic's records before these
+        self.offset = 0  # the next offset to read
+        self.source_offsets: dict[int, int] = {}  # by source partition: all earlier records are included
         self.schema_ids: set[int | str] = set()  # of the values, which are decoded only when they are looked up
         self._place = (joins[0].table, partition)
         self._source_rows = LookupRows(tables[0], partition, context)
@@ -78,11 +84,12 @@ class JoinTable:
         self._store = KeyedStore(context.memory, logged=False)
         self.rows = RowHistory(self._store)
         self._added = 0  # since the last commit
-        self._watermark: int | None = None  # the lowest that a join has reported since the last commit
+        self._watermark: int | None = None  # the lowest watermark that a join has reported since the last commit
         self._warnings = LogLimiter(logger)
         self.shape = table_shape(joins[0])
 
     def restore(self, log: Changelog) -> None:
+        """Load the table from its snapshot, if there is one, and from the later records of its topic."""
         if log.saved is not None:
             self._store.load_snapshot(log.saved)
             self.rows = RowHistory(self._store)
@@ -105,10 +112,10 @@ class JoinTable:
         )
 
     def put(self, pairs: Sequence[Pair], timestamps: Sequence[int]) -> None:
-        """Add records of the topic that it is read from."""
+        """Apply records of the table's source topic, or of its copy."""
         self._added += len(pairs)
         if not self._is_copy:
-            for (key, value), time in zip(pairs, self._times.of([each[1] for each in pairs], timestamps), strict=True):
+            for (key, value), time in zip(pairs, self._times.of([pair[1] for pair in pairs], timestamps), strict=True):
                 if key is not None:
                     self._put(key, time, value)
             return
@@ -124,13 +131,13 @@ class JoinTable:
                 self._put(*version)
 
     def reached(self, partition: int, offset: int) -> None:
-        """Every record before `offset` was fed."""
+        """Record that all of a partition's records before `offset` were fed."""
         self.offset = offset
         if not self._is_copy:
             self.source_offsets[partition] = offset
 
     def passed(self, watermark: int) -> None:
-        """At each commit, each join reports the watermark of its stream."""
+        """Record the watermark of a joining stream. Each join calls this at every commit."""
         self._watermark = watermark if self._watermark is None else min(watermark, self._watermark)
 
     def feed(self, records: RecordColumns) -> None:
@@ -145,18 +152,20 @@ class JoinTable:
         self.put(list(zip(records.keys.to_list(), records.values, strict=True)), records.timestamps.tolist())
 
     def commit(self, now_ms: int) -> None:
-        """`JoinTables.commit` prunes it, once all its joins have reported."""
+        """Do nothing. `JoinTables.commit` prunes the table after all joins have reported their watermarks."""
 
     def close(self) -> None:
         self._store.close()
 
     def prune(self) -> None:
+        """Drop the row versions that no join needs any more, and delete them from the table's copy."""
         watermark, self._watermark = self._watermark, None
         for key, time, _ in self._prune(UNKNOWN if watermark is None else watermark):
             if self._is_copy:
                 self._context.write(self._place[0], copy_format.version_key(key, time), None, None, self._place[1])
 
     def _prune(self, watermark: int = UNKNOWN) -> list[tuple[bytes, int, int]]:
+        """Remove and return old row versions. Warn once if the row limit removes versions that are still needed."""
         most, self._added = self._added + _PRUNED_AT_ONCE, 0
         pruned = self.rows.prune(watermark - self._history_ms, self._history_rows, most)
         if pruned and pruned[-1][2] > watermark and self._history_rows and not self._warnings.logged:
@@ -177,12 +186,12 @@ class JoinTable:
             self.rows.put_as_newest(key, time, value)
         else:
             self.rows.put(key, time, value)
-        if self._has_schemas and value is not None and (found := schema_in(value)) is not None:
-            self.schema_ids.add(found)
+        if self._has_schemas and value is not None and (schema_id := schema_in(value)) is not None:
+            self.schema_ids.add(schema_id)
 
 
 def table_shape(join: JoinPlan) -> str:
-    """What a snapshot of a join's table depends on."""
+    """Return the state schema that a snapshot of a join's table must have."""
     timestamp = None if join.copied else join.what.table.timestamp
     return LOOKUP_SHAPE if timestamp is None else f"{LOOKUP_SHAPE} at {getattr(timestamp, '__name__', timestamp)}"
 
@@ -225,7 +234,7 @@ class TableCopier:
                 self._dropped(BROKEN, (*self._source, offset))
 
     def reached(self, offset: int) -> None:
-        """Tell every target partition how far the copy is, so that the records that wait for it may be joined."""
+        """Write the copied offset to every target partition, so that waiting stream records can be joined."""
         if offset > self._marked:
             self._marked = offset
             for target in range(self._targets):
@@ -233,12 +242,12 @@ class TableCopier:
 
 
 class JoinTables:
-    """All tables that the joins of one process use. `partitions`: the partition count of each topic."""
+    """Holds all tables that the joins of one process use. `partitions` has each topic's partition count."""
 
     def __init__(self, plan: ExecutionPlan, partitions: Mapping[str, int], context: TableContext) -> None:
         self.context = context
         self._partitions = partitions
-        self.joins: dict[str, list[JoinPlan]] = {}  # by the topic that their table is read from, unless it is global
+        self.joins: dict[str, list[JoinPlan]] = {}  # by the topic that their table is read from; no global tables
         self._waiting: dict[str, list[JoinPlan]] = {}  # by the topic of their stream
         by_table: dict[TableSource, list[JoinPlan]] = {}
         for join in plan.joins.values():
@@ -267,22 +276,27 @@ class JoinTables:
             table.close()
 
     def of(self, join: JoinPlan, partition: int) -> JoinTable | None:
+        """Return the table that a join looks up in this partition, or None if it is not open."""
         return self._globals.get(join.what.table) or self.opened.get((join.table, partition))
 
     def awaited(self, topic: str, partition: int) -> list[Partition]:
-        """The partitions of the tables' source topics whose rows a stream's partition must not overtake."""
+        """Return the table partitions that must have caught up before a stream's partition is processed."""
         if sources := self._awaited_topics.get(topic):
             return [(source, at) for source in sources for at in range(self._partitions[source])]
         return [place for join in self._waiting.get(topic, ()) for place in self._sources(join, partition)]
 
     def source_ends(self, topic: str, partition: int) -> dict[Partition, int]:
-        """For an operator's partition: the `ends` of the latest call of `have_rows`, which updates the result."""
+        """Return the table end offsets that an operator's partition waits for.
+
+        `have_rows` updates the returned dict in place.
+        """
         return self._source_ends.setdefault((topic, partition), {})
 
     def have_rows(self, topic: str, partition: int, ends: Mapping[Partition, int]) -> bool:
-        """Whether the joins of a stream's partition have the rows before `ends`, which are those of `awaited`.
+        """Return whether the tables that a stream's partition joins were read up to the offsets `ends`.
 
-        An operator gets the table's rows through the same partition, so it is told the ends, and waits by itself.
+        `ends` covers the partitions that `awaited` returns. An operator receives the table's rows in the same partition
+        as the stream's records, so that partition must not pause. The operator is given `ends`, and waits by itself.
         """
         if self._awaited_topics.get(topic):
             self.source_ends(topic, partition).update(ends)
@@ -295,18 +309,21 @@ class JoinTables:
         )
 
     def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> SchemaIds:
-        """The schemas that are needed to read these records, and to join them."""
-        found = self.row_schema_ids(topic, records)
+        """Return the ids of the schemas that are needed to read these records and to join them."""
+        ids = self.row_schema_ids(topic, records)
         for join in self._waiting.get(topic, ()):
             if table := self.of(join, partition):
-                found |= in_topic(join.what.table.topic, table.schema_ids)
-        return found
+                ids |= in_topic(join.what.table.topic, table.schema_ids)
+        return ids
 
     def row_schema_ids(self, topic: str, records: RecordColumns) -> SchemaIds:
         return self.context.formats.schema_ids(topic, records)
 
     def prepare_lookups(self, topic: str) -> None:
-        """Before a stream's records are fed, and so after `have_rows`."""
+        """Tell the global change-event tables that `topic` joins that they have caught up.
+
+        Call this after `have_rows` has returned true, and before the stream's records are fed.
+        """
         for join in self._waiting.get(topic, ()):
             if (table := self._globals.get(join.what.table)) and table.changes is not None:
                 table.changes.caught_up()
@@ -328,6 +345,7 @@ class JoinTables:
         return (table for source, table in self._globals.items() if source.topic == topic)
 
     def _sources(self, join: JoinPlan, partition: int) -> list[Partition]:
+        """Return the partitions of the table's source topic whose rows one partition of a join needs."""
         table = join.what.table
         is_whole = join.copied or table.is_global
         return [(table.topic, at) for at in (range(self._partitions[table.topic]) if is_whole else [partition])]

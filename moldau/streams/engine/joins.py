@@ -25,7 +25,10 @@ _DECODED_BYTES = 4 << 20  # of encoded values
 
 
 class StreamTableJoin:
-    """`table` gives its table, which is there whenever a record is."""
+    """Joins a stream's records with the rows of a table.
+
+    The function `table` returns that table. It is always open when records arrive.
+    """
 
     def __init__(self, plan: JoinPlan, table: Callable[[], JoinTable | None], formats: TopicFormats) -> None:
         self._what = plan.what
@@ -40,11 +43,11 @@ class StreamTableJoin:
         self._formats, self._samples = formats, sampling(997)
 
     def matched(self, batch: ColumnBatch, rejections: DroppedRecords) -> list[ColumnBatch]:
-        """The records joined with the table's values. A null key matches nothing."""
+        """Return the records joined with the table's values. A null key matches nothing."""
         if not (self._what.table.is_global and self._what.on):  # else the key is the join key already
             return [self._matched(batch, batch.frame[KEY], rejections)]
-        keyed = rejections.attempt(batch, lambda some: (some, join_keys(some, self._what.on)))
-        return [self._matched(some, keys, rejections) for some, keys in keyed]
+        keyed = rejections.attempt(batch, lambda piece: (piece, join_keys(piece, self._what.on)))
+        return [self._matched(piece, keys, rejections) for piece, keys in keyed]
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:  # noqa: ARG002
         if table := self._table():
@@ -53,14 +56,15 @@ class StreamTableJoin:
                 self._key_forms.add(1, table.sample_key)
 
     def _matched(self, batch: ColumnBatch, key_column: pl.Series, rejections: DroppedRecords) -> ColumnBatch:
+        """Look up each key as of its record's time, and combine the values. Report the dropped records."""
         table, what = self._table(), self._what
         assert table is not None
         rows, places = [], []
         left_out: dict[str, list[int]] = {NULL_KEY: [], UNMATCHED: []}
         keys, origins = key_column.to_list(), batch.frame[ORIGIN].to_list()
-        found = table.rows.get_many(keys, batch.frame[TIME].to_list())
+        matches = table.rows.get_many(keys, batch.frame[TIME].to_list())
         values, retractions = batch.selected(), self._marker.retractions(batch.frame)
-        for place, (data, value) in enumerate(zip(found, values, strict=True)):
+        for place, (data, value) in enumerate(zip(matches, values, strict=True)):
             if data is None and not what.keeps_unmatched and not retractions[place]:
                 left_out[NULL_KEY if keys[place] is None else UNMATCHED].append(origins[place])
                 continue
@@ -82,11 +86,11 @@ class StreamTableJoin:
         return ColumnBatch(frame.with_columns(row_numbers(ROW, len(rows))), self._row, rows)
 
     def _decode(self, data: bytes) -> Any:
-        """Raises Broken."""
+        """Decode a table's value, and cache it if it is not nested. Raise Broken if it is invalid."""
         if next(self._samples):
             self._formats.check_fields(self._what.table, self._what.table.value, data)
         (value,) = self._format.decode([data])
-        if not self._is_nested:  # else joined records would share what a function may change
+        if not self._is_nested:  # records must not share nested values, which a function may change
             if self._decoded_bytes > _DECODED_BYTES:
                 self._decoded, self._decoded_bytes = {}, 0
             self._decoded[data] = value
@@ -95,7 +99,7 @@ class StreamTableJoin:
 
 
 def join_keys(batch: ColumnBatch, on: Sequence[Expr]) -> pl.Series:
-    """The table's key for each record."""
+    """Compute the lookup key of each record from the expressions `on`."""
     frame = batch.with_fields(dict.fromkeys(name for expr in on for name in fields_of(expr)))
     columns = [to_polars(expr, batch.value.schema).alias(str(index)) for index, expr in enumerate(on)]
     return group_keys(frame.with_columns(columns).select(map(str, range(len(on))))).alias(KEY)

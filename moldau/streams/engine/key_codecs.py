@@ -1,24 +1,8 @@
-"""By default, the key of an input record is compared and written as it is.
+"""Converts between the keys in topics and a program's internal keys, which `key_of` produces.
 
-A key from `with_key`, a group or a join is UTF-8 text if it is a string, a datetime (in UTC), a date, a decimal
-(without trailing zeros), a UUID or an enum of strings. Bytes stay as they are, and any other key is JSON.
-
-With `key_format=`, an input decodes its keys, and `to` encodes them. `"long"`, `"int"`, `"short"`, `"double"` and
-`"float"` are the numbers of Java's serializers. In any format of values, a key is a single value, or a record that
-stands for the values of its fields in their order. Its schema id may be in the header `__key_schema_id`. An output
-registers the subject `TOPIC-key`.
-
-With `key_type=`, an input reads each key as a value of that type. So `1.50` becomes `1.5`, `007` becomes `7`, and a
-`str` loses its trailing spaces. A `datetime` is ISO 8601 text, in UTC unless it has a zone. If you add `key_type` to a
-stored table, the program asks for a rebuild.
-
-A record fails if its key does not fit the format or type, or has its fields in another order than the previous key. An
-output without `key_format` gets decoded keys as text, such as `7`. Decoded keys are always repartitioned, so
-`partitioned_by_key` has no effect on them.
-
-Implementation:
-
-Translates between the keys of topics and the keys inside a program, which are as `key_of` writes them.
+Keys are compared as bytes, so equal values must get the same bytes. `key_format` says how a topic encodes its keys. A
+key with fields is reduced to the values of those fields, so their order matters. `key_type` also normalizes each value:
+for example, `1.50` becomes `1.5`, and `007` becomes `7`. Without these options, a key is used as it is.
 """
 
 from __future__ import annotations
@@ -44,12 +28,15 @@ from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 
 KeyEncoder = Callable[[bytes], bytes]
 
-_MSGPACK_MAPS = range(0x81, 0x90)  # their first byte, with which no UTF-8 text begins
+_MSGPACK_MAPS = range(0x81, 0x90)  # the first byte of a map; no UTF-8 text starts with it
 _NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")
 
 
 def decoded_key(read: PayloadReader, data: bytes, declared: ColumnType = UNKNOWN_TYPE) -> bytes | None:
-    """A struct stands for the values of its fields. `declared` applies without a schema. Raises ValueError."""
+    """Convert a topic's key to the program's internal key. Raise ValueError if it cannot be read.
+
+    A struct is reduced to the values of its fields. `declared` is the type to assume if the key has no schema.
+    """
     try:
         key, types = read(data)
         types = effective_type(types, declared)
@@ -65,7 +52,7 @@ def decoded_key(read: PayloadReader, data: bytes, declared: ColumnType = UNKNOWN
 
 
 def typed_key(key: bytes | None, kinds: Sequence[type]) -> bytes | None:
-    """Return a decoded key as fields of these types would spell it. Raises ValueError."""
+    """Normalize a key by parsing its parts as the types `kinds`. Raise ValueError if it does not fit them."""
     if key is None or not kinds:
         return key
     try:
@@ -90,7 +77,10 @@ def _typed_part(part: Any, kind: Any) -> Any:
 
 
 def in_one_order(read: PayloadReader) -> PayloadReader:
-    """Reject a key whose fields have another order than in the key before it: it would stand for other values."""
+    """Wrap a key reader, so that it rejects a key with the previous key's fields in another order.
+
+    Keys are compared by their values in order, so such a key would identify a different row.
+    """
     known: list[str] = []
 
     def checked(data: bytes) -> Payload:
@@ -105,16 +95,17 @@ def in_one_order(read: PayloadReader) -> PayloadReader:
 
 
 def java_number(key_format: str, data: bytes) -> Payload:
+    """Decode a key that one of Java's number serializers has written."""
     layout = JAVA_NUMBERS[key_format]
     if len(data) != layout.size:
         raise ValueError(f'key_format="{key_format}" needs {layout.size} bytes, not {len(data)}')
     (number,) = layout.unpack(data)
-    # With the shortest digits, as Java prints a float, it equals the same number in a JSON value.
+    # Use the shortest digits, as Java does, so that a float key equals the same number in a JSON value.
     return float(str(np.float32(number))) if key_format == "float" else number, UNKNOWN_TYPE
 
 
 def captured_key(with_schema: PayloadReader | None, data: bytes) -> Payload:
-    """Read the key of a change event, whose converter is often another than that of the value."""
+    """Decode the key of a change event. Its format is detected, because it often differs from the value's."""
     if data.startswith((b"{", b'"')):
         return json_payload(data)
     if with_schema is not None and schema_in(data) is not None:
@@ -139,7 +130,10 @@ def java_number_encoder(key_format: str) -> KeyEncoder:
 
 
 def key_encoder(key_format: str, kind: Any, write: Callable[[Any], bytes]) -> KeyEncoder:
-    """`write` takes a `kind`, which is a scalar type or a Struct. The result raises ValueError."""
+    """Return a function that parses an internal key as `kind`, and serializes it with `write`.
+
+    `kind` is a scalar type or a Struct. The function raises ValueError if the key does not fit.
+    """
     fields = msgspec.structs.fields(described(kind)) if issubclass(kind, msgspec.Struct) else ()
 
     def typed(key: bytes) -> Any:
@@ -164,6 +158,7 @@ def key_encoder(key_format: str, kind: Any, write: Callable[[Any], bytes]) -> Ke
 
 
 def _scalar(key: bytes, kind: Any) -> Any:
+    """Parse a key as a scalar type. Raise ValueError if a number would lose precision."""
     if kind is bytes:
         return key
     value = msgspec.convert(key.decode(), kind, strict=False)

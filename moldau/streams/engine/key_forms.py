@@ -1,15 +1,8 @@
-"""A process warns once if the first keys of a join's two sides have different forms. Keys are compared as bytes.
+"""Warns if the two sides of a join encode their keys differently, so that they may never match.
 
-| Key | Read its topic with |
-|---|---|
-| `{"id":7}` | `changes="debezium"` or `key_format="json"` |
-| `"ann"`, with the quotes | `key_format="json"` |
-| a number from Java's serializers | `key_format="long"`, `"int"` or `"short"` |
-| a schema id and a value | `key_format="avro"`, `"protobuf"` or `"json-schema"` |
-| text with trailing spaces | `key_type=str` |
-| `007`, `1.50` or `2026-03-01 13:00:00+01` | `key_type=int`, `Decimal` or `datetime` |
-
-`join` itself raises an error if the types cannot match, such as a date and a number, or different numbers of fields.
+Keys are compared as bytes. Each process samples the first keys of both sides, and warns at most once per join. A key's
+*form* is its encoding, such as text, a JSON object or binary. Its *spelling* is a variation that `key_type` would
+normalize, such as `007` for `7`.
 """
 
 from __future__ import annotations
@@ -33,7 +26,7 @@ _NOT_TEXT = re.compile("[\0-\x08\x0e-\x1f\ufffd]")
 _JAVA_NUMBERS = {8: "long", 4: "int", 2: "short"}
 _REGISTRY_HEADER = 5  # a zero byte and the schema's id
 _SHOWN_BYTES = 60
-_SAMPLES = 200  # of batches; only some keys of a column show its padding
+_SAMPLES = 200  # batches to sample; only some keys of a column show its padding
 # Keys, or quoted parts of them, that `key_type` would spell differently.
 _SPELLING = re.compile(
     rb'(?:^|")(?:(?P<str>[^",][^"]* )|(?P<int>0\d+)|(?P<Decimal>-?\d+\.\d*0)'
@@ -42,7 +35,7 @@ _SPELLING = re.compile(
 
 
 class KeyForms:
-    """Compares the forms and spellings of the first keys of both sides, and warns at most once."""
+    """Compares how the two sides of a join encode their first keys, and warns at most once."""
 
     def __init__(self, join: str) -> None:
         self.is_decided = False
@@ -52,6 +45,7 @@ class KeyForms:
         self._samples_left = _SAMPLES
 
     def add(self, side: int, *keys: bytes | None) -> None:
+        """Sample keys of the left side (0) or the table (1), and warn if the sides encode them differently."""
         self._samples[side].update((_form(key), key) for key in keys if key)
         self._spellings[side].update((_spelling(key), key) for key in keys if key)
         left, right = self._samples
@@ -75,9 +69,10 @@ class KeyForms:
             )
 
     def _compare_spellings(self) -> None:
+        """Warn if only one side has keys that are not normalized, such as numbers with leading zeros."""
         for own, other in (self._spellings, self._spellings[::-1]):
             for kind, key in own.items():
-                # A key of the same length may be from a padded column that it fills.
+                # A plain key of the same length may just fill its padded column completely.
                 if kind and kind not in other and len(other.get(None, key)) != len(key):
                     self.is_decided = True
                     side = "the left side" if own is self._spellings[0] else "the table"
@@ -99,11 +94,15 @@ _by_join: WeakKeyDictionary[JoinNode | OperatorNode, KeyForms] = WeakKeyDictiona
 
 
 def key_forms(join: JoinNode | OperatorNode) -> KeyForms:
-    """All tasks of a process share one, because keys of different forms also land in different partitions."""
+    """Return the `KeyForms` of a join, which all tasks of the process share.
+
+    It is shared because differently encoded keys also go to different partitions.
+    """
     return _by_join.setdefault(join, KeyForms(join.name))
 
 
 def _form(key: bytes) -> str:
+    """Return a short description of a key's encoding, such as "a JSON object"."""
     if _NOT_TEXT.search(key.decode(errors="replace")):
         return _BINARY
     form = _JSON_FORMS.get(key[:1] + key[-1:], _TEXT)
@@ -114,6 +113,7 @@ def _form(key: bytes) -> str:
 
 
 def _advice(key: bytes) -> str:
+    """Return advice on the option with which to read a topic that has keys like this one."""
     form = _form(key)
     if form == _OBJECT:
         return 'read that topic with changes="debezium" if it has change events, or else with key_format="json"'

@@ -1,6 +1,7 @@
 """Warns of a field that an aggregation reads from dicts, but that no record has. Its sum would silently be 0.
 
-A field may be optional, so a few records without it are a reason to warn only if they have a nearly equal name.
+A field may be optional. So after only a few records, there is a warning only if they have a field with a very similar
+name.
 """
 
 from __future__ import annotations
@@ -25,16 +26,18 @@ _SIMILARITY_MIN = 0.82  # "amount" and "account" have 0.77
 
 @dataclass
 class _FieldSearch:
+    """Searches records for one field, and remembers a similar name in case the field is misspelled."""
+
     aggregation: str
     name: str
     is_optional: bool
-    read_names: set[str]  # by the aggregation, so they are no corrections of `name`
+    read_names: set[str]  # all fields that the aggregation reads; never suggested as corrections
     records: int = 0
     other_names: set[str] = field(default_factory=set)
     correction: str | None = None
 
     def finds(self, values: list[Any]) -> bool:
-        """Return whether one of the values has the field. Of a path, only the first part is checked."""
+        """Return whether any value has the field. For a dotted path, only the first part is checked."""
         first = self.name.partition(".")[0]
         for value in values:
             if not isinstance(value, dict):
@@ -59,7 +62,7 @@ class _FieldSearch:
 
 
 class MissingFields:
-    """Looks at the first records of each aggregation, in all tasks of an engine."""
+    """Checks the first records of each aggregation for fields that it reads but that no record has."""
 
     def __init__(self) -> None:
         self._searches: dict[Step, list[_FieldSearch]] = {}
@@ -73,7 +76,7 @@ class MissingFields:
             self._searches[step] = [search for search in self._searches[step] if not search.finds(values)]
 
     def report(self, *, has_seen_all: bool = False) -> None:
-        """Warn once for each field. `has_seen_all`: the records were the whole history."""
+        """Warn once about each missing field. `has_seen_all` says that the whole input was checked."""
         for searches in self._searches.values():
             for search in list(searches):
                 if search.correction or search.records >= (1 if has_seen_all else _ENOUGH_RECORDS):
@@ -83,6 +86,7 @@ class MissingFields:
 
 
 def _searches_for(step: Step) -> list[_FieldSearch]:
+    """Return a search for each undeclared field that a step's aggregation reads from dicts."""
     node = getattr(step.what.operator.what, "aggregation", None) if isinstance(step.what, InputNode) else step.what
     if not isinstance(node, AggregationNode) or not node.of.schema.is_open:
         return []

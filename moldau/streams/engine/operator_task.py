@@ -58,13 +58,20 @@ _TABLE_JOINS = (TableJoinNode, MatchNode, TableLookupNode)
 
 
 def _unreported(policy: ErrorPolicy) -> ErrorPolicy:
-    """For a copy of a step: the original counts the records that both drop, and writes their dead letters."""
+    """Return a variant of an error policy that reports no drops and writes no dead letters.
+
+    It is used for the copy of a step, because the original step already reports the same records.
+    """
     source = replace(policy.source, errors="skip", dead_letters=None) if policy.source.tolerant else policy.source
     return replace(policy, source=source, dropped=Counter(), recent=RecentDrops())
 
 
 class OperatorTask:
-    """Also the operator's context. `policies`: that of each input. Raises StateMismatch."""
+    """Runs one partition of an operator, and serves as that operator's context.
+
+    `policies` has the error policy of each input. The constructor restores the state, and raises StateMismatch if it
+    does not fit the program.
+    """
 
     def __init__(
         self,
@@ -85,10 +92,10 @@ class OperatorTask:
         self.plan = plan
         self.has_backlog = False  # the last commit's time was up before its work was done
         self.fed_bytes = 0  # since the last commit
-        self.cancel_calls: Callable[[], None] | None = None  # while it waits for async calls
+        self.cancel_calls: Callable[[], None] | None = None  # set while the task waits for async calls
         self._calls_functions = any(map(calls_functions, plan.step.next))
         self._piece_rows = 1 if self._calls_functions else _FIRST_PIECE
-        self._passes_future = not plan.step.is_updating and not all(each.what.is_timed for each in plan.inputs.values())
+        self._passes_future = not plan.step.is_updating and not all(port.what.is_timed for port in plan.inputs.values())
         self._flow = flow
         self._policies = policies
         if computes_versions(plan.step):
@@ -109,7 +116,7 @@ class OperatorTask:
         self._labels = [plan.inputs[index].stored_label for index in sorted(plan.inputs)]
         if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
             raise StateMismatch(plan.what.name, f"its inputs were in another order: {', '.join(stored.labels)}")
-        self.least_closing = UNKNOWN  # a rebuild advances the senders, to pass the results that are written
+        self.least_closing = UNKNOWN  # a rebuild raises the senders' times to this, past the written results
         self.watermark = stored.shown  # of its input
         self.progress = TimeProgress(stored.shown, stored.shown)  # of its input, at the last commit
         self._partitions = stored.partitions
@@ -123,7 +130,7 @@ class OperatorTask:
         self.operator = create_operator(plan.what, self)
 
     def _restore(self, log: Changelog) -> bytes | None:
-        """Returns the last checkpoint."""
+        """Load the store from its snapshot and changelog, and return the last checkpoint."""
         kept = None
         if log.saved is not None:
             self.store.load_snapshot(log.saved)
@@ -133,7 +140,7 @@ class OperatorTask:
                 reason = f"it holds partial aggregates, and the program {self.plan.what.shape}"
                 raise StateMismatch(self.plan.what.name, reason)
             kept = next((value for key, value in reversed(batch) if key == CHECKPOINT_KEY), kept)
-            self.store.restore(each for each in batch if each[0] != CHECKPOINT_KEY)
+            self.store.restore(pair for pair in batch if pair[0] != CHECKPOINT_KEY)
         return kept
 
     def snapshot(self) -> PendingSnapshot:
@@ -142,9 +149,10 @@ class OperatorTask:
     def _reached(self, offset: int) -> None:
         self.offset = offset + 1
 
-    # As a task.
+    # The methods of `StreamTask`.
 
     def feed(self, records: RecordColumns) -> None:
+        """Process repartitioned records: pass rows to the operator, and record each sender's progress."""
         self._is_used = True
         for value in records.values:
             self.fed_bytes += len(value or b"")
@@ -168,6 +176,7 @@ class OperatorTask:
             self.operator.add(sender, frame)
 
     def commit(self, now_ms: int) -> None:
+        """Advance the operator, and write its results, state changes and checkpoint."""
         self.has_backlog, self.cancel_calls, self.fed_bytes = False, None, 0
         self.output_offsets = self.input_offsets.combined()
         self._relay.advance()
@@ -180,7 +189,7 @@ class OperatorTask:
             self._write(self.plan.changelog, key, value, None, self.partition)
         for key, value in changes[-1:]:
             self._write(self.plan.changelog, key, value, None, self.partition, None, self._reached)
-        senders = sorted((*sender, each.shown) for sender, each in self._senders.items())
+        senders = sorted((*sender, time.shown) for sender, time in self._senders.items())
         relayed = self._relay.positions or msgspec.UNSET
         stored = shuffle_format.encode(
             OperatorCheckpoint(self._shape, self.watermark, self._partitions, senders, self._labels, relayed)
@@ -195,6 +204,7 @@ class OperatorTask:
         self.store.close()
 
     def _checked(self, input: int, frame: pl.DataFrame) -> pl.DataFrame:
+        """Return an input's rows. Raise StateMismatch if they lack columns that the operator needs."""
         fields = self._fields[input]
         if self.plan.layout.is_edited and (aggregation := aggregation_of(self.plan.step)):
             frame = with_added_fields(frame, aggregation)
@@ -205,6 +215,7 @@ class OperatorTask:
         return frame
 
     def _progress(self) -> InputProgress:
+        """Combine the senders' times into the progress of the inputs, and advance the watermark."""
         least = self.least_closing  # it applies to silent inputs too
         partitions = self._partitions if least == UNKNOWN else dict.fromkeys(self.plan.inputs, 1) | self._partitions
         senders = {
@@ -215,7 +226,7 @@ class OperatorTask:
         if least != UNKNOWN:
             senders = {sender: time._replace(closing=max(time.closing, least)) for sender, time in senders.items()}
         inputs = [
-            combined_progress([each for sender, each in senders.items() if sender.input == input] or [TimeProgress()])
+            combined_progress([time for sender, time in senders.items() if sender.input == input] or [TimeProgress()])
             for input in range(len(self.plan.inputs))
         ]
         combined = combined_progress(inputs)
@@ -224,7 +235,7 @@ class OperatorTask:
         self.progress = combined
         return InputProgress(combined, inputs, senders, len(partitions) == len(inputs))
 
-    # As the operator's context.
+    # The methods of `OperatorContext`.
 
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
         try:
@@ -235,21 +246,26 @@ class OperatorTask:
             ) from None
 
     def emit(self, frame: pl.DataFrame, values: Sequence[Any] | None = None) -> None:
+        """Run the steps after the operator on a frame of its results."""
         if not frame.height:
             return
         value, count = self.plan.step.value, frame.height
         has_places = OFFSET in frame.columns
         places = select_columns(frame, (TOPIC, PARTITION, OFFSET)) if has_places else None
         times = [] if STREAM_TIME in frame.columns else [frame[TIME].alias(STREAM_TIME)]
-        own = drop_columns(frame, GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN)
-        own = own.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)])
+        results = drop_columns(frame, GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN)
+        results = results.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)])
         if self._passes_future:
-            own = self._with_future_marked(own)
-        batch = ColumnBatch(own, value, (lambda: value.from_columns(frame)) if values is None else values)
+            results = self._with_future_marked(results)
+        batch = ColumnBatch(results, value, (lambda: value.from_columns(frame)) if values is None else values)
 
         def original(at: int) -> OriginalRecord:
-            row = {KEY: own[KEY][at], TIME: own[TIME][at], **({} if places is None else places.row(at, named=True))}
-            row[HEADERS] = own[HEADERS][at] if HEADERS in own.columns else None
+            row = {
+                KEY: results[KEY][at],
+                TIME: results[TIME][at],
+                **({} if places is None else places.row(at, named=True)),
+            }
+            row[HEADERS] = results[HEADERS][at] if HEADERS in results.columns else None
             try:
                 row[VALUE] = ValueSerde(value).encode(batch.rows[at])
             except Exception:  # noqa: BLE001 - this may be the very failure that is reported
@@ -264,12 +280,16 @@ class OperatorTask:
             self._flow.run(batch, rejections, partitions, offsets, topics=places[TOPIC])
 
     def _with_future_marked(self, frame: pl.DataFrame) -> pl.DataFrame:
-        """The mark that a source sets is lost in a repartition, but the windows after this operator need it."""
+        """Set the stream time to FUTURE for the records that are too far ahead of the clock.
+
+        The source's own mark is lost in a repartition, but the windows after this operator need it.
+        """
         ahead_ms = max(policy.source.ahead_ms for policy in self._policies)
         is_future = frame[TIME] > max(self.clock.now_ms, self.clock.followed_ms) + ahead_ms
         return frame.with_columns(frame[STREAM_TIME].set(is_future, FUTURE)) if is_future.any() else frame
 
     def in_pieces(self, work: Callable[[int], int]) -> bool:
+        """Call `work` with a row limit until it is done or the commit's time is up. Return whether it is done."""
         budget = self.clock.budget
         while budget.has_time:
             rows = budget.spend(work, self._piece_rows, calls_functions=self._calls_functions)

@@ -1,24 +1,6 @@
-"""Dropped records are counted by reason, from zero in each process. A filtered record does not count.
+"""Explains the reasons for dropped records, and keeps the positions of the last few as examples.
 
-| Counter | Reason |
-|---|---|
-| `broken` | The record failed. |
-| `null-value` | A stream got a tombstone, or JSON's `null`. |
-| `null-key` | The key of a table, a group or an inner join was null. |
-| `unmatched` | An inner join with a table found no row. |
-| `duplicate` | `deduplicate` had seen the id. |
-| `duplicate-key` | Another row of a re-keyed table has the same key. |
-| `repeated` | Capture has read the row again. |
-| `late` | The grace period had passed. |
-| `future` | The time was more than `ahead` in the future. |
-| `expired` | The state that a correction needs was gone. |
-
-A record is counted once, unless another branch also drops it after a repartition or in a table's state. The alert
-`MoldauStreamsDropsRecords`, the dashboard and the warning of `--once` ignore `unmatched` and `duplicate`.
-
-Implementation:
-
-The positions of the last few records that were dropped for each reason, as examples for the counters.
+`unmatched` and `duplicate` are drops that the program asks for, so warnings leave them out.
 """
 
 from __future__ import annotations
@@ -46,13 +28,16 @@ _INTENDED = frozenset(("unmatched", "duplicate"))
 
 
 def describe_drops(counts: Mapping[str, int]) -> str:
-    """Return the counts of the drops that the program did not ask for, each with its cause. Empty if there are none."""
+    """Return a text with the count and the cause of each kind of unintended drop, or "" if there are none."""
     reasons = sorted(counts.keys() - _INTENDED)
     return "; ".join(f"{counts[reason]} {reason} ({_EXPLANATIONS[reason]})" for reason in reasons)
 
 
 class RecentDrops:
-    """One thread adds; others may call `errors`. A record that is processed again is listed once."""
+    """Remembers the last few dropped records for each reason. A record that is dropped again is listed once.
+
+    Only one thread may call `add`, but any thread may call `errors`.
+    """
 
     def __init__(self) -> None:
         self._drops: dict[str, dict[_Drop, tuple[int, str]]] = {}
@@ -64,7 +49,7 @@ class RecentDrops:
             del drops[next(iter(drops))]
 
     def errors(self) -> list[PipelineError]:
-        """By reason, the newest first."""
+        """Return the remembered drops, grouped by reason, with the newest first."""
         return [
             PipelineError(
                 printable(message or _EXPLANATIONS[reason]),

@@ -14,7 +14,10 @@ from moldau.streams.operators.operator import GROUP_KEY
 
 
 class RecentShuffleWriter(ShuffleWriter):
-    """That operator stores only values, and no row can fail in it. Keys and origins would be most of the bytes."""
+    """Sends results without their keys and source positions to the operator that keeps them for queries.
+
+    That operator stores only values, and no row can fail in it. Keys and positions would be most of the bytes.
+    """
 
     def add(
         self,

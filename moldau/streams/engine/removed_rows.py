@@ -1,27 +1,11 @@
-"""A row that leaves a step's result is retracted from later tables, and its topic gets a tombstone.
+"""Finds the rows that an update removes from a step's result.
 
-- `app.table` emits only the last change of a key in each commit, and none if the value stays the same.
-- `filter` and `branch` delete a row whose new value no longer matches.
-- `map`, `select` and `with_columns` give a table with the same keys.
-- The items of `flat_map` and `explode` share their row's key. Later steps see replaced items retracted, but a topic
-  gets only the new items, or a tombstone if none is left. The items can be grouped, and joined after `with_key`.
-- `peek` and `foreach` are called only for new values.
-- If `to` chooses another topic for a row, the old topic gets a tombstone.
+An update passes through the stateless steps in one batch, as its old value (UPDATE_BEFORE) and its new value. If only
+the old value reaches a step, the row has left that step's result: it was filtered, routed elsewhere, given another key,
+or has failed. Such a row is retracted from later tables, and its output topic gets a tombstone.
 
-If a new value fails and is skipped, its row is deleted from that step's result, and is reported once. A failure of
-`peek` is reported too, but the row stays if a stateful step follows.
-
-If a Python function computes what a later step or a topic gets from a row, that result is stored until the row changes
-or is final. The retraction is the stored result, so the function may depend on the clock or on other outside data. Each
-such step or topic adds a changelog `APP-NAME-sent-ID-changelog`. Expressions need none. `map_record` is also called for
-old values, but only to set the timestamp and headers of their retractions.
-
-Implementation:
-
-Finds the rows that an update removes.
-
-An update passes through the stateless steps in one batch, as its old value (UPDATE_BEFORE) and its new one. Wherever
-only the old value arrives, the row has left: it was filtered, routed elsewhere, given another key, or has failed.
+The items of `flat_map` and `explode` share their row's key. A topic gets only the new items, or one tombstone if no
+item is left.
 """
 
 from __future__ import annotations
@@ -51,7 +35,10 @@ _IS_OLD = pl.col(CHANGE) == int(ChangeKind.UPDATE_BEFORE)
 
 
 def with_removals(batch: ColumnBatch, step: Step) -> ColumnBatch:
-    """Turn each UPDATE_BEFORE that no INSERT replaces into a DELETE, or a RETRACT. `batch` is the output of `step`."""
+    """Mark the old values (UPDATE_BEFORE) that have no matching new value as DELETE or RETRACT.
+
+    `batch` is the output of `step`.
+    """
     frame = batch.frame
     if CHANGE not in frame.columns or not (frame[CHANGE] == ChangeKind.UPDATE_BEFORE).any():
         return batch
@@ -70,7 +57,10 @@ def with_removals(batch: ColumnBatch, step: Step) -> ColumnBatch:
 
 
 def for_topics(batch: ColumnBatch, step: Step) -> ColumnBatch:
-    """Return what a sink or a route writes: new values and removals, with one tombstone for all items of a row."""
+    """Return the records to write to a topic: new values and removals.
+
+    If a row was expanded into several items, their removal becomes a single tombstone.
+    """
     if CHANGE not in batch.frame.columns:
         return batch
     batch = without_old_values(with_removals(batch, step))
@@ -86,7 +76,10 @@ def without_old_values(batch: ColumnBatch) -> ColumnBatch:
 
 
 def without_unread_updates(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
-    """An update of a row's metadata alone goes only to the steps that read it. From there on it is like any other."""
+    """Drop the updates that change only a row's metadata, if neither `receiver` nor a later step reads it.
+
+    The column SAME_VALUE marks such updates. It is removed once they must be treated as ordinary updates.
+    """
     frame, read, read_later = batch.frame, metadata_read(receiver), metadata_read_after(receiver)
     if not read and not read_later:
         return batch.having(frame.filter(~pl.col(SAME_VALUE)).drop(SAME_VALUE))
@@ -98,7 +91,7 @@ def without_unread_updates(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
 
 
 def with_row_keys(batch: ColumnBatch) -> ColumnBatch:
-    """Append each record's key to its ROW_KEY, before a step that changes it."""
+    """Append each record's key to its ROW_KEY, which identifies the row after a step has changed the key."""
     key = pl.col(KEY).fill_null(b"")
     if ROW_KEY in batch.frame.columns:
         key = pl.col(ROW_KEY).fill_null(b"") + pl.lit(b"\0") + key
@@ -106,5 +99,5 @@ def with_row_keys(batch: ColumnBatch) -> ColumnBatch:
 
 
 def has_table_keys(step: Step) -> bool:
-    """Return whether a record's key is that of a table's row, so that a tombstone removes it."""
+    """Return whether a step's records still have the keys of a table, so that tombstones can delete them."""
     return step.is_table or (step.follows_table and not step.is_rekeyed)

@@ -35,7 +35,10 @@ _IDLE_STEPS = 16
 
 
 def idle_step_ms(progress: TimeProgress) -> int:
-    """How far idleness moves a time before that is sent. The longer a partition is idle, the less a delay matters."""
+    """Return how far an idle partition's time must advance before it is broadcast again.
+
+    The step grows with the idle time, because a delay then matters less.
+    """
     step_ms = IDLE_STEP_MS
     while progress.idle and 2 * step_ms <= min((progress.closing - progress.shown) // _IDLE_STEPS, REPEAT_MS):
         step_ms *= 2
@@ -56,7 +59,7 @@ class StreamTimeBroadcaster:
         *,
         step_ms: int = 0,
     ) -> None:
-        """`step_ms`: also broadcast when the time has advanced this far, for operators after the target."""
+        """With `step_ms`, the time is also broadcast whenever it advances that far, for later operators."""
         self._step_ms = step_ms
         self._topic = topic
         self._source = source  # partition and partition count
@@ -67,7 +70,10 @@ class StreamTimeBroadcaster:
         self._clock = clock
 
     def broadcast(self, progress: TimeProgress, now_ms: int) -> None:
-        """Windows wait for a partition until it reports a time, or that it is idle."""
+        """Send the stream time to all target partitions, if it has changed enough or a repeat is due.
+
+        Windows wait for each source partition until it reports a time, or reports that it is idle.
+        """
         if not (self._groups or self._step_ms) or (progress == TimeProgress() and self._sent is None):
             return
         closing = [progress.idle, *(group.closed_before(time) for group in self._groups for time in progress[:2])]
@@ -77,9 +83,9 @@ class StreamTimeBroadcaster:
         if news == self._sent:
             return
         self._sent = news
-        told = encode_time(*self._source, progress)
+        message = encode_time(*self._source, progress)
         for target in range(self._targets):
-            self._write(self._topic, None, told, None, target)
+            self._write(self._topic, None, message, None, target)
 
 
 class AggregateRepartitioner:
@@ -113,18 +119,19 @@ class AggregateRepartitioner:
         self._times.broadcast(progress, now_ms)
 
     def _send(self, parts: pl.DataFrame) -> None:
+        """Write partial aggregates as one chunk per partition, or as single records if there are only a few."""
         if parts.height < part_chunks.ROWS_MIN * self._targets:
             self._send_records(parts)
             return
         parts = parts.cast(self.aggregator.repartition_schema)  # type: ignore[arg-type]
-        for target, some in part_chunks.by_partition(
+        for target, piece in part_chunks.by_partition(
             parts, self.aggregator.group, self._targets, nulls=self.aggregator.has_nulls
         ):
-            if target >= 0 and (chunk := part_chunks.encode_chunk(self._format.stored(some))) is not None:
+            if target >= 0 and (chunk := part_chunks.encode_chunk(self._format.stored(piece))) is not None:
                 with suppress(Unwritable):  # the topic may accept smaller records
                     self._write(self._topic, part_chunks.CHUNK_KEY, chunk, None, target)
                     continue
-            self._send_records(some)
+            self._send_records(piece)
 
     def _send_records(self, parts: pl.DataFrame) -> None:
         for row, (key, value) in enumerate(self._format.encode(parts)):
@@ -134,6 +141,7 @@ class AggregateRepartitioner:
                 fail_part(self.aggregator, self._policy, reported_row(parts, row), error)
 
     def _merged(self) -> pl.DataFrame:
+        """Return the pending partial aggregates, merged by key where that is safe."""
         if not self._separate and not any(map(self.aggregator.has_huge_sum, self._new)):
             with suppress(Exception):  # the table hits the error again and finds the failing part
                 return self.aggregator.merge(self._new)
@@ -155,6 +163,7 @@ class JoinRepartitioner:
         self._times = StreamTimeBroadcaster(plan.repartition, source, targets, groups, write, clock, step_ms=step_ms)
 
     def add(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Write each record to the repartition topic under its join key, and report the dropped records."""
         form, without_key = ValueSerde(batch.value), []
         for keyed in rejections.attempt(batch, self._keyed):
             frame = keyed.frame

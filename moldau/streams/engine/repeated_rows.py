@@ -1,4 +1,7 @@
-"""Finds the records that a capture connector has sent by its own decision. See `serialization.repeated_records`."""
+"""Finds the records that a capture connector has sent on its own, without a change in the database.
+
+See `serialization.repeated_records`.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ _NAME = REPEATED_HEADER.encode()
 
 
 def repeated_kinds(records: RecordColumns) -> dict[int, tuple[str, bytes | None]]:
-    """Return the header of each such record by its index."""
+    """Return the header of each record that capture has marked as repeated, by the record's index."""
     if records.headers is None:
         return {}
     candidates = records.headers.bin.contains(_NAME).arg_true()
@@ -29,19 +32,25 @@ def repeated_kinds(records: RecordColumns) -> dict[int, tuple[str, bytes | None]
 
 
 def without(records: RecordColumns, indexes: list[int]) -> RecordColumns:
-    """Return the other records."""
+    """Return the records, except those at `indexes`."""
     return records.only(np.delete(np.arange(len(records)), indexes).tolist()) if indexes else records
 
 
 class TableRows:
-    """For a reader that keeps the latest row of each key in a partition. No record tells it which rows are gone."""
+    """Filters captured records for a reader that keeps the latest row of each key in a partition.
+
+    It warns if the source table was emptied or read again, because this reader cannot tell which rows are gone.
+    """
 
     def __init__(self, topic: str, partition: int) -> None:
         self._place = topic, partition
         self._warnings = LogLimiter(logger)
 
     def taken(self, records: RecordColumns, kinds: Mapping[int, tuple[str, bytes | None]]) -> RecordColumns:
-        """Return the records without carriers. `kinds` is the result of `repeated_kinds`."""
+        """Return the records without carriers, which are not rows and only say that the table is empty.
+
+        `kinds` is the result of `repeated_kinds`.
+        """
         if not self._warnings.logged and not {CARRIER, REPEATED_TABLE}.isdisjoint(kinds.values()):
             self._warnings.warn(
                 "the source table of %s-%d was emptied or read again, and this program keeps the rows that it has "

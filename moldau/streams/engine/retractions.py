@@ -1,4 +1,6 @@
-"""Makes a retraction take back what was sent for its row, whatever the user's functions would return now.
+"""Stores the results sent for each row, so that they can be retracted exactly.
+
+Calling the user's functions again for the old row could give different results.
 
 A receiver is an operator's input, a lookup or an output. If a function lies between it and a step that emits updates,
 that step's task stores what the receiver got for each row. Each receiver has its own changelog, so that a rebuild can
@@ -61,7 +63,10 @@ Record = dict[str, Any]
 
 
 class SentResults:
-    """Stores what one task has sent to one receiver. `place` is the changelog's partition. Call `restore` first."""
+    """Stores what one task has sent to one later step, the receiver, so that it can be retracted.
+
+    `place` is the changelog's topic and partition. Call `restore` first.
+    """
 
     def __init__(self, plan: SentPlan, place: tuple[str, int], write: RecordWriter, memory: MemoryBudget) -> None:
         self.plan, self.place, self._write = plan, place, write
@@ -136,9 +141,11 @@ class SentResults:
     def _exchange(
         self, changes: pl.DataFrame, ids: Sequence[bytes], frame: pl.DataFrame, records: Sequence[Record]
     ) -> tuple[list[int], list[tuple[int, Record]]]:
-        """Update the store. Return the indexes of the held records that pass, and the stored records to retract.
+        """Store the results of new rows, and take the results of retracted rows out of the store.
 
-        Each stored record comes with the index of its timestamp and headers, in `frame` followed by `changes`.
+        Return the indexes of the `records` to pass on, and the stored records to retract. Each stored record is paired
+        with the index of the row that supplies its timestamp and headers. That index refers to the concatenation of
+        `frame` and `changes`.
         """
         by_origin, signs = defaultdict(list), cells(frame, CHANGE, 1)
         for index, origin in enumerate(frame[ORIGIN].to_list()):
@@ -146,20 +153,20 @@ class SentResults:
         kept, retracted = list[int](), list[tuple[int, Record]]()
         columns = cells(changes, CHANGE, 1), changes[STREAM_TIME].to_list(), cells(changes, SAME_VALUE, False)
         for origin, (row, change, time, is_same) in enumerate(zip(ids, *columns, strict=True)):
-            own = by_origin[origin]
-            if is_same and not own and not by_origin[origin - change]:
+            indexes = by_origin[origin]
+            if is_same and not indexes and not by_origin[origin - change]:
                 continue  # neither half of this update of metadata concerns the receiver
             if change > 0:
-                self.results.put(row, encode([records[index] for index in own if signs[index] > 0]), time)
+                self.results.put(row, encode([records[index] for index in indexes if signs[index] > 0]), time)
             elif (stored := self.results.pop(row, time)) is not None:
                 old = decode(stored)
-                retracted += zip(own + [len(records) + origin] * len(old), old, strict=False)
+                retracted += zip(indexes + [len(records) + origin] * len(old), old, strict=False)
                 continue
-            kept += own
+            kept += indexes
         return kept, retracted
 
     def _restored(self, frame: pl.DataFrame, records: Sequence[Record]) -> pl.DataFrame:
-        """Give the retractions in `frame` the cells of their stored records."""
+        """Fill the retractions in `frame` with the keys and fields of their stored records."""
         kinds = {name: _KINDS[name] for name in set().union(*records) & _KINDS.keys()}
         columns = {}
         for name, kind in (kinds | {name: self._value.schema[name] for name in self._fields}).items():
@@ -174,7 +181,10 @@ class SentResults:
         return frame.with_columns(frame[CHANGE].set(has_lost_key, int(ChangeKind.RETRACT)))
 
     def _old_values(self, records: Sequence[Record]) -> list[Any]:
-        """Return the values of stored records. An operator gets their exact bytes, by which it may look them up."""
+        """Return the values of stored records.
+
+        An operator gets them undecoded, because it may look them up by their exact bytes.
+        """
         if not self._stores_values:
             return [None] * len(records)
         stored = [record.get(VALUE, b"null") for record in records]

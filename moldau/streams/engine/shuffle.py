@@ -58,11 +58,15 @@ from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk, ShuffleProgress
 
 CHUNK_BYTES = 1 << 19  # half of Kafka's default limit for a record
-_BUFFERED_BYTES = 2 << 20  # more is sent at once, while it is in the processor's cache
+_BUFFERED_BYTES = 2 << 20  # a fuller buffer is sent at once, while it is still in the CPU cache
 
 
 class ShuffleWriter:
-    """`source`: this task's partition and their count. `target`: the repartition topic and its partition count."""
+    """Sends one task's rows and progress to an operator's repartition topic, partitioned by key.
+
+    `source` is the task's partition and the number of such partitions. `target` is the repartition topic and its
+    partition count.
+    """
 
     def __init__(
         self,
@@ -86,7 +90,7 @@ class ShuffleWriter:
         node = plan.what.operator.what
         self._combiner = combiner_of(node, plan.layout) or candidate_filter_of(node, of_results=False)
         self._ranks = rank_filter_of(node) or candidate_filter_of(node, of_results=True)
-        # The results of a table were read from no topic, and a join accepts rows without a place.
+        # An aggregation's results have no topic and offset, and a join does not need them.
         self._sends_places = not (isinstance(node, StreamJoinNode) and isinstance(plan.root.what, AggregationNode))
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
@@ -109,11 +113,14 @@ class ShuffleWriter:
         self._sent_offsets: Offsets = {}
 
     def add(self, batch: ColumnBatch, rejections: DroppedRecords, locate: Callable[[Places], list[pl.Series]]) -> None:
-        """`locate` gives the columns TOPIC, PARTITION and OFFSET for origins."""
-        if self.is_relay:  # it gets the table's input instead
+        """Buffer a batch's rows for sending, and report the rows that are dropped.
+
+        `locate` returns the columns TOPIC, PARTITION and OFFSET for the given indexes of input records.
+        """
+        if self.is_relay:  # `TableRelay` sends it the table's input instead
             return
         batches = [batch] if self._combiner is None else self._combiner.combine(batch)
-        for frame in (frame for each in batches for frame in rejections.attempt(each, self._rows)):
+        for frame in (frame for piece in batches for frame in rejections.attempt(piece, self._rows)):
             if frame[GROUP_KEY].null_count() and not self._what.keeps_null_keys:
                 rejections.count(NULL_KEY, frame.filter(pl.col(GROUP_KEY).is_null())[ORIGIN].to_numpy())
                 frame = frame.drop_nulls(GROUP_KEY)
@@ -124,7 +131,7 @@ class ShuffleWriter:
                 self.add_rows(drop_columns(set_columns(frame, places), ROW, ORIGIN))
 
     def add_rows(self, frame: pl.DataFrame) -> None:
-        """Send rows that have the columns of an input frame."""
+        """Buffer rows that already have the operator's input columns. Send the buffer if it is full."""
         self._new.append(frame)
         self._new_bytes += int(frame.estimated_size())
         self._has_rows = True
@@ -132,11 +139,11 @@ class ShuffleWriter:
             self._send(self._take_new())
 
     def reached(self, offset: int) -> None:
-        """In the task of a source: every record before `offset` was fed."""
+        """Record that this source task has processed all records before `offset`."""
         self.include({(self._source, self._partition): offset})
 
     def include(self, offsets: Offsets) -> None:
-        """The rows that were added include the effects of all source records before these offsets."""
+        """Record that the added rows reflect all source records before these offsets."""
         if self._reports_offsets:
             self._offsets = offsets
 
@@ -145,6 +152,7 @@ class ShuffleWriter:
         return new[0] if len(new) == 1 else concat_rows(new)
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
+        """Send the buffered rows, and then tell all target partitions about any new progress."""
         if self._is_timeless:
             progress = TimeProgress(idle=True)
         if self._new:
@@ -154,11 +162,12 @@ class ShuffleWriter:
             self._sent, self._sent_round, self._has_rows = progress, self._clock.repeat_round(now_ms), False
             self._sent_offsets = self._offsets
             offsets = [(*place, offset) for place, offset in self._offsets.items()]
-            told = ShuffleProgress(self._what.index, self._partition, self._partitions, progress, offsets)
+            message = ShuffleProgress(self._what.index, self._partition, self._partitions, progress, offsets)
             for target in range(self._targets):
-                self._write(self._topic, None, shuffle_format.encode(told), None, target)
+                self._write(self._topic, None, shuffle_format.encode(message), None, target)
 
     def _rows(self, batch: ColumnBatch) -> pl.DataFrame:
+        """Return the columns to send for a batch: its group keys, and either the needed fields or whole values."""
         frame = batch.with_fields(self._fields)
         keys = group_keys(frame_of(self._keys(frame)), nulls=self._what.groups_nulls) if self._what.by else frame[KEY]
         added = [keys.alias(GROUP_KEY)]
@@ -167,6 +176,7 @@ class ShuffleWriter:
         return set_columns(select_columns(frame, [*internal_columns(frame), *(self._sent_fields or ())]), added)
 
     def _values(self, batch: ColumnBatch) -> pl.Series:
+        """Return a batch's encoded values, reusing the input's JSON where possible."""
         # Fields that are not declared must not make a value too large for the topic.
         if (original := batch.original_json()) is not None and (original.bin.size() <= CHUNK_BYTES).all():
             return original
@@ -177,15 +187,17 @@ class ShuffleWriter:
         return values
 
     def _without_future(self, frame: pl.DataFrame, rejections: DroppedRecords) -> pl.DataFrame:
+        """Drop the rows from too far in the future if the operator uses time. Otherwise reset their stream time."""
         is_future = pl.col(STREAM_TIME) == FUTURE
         if self._what.is_timed:
             rejections.future(frame.filter(is_future)[ORIGIN].to_numpy())
             return frame.filter(~is_future)
-        # It keeps its place among the others, without moving the time.
+        # Such a row keeps its position in the batch, without advancing the time.
         known = pl.when(~is_future).then(pl.col(STREAM_TIME)).forward_fill()
         return frame.with_columns(known.fill_null(0 if self._sent is None else max(self._sent.shown, 0)))
 
     def _send(self, frame: pl.DataFrame) -> None:
+        """Split rows by their target partitions, and write them in chunks."""
         keys = frame[GROUP_KEY]
         targets = partitions_of(keys.fill_null(b"") if keys.null_count() else keys, self._targets)
         if keys.null_count():
@@ -198,6 +210,7 @@ class ShuffleWriter:
                 self._send_chunk(ordered[start : min(start + rows, end)], target)
 
     def _send_chunk(self, frame: pl.DataFrame, target: int) -> None:
+        """Write rows as one record, or split them if that is too large. Report a single row that is rejected."""
         data = shuffle_format.frame_to_bytes(frame)
         if len(data) <= CHUNK_BYTES or frame.height == 1:
             chunk = shuffle_format.encode(ShuffleChunk(self._what.index, self._partition, data))
@@ -213,6 +226,7 @@ class ShuffleWriter:
         self._send_chunk(frame[frame.height // 2 :], target)
 
     def _is_news(self, progress: TimeProgress, now_ms: int) -> bool:
+        """Return whether the progress must be sent, because it has changed enough or a repeat is due."""
         sent = self._sent
         if sent is None:
             return progress != TimeProgress()
@@ -224,7 +238,7 @@ class ShuffleWriter:
 
 
 def _has_user_values(plan: InputPlan) -> bool:
-    """Whether a user's function in this task has created the values."""
+    """Return whether a user's function in this task has created the values of an operator's input."""
     step = plan.step
     while step is not plan.root and step.previous is not None:
         step = step.previous
@@ -237,14 +251,17 @@ def _has_user_values(plan: InputPlan) -> bool:
 
 
 def _with_tombstones(serde: ValueSerde, values: Sequence[Any]) -> pl.Series:
-    """The source of a table passes a tombstone on as None."""
-    if not any(each is None for each in values):
+    """Encode values into a column. A table's tombstones, which are None, stay null."""
+    if not any(value is None for value in values):
         return serde.encode_column(values)
-    return pl.Series([None if each is None else serde.encode(each) for each in values], dtype=pl.Binary)
+    return pl.Series([None if value is None else serde.encode(value) for value in values], dtype=pl.Binary)
 
 
 def original_record(row: Mapping[str, Any], name: str, partition: int) -> OriginalRecord:
-    """A row of an input frame, for error handling. One that was read from no topic is attributed to `name`."""
+    """Convert a row of an operator's input to an `OriginalRecord`, for error reports.
+
+    A row that was not read from a topic is attributed to `name` and `partition`.
+    """
     key = row.get(KEY, row.get(GROUP_KEY))
     fields = {column: value for column, value in row.items() if not column.startswith("\0")}
     value = row.get(VALUE, to_json(fields) if fields else None)

@@ -34,20 +34,26 @@ from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.errors import Unwritable, WriteFailed
 
 RETRACTION = "moldau.retraction"
-# These describe the input's bytes. A deserializer would prefer that schema id to the one in the output.
+# These headers describe the input's bytes, so outputs omit them. A deserializer would prefer the header's schema id to
+# the id in the output's value.
 _INPUT_HEADERS = ("__value_schema_id", JSON_STRINGS_HEADER)
 
 
 class SinkWriter:
+    """Encodes a task's results and writes them to the output topics."""
+
     def __init__(self, write: RecordWriter, formats: TopicFormats) -> None:
         self._write = write
         self._formats = formats
         self.write_many: BulkWriter | None = None  # a faster equivalent of `write`
         self.partitions: dict[str, int] = {}  # by topic, where the key does not choose the partition
-        self._tombstones: dict[SinkNode, deque[int]] = {}  # the origins that are still to be written
+        self._tombstones: dict[SinkNode, deque[int]] = {}  # the indexes of the input tombstones still to write
 
     def hold_tombstones(self, sinks: Iterable[SinkNode], origins: Sequence[int]) -> None:
-        """Input records without a value. Each is written before the first output of a later record."""
+        """Queue the input tombstones at the indexes `origins` for these sinks.
+
+        To keep the order, each tombstone is written just before the first output of a later record.
+        """
         self._tombstones = {sink: deque(origins) for sink in sinks}
 
     def flush_tombstones(self, rejections: DroppedRecords) -> None:
@@ -59,7 +65,10 @@ class SinkWriter:
     def encoded(
         self, what: EncodeNode, result: ValueType, batch: ColumnBatch, rejections: DroppedRecords
     ) -> ColumnBatch:
-        """Return the output of an `EncodeNode`. A retracted value is left empty, because only its key is written."""
+        """Encode a batch's values for their output topics.
+
+        A retracted value is left empty, because only its key is written.
+        """
         frame, output = batch.frame, what.output
         if isinstance(output, SinkNode):
             prefixes, encoders = [b""] * len(batch), [self._formats.encoder(output)] * len(batch)
@@ -88,7 +97,8 @@ class SinkWriter:
     ) -> None:
         """Write each record to a sink's topic, or for a route to the topic in its TARGET.
 
-        `is_table`: a value that cannot be written deletes its key, whose earlier value is out of date.
+        With `is_table`, a value that cannot be written is replaced by a tombstone, because the key's earlier value is
+        out of date.
         """
         frame, write = batch.frame, self._writer(output)
         topics: Iterable[str]
@@ -125,7 +135,7 @@ class SinkWriter:
                 elif change == ChangeKind.DELETE:
                     write(topic, key, None, time, partition, headers)
                 else:
-                    marked = [*(each for each in headers or () if each[0] != RETRACTION), (RETRACTION, b"true")]
+                    marked = [*(header for header in headers or () if header[0] != RETRACTION), (RETRACTION, b"true")]
                     write(topic, key, value if is_encoded else encode(value), time, partition, marked)
             except WriteFailed:
                 raise
@@ -136,6 +146,7 @@ class SinkWriter:
                         write(topic, key, None, time, -1, None)
 
     def _writer(self, output: SinkNode | RouteNode) -> Callable[..., None]:
+        """Return the write function for an output, which also encodes its keys and marks its JSON strings."""
         write: Callable[..., None] = self._write
         if output.key_format is not None:
             write = partial(self._write_with_key_format, output.key_format, output.key_type)
@@ -159,6 +170,8 @@ class SinkWriter:
 
 
 def _marking_json_strings(write: Callable[..., None], columns: Sequence[str]) -> Callable[..., None]:
+    """Wrap `write`, so that it adds a header that names the JSON columns whose values are strings."""
+
     def marked(
         topic: str, key: bytes | None, value: bytes | None, time: int | None, partition: int, headers: Headers | None
     ) -> None:
@@ -169,4 +182,5 @@ def _marking_json_strings(write: Callable[..., None], columns: Sequence[str]) ->
 
 
 def _headers(cell: bytes | None) -> Headers | None:
-    return None if cell is None else [each for each in unpack_headers(cell) if each[0] not in _INPUT_HEADERS]
+    """Unpack a record's headers for an output, without the headers that describe the input's encoding."""
+    return None if cell is None else [header for header in unpack_headers(cell) if header[0] not in _INPUT_HEADERS]

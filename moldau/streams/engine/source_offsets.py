@@ -1,7 +1,7 @@
-"""How much of the source topics has reached an operator. A lookup in a derived table waits for this.
+"""Tracks which source offsets have reached an operator, so that lookups can wait for a derived table.
 
-Each sender reports, with its progress, the source offsets that its output includes. It reports none while only a part
-of a change has been sent, so that no lookup sees a row between the removal of its old value and the new one.
+With its progress, each sender reports the source offsets that its output includes. While a change is only partly sent,
+it reports no offsets. So no lookup sees a row after its old value was removed and before its new value has arrived.
 """
 
 from __future__ import annotations
@@ -15,14 +15,18 @@ Offsets = Mapping[tuple[str, int], int]  # by topic and partition; a missing one
 
 
 def has_reached(offsets: Offsets, ends: Offsets, topics: Collection[str]) -> bool:
-    """Whether `offsets` include all records of `topics` before `ends`. Empty ends are not known yet."""
+    """Return whether `offsets` have reached `ends` in all of `topics`. Empty `ends` mean not known yet."""
     if not ends:
         return not topics
     return all(offsets.get(place, 0) >= end for place, end in ends.items() if place[0] in topics)
 
 
 class InputOffsets:
-    """`partitions`: the number of senders of each input, which the caller updates. Not stored: senders repeat them."""
+    """Collects the source offsets that the senders of an operator have reported.
+
+    `partitions` has the number of senders of each input, and the caller keeps it current. The offsets are not stored,
+    because the senders repeat them.
+    """
 
     def __init__(self, plan: OperatorPlan, partitions: Mapping[int, int]) -> None:
         self._inputs = {index: input for index, input in plan.inputs.items() if input.tracked_topics}
@@ -33,6 +37,7 @@ class InputOffsets:
         self._reports[sender] = offsets
 
     def of_input(self, index: int) -> Offsets:
+        """Return the source offsets up to which all records have arrived through one input."""
         if index not in self._inputs:
             return {}
         reports = [self._reports.get((index, partition), {}) for partition in range(self._partitions.get(index, 1))]
@@ -41,7 +46,7 @@ class InputOffsets:
         return {place: min(report.get(place, 0) for report in reports) for place in reports[0]}
 
     def combined(self) -> Offsets:
-        """A topic may reach the operator through several inputs."""
+        """Return the lowest offset of each source partition, over all inputs that carry its topic."""
         inputs = [(input.tracked_topics, self.of_input(index)) for index, input in self._inputs.items()]
         places = {place for _, offsets in inputs for place in offsets}
         return {

@@ -81,7 +81,10 @@ _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 
 
 class StepRunner:
-    """`hand_over` takes the batches that reach an aggregation, a join or the input of an operator."""
+    """Runs the stateless steps of a task on batches.
+
+    `hand_over` is called with the batches that reach an aggregation, a join or the input of an operator.
+    """
 
     def __init__(
         self, write: RecordWriter, hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None], formats: TopicFormats
@@ -91,8 +94,8 @@ class StepRunner:
         self._formats = formats
         self._evaluator = Evaluator()
         self.sent: dict[Step, SentResults] = {}  # by their receivers
-        self._stored_origins: set[int] = set()  # the retractions of the current batch that all of `sent` know
-        # Set in a rebuild, which has no side effects: returns the records that a step gets, if any.
+        self._stored_origins: set[int] = set()  # the batch's retractions that have results in all of `sent`
+        # Only set in a rebuild, where side effects are skipped. It returns the records that a step may get, if any.
         self.replay: Callable[[Step, ColumnBatch], ColumnBatch | None] | None = None
 
     def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
@@ -105,7 +108,10 @@ class StepRunner:
             self._run(step, batch, rejections)
 
     def _run_with_sent_results(self, root: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
-        """Run the steps, and then give each receiver in `sent` its new records and its stored retractions."""
+        """Run the steps after `root`, using stored results for the retractions.
+
+        Afterwards, each receiving step in `self.sent` gets its new records together with those retractions.
+        """
         stores = [sent.results for sent in self.sent.values()]
         ids, signs = stores[0].ids(batch), cells(batch.frame, CHANGE, 1)
         self._stored_origins = set.intersection(*(store.known(zip(ids, signs, strict=True)) for store in stores))
@@ -117,16 +123,18 @@ class StepRunner:
                 self._deliver(sent.plan.path[-2], receiver, admitted, rejections)
 
     def _run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Pass the output of `step` to each following step, as a copy if a function might change shared values."""
         if not len(batch):
             return
         for following in step.next:
             # Branches run one after the other, so the last one may change the values, unless a receiver holds them.
             is_held = len(step.next) > 1 and any(sent.held for sent in self.sent.values())
             needs_copy = (is_held or following is not step.next[-1]) and calls_functions(following)
-            for own in attempted(batch, rejections, ColumnBatch.copied) if needs_copy else [batch]:
-                self._apply(step, following, own, rejections)
+            for piece in attempted(batch, rejections, ColumnBatch.copied) if needs_copy else [batch]:
+                self._apply(step, following, piece, rejections)
 
     def _apply(self, step: Step, following: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Run the step `following`, and all steps after it, on a batch that `step` has produced."""
         what = following.what
         if self.replay is not None and following not in self.sent:
             if (admitted := self.replay(following, batch)) is None:
@@ -142,11 +150,11 @@ class StepRunner:
         elif CHANGE in batch.frame.columns and not plans and not needs_old_values(following):
             batch = without_old_values(_settled(batch, step))
         if isinstance(what, AggregationNode | JoinNode | InputNode | SinkNode | RouteNode):
-            for some in self._routed(what, following, batch, rejections) if isinstance(what, RouteNode) else [batch]:
+            for piece in self._routed(what, following, batch, rejections) if isinstance(what, RouteNode) else [batch]:
                 if following in self.sent:
-                    self.sent[following].hold(some, rejections)
+                    self.sent[following].hold(piece, rejections)
                 else:
-                    self._deliver(step, following, some, rejections)
+                    self._deliver(step, following, piece, rejections)
         elif isinstance(what, BranchNode):
             self._branch(following.next, batch, rejections)
         elif isinstance(what, RecordMapNode):
@@ -160,8 +168,8 @@ class StepRunner:
         if isinstance(what := receiver.what, RouteNode) and what.format in REGISTRY_FORMATS:
             batch, sinks = for_topics(batch, step), {sink.topic: sink for sink in _sinks_of(receiver)}
             for topic in batch.frame[TARGET].unique(maintain_order=True):  # each has its own schema
-                own = batch.having(batch.frame.filter(batch.frame[TARGET] == topic))
-                self.sinks.send(sinks[topic], own, rejections, is_table=step.is_table)
+                routed = batch.having(batch.frame.filter(batch.frame[TARGET] == topic))
+                self.sinks.send(sinks[topic], routed, rejections, is_table=step.is_table)
         elif isinstance(what, SinkNode | RouteNode):
             self.sinks.send(what, for_topics(batch, step), rejections, is_table=step.is_table)
         else:
@@ -196,6 +204,7 @@ class StepRunner:
                 yield self.sinks.encoded(what, step.value, batch, rejections)
 
     def _branch(self, arms: Sequence[Step], batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Send each record to the first arm whose condition it meets."""
         arm = arms[0].what
         assert isinstance(arm, BranchArm)
         if arm.condition is None:
@@ -206,6 +215,7 @@ class StepRunner:
             self._branch(arms[1:], others, rejections)
 
     def _routed(self, what: RouteNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> list[ColumnBatch]:
+        """Return the records of a route, with each record's topic in the column TARGET."""
         if what.is_encoded:
             return [_split_targets(batch)]
         return list(self._with_targets(what, _sinks_of(step), batch, rejections))
@@ -213,19 +223,20 @@ class StepRunner:
     def _with_targets(
         self, what: RouteNode, sinks: Sequence[SinkNode], batch: ColumnBatch, rejections: DroppedRecords
     ) -> Iterator[ColumnBatch]:
-        """The records whose topic is valid, with that topic in TARGET."""
+        """Yield the records with their chosen topics in the column TARGET. A record with an invalid topic fails."""
         declared = {sink.topic for sink in sinks}
-        for some, topics in self._evaluator.evaluated(what.topic, batch, rejections, _topic_name, pl.String):
+        for piece, topics in self._evaluator.evaluated(what.topic, batch, rejections, _topic_name, pl.String):
             problems = {topic: self._route_problem(topic, declared) for topic in topics.unique()}
             if any(problems.values()):
-                for origin, topic in zip(some.frame[ORIGIN], topics, strict=True):
+                for origin, topic in zip(piece.frame[ORIGIN], topics, strict=True):
                     if problems[topic]:
                         rejections.fail(origin, ValueError(problems[topic]))
                 is_valid = pl.Series([not problems[topic] for topic in topics])
-                some, topics = some.having(some.frame.filter(is_valid)), topics.filter(is_valid)
-            yield some.having(some.frame.with_columns(topics.alias(TARGET)))
+                piece, topics = piece.having(piece.frame.filter(is_valid)), topics.filter(is_valid)
+            yield piece.having(piece.frame.with_columns(topics.alias(TARGET)))
 
     def _route_problem(self, topic: str | None, declared: Collection[str]) -> str:
+        """Return why a route may not write to a topic, or "" if it may."""
         if declared:
             return "" if topic in declared else f"the topic {topic!r} is not one of topics={sorted(declared)}"
         if topic is None or not _TOPIC.fullmatch(topic) or topic in (".", ".."):
@@ -235,35 +246,36 @@ class StepRunner:
         return "" if self._formats.topic_exists(topic) else f"topic {topic} does not exist: create it first"
 
     def _map_records(self, what: RecordMapNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
-        """Only a sink that follows directly gets the function's tombstones."""
-        found = mapped_records(what, step.value, batch, rejections, is_timed=_relies_on_time(step))
-        has_value = pl.Series([each is not None for each in found.rows], dtype=pl.Boolean)
+        """Run a `map_record` step and the steps after it. Its tombstones go only to directly following sinks."""
+        results = mapped_records(what, step.value, batch, rejections, is_timed=_relies_on_time(step))
+        has_value = pl.Series([row is not None for row in results.rows], dtype=pl.Boolean)
         if has_value.all():
-            self._run(step, found, rejections)
+            self._run(step, results, rejections)
             return
-        sinks = [each for each in step.next if _is_sink(each)]
-        written = found.frame.filter(has_value | (found.frame[CHANGE] == ChangeKind.DELETE))
-        self._run(replace(step, next=sinks), found.having(written), rejections)
+        sinks = [later for later in step.next if _is_sink(later)]
+        written = results.frame.filter(has_value | (results.frame[CHANGE] == ChangeKind.DELETE))
+        self._run(replace(step, next=sinks), results.having(written), rejections)
         if not sinks:
-            rejections.count(NULL_VALUE, found.frame[ORIGIN].filter(~has_value).to_numpy())
-        frame = found.frame.filter(has_value).drop([] if CHANGE in batch.frame.columns else CHANGE)
+            rejections.count(NULL_VALUE, results.frame[ORIGIN].filter(~has_value).to_numpy())
+        frame = results.frame.filter(has_value).drop([] if CHANGE in batch.frame.columns else CHANGE)
         self._run(
-            replace(step, next=[each for each in step.next if each not in sinks]), found.having(frame), rejections
+            replace(step, next=[later for later in step.next if later not in sinks]), results.having(frame), rejections
         )
 
 
 def _skips_stored_rows(step: Step, plans: Sequence[SentPlan], batch: ColumnBatch) -> bool:
-    """Return whether the old values with stored results end before `step`. `plans` are those that pass through it.
+    """Return whether old values can be dropped before `step`, because their results are stored.
 
-    `map_record` still gets them, to set the headers of tombstones. A batch with updates of metadata keeps them too,
-    because an old value shows whether such an update concerns a receiver.
+    `plans` are the paths with stored results that pass through `step`. Old values are still needed by `map_record`, to
+    set the headers of tombstones. A batch with metadata updates needs them too, because an old value shows whether such
+    an update concerns a receiver.
     """
     sets_headers = any(isinstance(later.what, RecordMapNode) for plan in plans for later in plan.path)
     return any(plan.first is step for plan in plans) and not sets_headers and SAME_VALUE not in batch.frame.columns
 
 
 def _before_new_keys(batch: ColumnBatch, step: Step) -> ColumnBatch:
-    """Keep the keys that identify updated rows, because `step` changes them."""
+    """Save the keys of updated rows in the column ROW_KEY, before `step` replaces them."""
     return with_row_keys(batch) if step.is_updating and ROW_KEY not in batch.frame.columns else batch
 
 
@@ -272,12 +284,13 @@ def _sinks_of(route: Step) -> list[SinkNode]:
 
 
 def _settled(batch: ColumnBatch, step: Step) -> ColumnBatch:
-    """Mark the rows that the steps up to `step` have removed. A stateful step marks its own."""
+    """Mark the rows that the stateless steps up to `step` have removed. Stateful steps do that themselves."""
     is_stateless = isinstance(step.what, FilterNode | MapNode | StatelessNode | AsyncNode)
     return with_removals(batch, step) if is_stateless else batch
 
 
 def _handed_over(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
+    """Prepare the column ROW_KEY for a stateful step, or drop it if that step does not need it."""
     if ROW_KEY not in batch.frame.columns:
         return batch
     operator = receiver.what.operator.what if isinstance(receiver.what, InputNode) else None
@@ -292,6 +305,7 @@ def _is_sink(step: Step) -> bool:
 
 
 def _relies_on_time(step: Step) -> bool:
+    """Return whether this step or a later one is stateful, and so depends on the records' timestamps."""
     if isinstance(step.what, EncodeNode):
         return False
     return isinstance(step.what, AggregationNode | JoinNode | InputNode) or any(map(_relies_on_time, step.next))
@@ -314,12 +328,15 @@ def _topic_name(result: object) -> str:
 
 
 def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
-    """A table's results as records: the key is the group, the timestamp the window's last millisecond."""
+    """Convert an aggregation's results to a batch of records.
+
+    The key is the group. The timestamp is the window's last millisecond, or `now` if there is no window.
+    """
     what = table.what
     assert isinstance(what, AggregationNode)
     keys = group_keys(results.select(list(what.group.kinds)), nulls=what.group.has_nulls)
     times = pl.Series(results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64)
-    own = [
+    columns = [
         keys.alias(KEY),
         times.alias(TIME),
         times.alias(STREAM_TIME),  # a result is never late
@@ -329,6 +346,8 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
     if what.reduces:
         values = ValueSerde(table.value).decode(results[REDUCED].to_list())
         return ColumnBatch(
-            pl.DataFrame([*own, *(results[name] for name in (CHANGE, HEADERS) if name in results)]), table.value, values
+            pl.DataFrame([*columns, *(results[name] for name in (CHANGE, HEADERS) if name in results)]),
+            table.value,
+            values,
         )
-    return ColumnBatch(results.with_columns(own), table.value, lambda: table.value.from_columns(results))
+    return ColumnBatch(results.with_columns(columns), table.value, lambda: table.value.from_columns(results))

@@ -1,20 +1,14 @@
-"""The stream time of a partition is its highest timestamp so far, capped at the wall clock.
+"""Tracks the stream time and the idleness of source partitions.
 
-A partition is idle when it has been read to its end and has received nothing for `idle`, by default 5 seconds. With
-`--once`, only empty partitions are idle. Only data makes a record late. Idleness may close a window sooner, but such a
-result can be corrected. When data resumes, windows without a result open again.
+The stream time of a partition is its highest timestamp so far, capped at the wall clock. A record that is more than
+`ahead` in the future does not advance it.
 
-The watermark of a step is the earliest stream time of its partitions that are not idle. It follows the clock while all
-are idle. Windows close and timers fire up to the watermark, so if results are missing, look for the first step whose
-watermark lags. The console, `/status` and the metric `moldau_streams_watermark_seconds{program, stage}` show it. With
-several processes the earliest is shown, so an idle source may appear to lag behind the step after it.
+A partition is idle when it has been read to its end and has received nothing for `idle`. With `--once`, only empty
+partitions are idle. A step's watermark is the earliest stream time of its partitions that are not idle. While all are
+idle, it advances with the clock.
 
-An idle program commits about once a second to pass the time on. To save work, the clock reaches joins, sessions and
-timers at intervals. An interval is a sixteenth of the time spent idle, but at least 1 and at most 8 seconds. Wall-clock
-timers of an idle program may fire up to half a second late.
-
-Windows drop a record that is more than `ahead` in the future. It is counted as `future`, and sent to the dead letter
-topic if there is one. Timestamps that appear to be in seconds cause one warning.
+Only data makes a record late. Idleness may close a window sooner, but that result can be corrected. This is why
+`TimeProgress` has two times.
 """
 
 from __future__ import annotations
@@ -40,16 +34,19 @@ FUTURE = 1 << 62  # replaces the stream time of a record that is too far ahead o
 
 
 class ClockMode(Enum):
-    """Which future records move a test's clock forward. None move a real clock."""
+    """Says which records with future timestamps move a test's clock forward. A real clock uses NONE."""
 
     NONE = 0
-    NEAR = 1  # those within the stream's `ahead` of the latest one
+    NEAR = 1  # records at most the stream's `ahead` after the latest time
     ALL = 2
 
 
 @dataclass(slots=True)
 class EngineClock:
-    """Shared by the tasks of an engine. `once`: the program ends at the end of its input, so no time passes."""
+    """The clock and the other resources that the tasks of an engine share.
+
+    With `once`, the program stops at the end of its input, and waiting does not advance the stream time.
+    """
 
     now_ms: int = FUTURE
     once: bool = False
@@ -61,17 +58,20 @@ class EngineClock:
     rebalances: int = 0
 
     def repeat_round(self, now_ms: int) -> int:
-        """Whenever this changes, all tasks send their stream times again, for targets that have restarted.
+        """Return a number that changes whenever all tasks must resend their stream times.
 
-        With `once`, only a rebalance changes it: a slow program that repeats them at intervals would never be idle.
+        Receivers that have restarted need those times. With `once`, only a rebalance changes the number, because a slow
+        program that resent them at intervals would never become idle.
         """
         return self.rebalances if self.once else now_ms // REPEAT_MS
 
 
 class TimeProgress(NamedTuple):
-    """Windows that end before `shown` are final. Those before `closing` get a result, which may be corrected.
+    """How far the time of a partition or a step has advanced.
 
-    `ended`: with --once, everything was read.
+    `shown` is the time that the data has reached. Windows that end before it are final. `closing` also includes idle
+    time. Windows that end before it get a result, which may be corrected later. `ended` says that a run with `--once`
+    has read everything.
     """
 
     shown: int = UNKNOWN
@@ -81,14 +81,14 @@ class TimeProgress(NamedTuple):
 
 
 def combined_progress(sources: Collection[TimeProgress]) -> TimeProgress:
-    """The progress of several partitions: an idle one keeps no window open."""
-    active = [each.closing for each in sources if not each.idle]
-    closing = min(active) if active else max(each.closing for each in sources)
-    return TimeProgress(min(each.shown for each in sources), closing, not active, all(each.ended for each in sources))
+    """Combine the progress of several partitions. An idle partition keeps no window open."""
+    active = [time.closing for time in sources if not time.idle]
+    closing = min(active) if active else max(time.closing for time in sources)
+    return TimeProgress(min(time.shown for time in sources), closing, not active, all(time.ended for time in sources))
 
 
 class StreamTime:
-    """The time of one source partition. `stored` is what `encode` returned."""
+    """Tracks the stream time of one source partition. `stored` is an earlier result of `encode`."""
 
     def __init__(self, source: SourceNode, clock: EngineClock, stored: str = "") -> None:
         shown, _, quiet = stored.partition("+")
@@ -106,7 +106,10 @@ class StreamTime:
         return f"{self.shown}+{quiet_ms}" if quiet_ms else str(self.shown)
 
     def observe(self, timestamps: Timestamps) -> Timestamps:
-        """Advance by a batch's timestamps. Returns the stream time at each record, or FUTURE."""
+        """Advance by a batch's timestamps, and return the stream time at each record.
+
+        A record that is too far ahead of the clock gets FUTURE.
+        """
         self._quiet_since_ms, self._quiet_ms, self._earlier_quiet_ms = None, 0, 0
         running = np.maximum.accumulate(timestamps)
         future = None
@@ -118,7 +121,7 @@ class StreamTime:
         return running if future is None else np.where(future, FUTURE, running)
 
     def _future(self, timestamps: Timestamps) -> tuple[npt.NDArray[np.bool_], int]:
-        """Which records are too far ahead, and the time that no record may move the partition beyond."""
+        """Return a mask of the records that are too far in the future, and the upper limit for the stream time."""
         clock, ahead_ms = self._clock, self._source.ahead_ms
         if clock.follows is ClockMode.NONE:
             return timestamps > clock.now_ms + ahead_ms, clock.now_ms
@@ -139,6 +142,7 @@ class StreamTime:
         self._quiet_ms = max(self._quiet_ms, fetched_ms - self._quiet_since_ms)
 
     def progress(self) -> TimeProgress:
+        """Return the partition's stream time, and whether it is idle or has ended."""
         idle_ms, empty = self._source.idle_ms, self.shown == UNKNOWN
         if self._quiet_since_ms is not None:
             if self._clock.once:

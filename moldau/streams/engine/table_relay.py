@@ -1,7 +1,7 @@
 """Passes the records of a topic's table on to the operators that compute its versions.
 
-The table itself emits only the last change of a key in a commit. An operator that is new to it first gets the stored
-rows, so a lookup can start on a table that was read before.
+The table's own output is not enough, because it has only the last change of each key in a commit. A newly added
+operator first gets the table's stored rows, so that a lookup can be added to an existing table.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ from moldau.streams.state.row_timelines import BEGINNING
 
 
 class TableRelay:
-    """`positions`: for each operator, the key from which stored rows are still to be sent, or None once all are."""
+    """Forwards a table's input records and stored rows to the operators that keep its versions.
+
+    `positions` has, for each operator, the key of the next stored row to send, or None if all were sent.
+    """
 
     def __init__(
         self, context: OperatorContext, shuffles: Sequence[ShuffleWriter], positions: Mapping[str, bytes | None]
@@ -32,7 +35,7 @@ class TableRelay:
         self.positions = {name: positions.get(name, b"") for name in self._shuffles}
 
     def add(self, frame: pl.DataFrame) -> None:
-        """Call it before the table applies the records."""
+        """Forward the table's input records. Call this before the table applies them."""
         for name, shuffle in self._shuffles.items():
             if self.positions[name] is not None:
                 keys = frame[GROUP_KEY].unique(maintain_order=True).to_list()
@@ -41,11 +44,13 @@ class TableRelay:
             shuffle.add_rows(frame[[GROUP_KEY, VALUE, TIME, STREAM_TIME, *headers]])
 
     def advance(self) -> None:
+        """Send as many of the remaining stored rows as this commit has time for."""
         for name, position in self.positions.items():
             if position is not None:
                 self._context.in_pieces(partial(self._send_piece, name))
 
     def _send_piece(self, name: str, most: int) -> int:
+        """Send up to `most` stored rows to an operator, and return their number."""
         if (position := self.positions[name]) is None:
             return 0
         rows = list(islice(self._context.store.range(position), most))

@@ -1,10 +1,10 @@
-"""Tasks: one per input partition, of a class that depends on the topic.
+"""The tasks that process input partitions. Each partition has one task, whose class depends on the topic.
 
 SourceTask   a source topic: streams, and tables that are copied for joins
 MergeTask    an aggregation's repartition topic: merges parts into the table
 JoinTask     the stream side of a join, and the steps after it
 
-`operator_task` has the task of an operator's repartition topic, and `join_tables` that of a join's table.
+The task of an operator's repartition topic is in `operator_task`. The task of a join's table is in `join_tables`.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ _SECONDS = range(10**9, 10**10)  # as seconds these are the years 2001 to 2286, 
 
 class StreamTask(Protocol):
     def feed(self, records: RecordColumns) -> None:
-        """Raises TaskFailed, and WriteFailed as `write` does."""
+        """Process records. Raise TaskFailed if a record stops the program, and WriteFailed if a write fails."""
 
     def commit(self, now_ms: int) -> None: ...
 
@@ -136,9 +136,10 @@ class Subtopology:
         offsets: Timestamps,
         topics: pl.Series | None = None,
     ) -> None:
-        """`partitions`, `offsets` and `topics` say where the records were read, by origin.
+        """Run the steps on a batch of the root's output.
 
-        An offset of -1 is unknown. By default the topic is that of the policy's stream.
+        `partitions`, `offsets` and `topics` say where each record was read, and are indexed by the column ORIGIN. An
+        offset of -1 is unknown. The default topic is the source topic of the error policy.
         """
         self._places, self._topics = (partitions, offsets), topics
         if flow_name(self.root):
@@ -153,7 +154,10 @@ class Subtopology:
             target.commit(progress, now_ms)
 
     def _warn_of_partly_late(self, table: AggregationNode, frame: pl.DataFrame) -> None:
-        """Such a record is not dropped, so no counter shows it."""
+        """Warn once if a record is too late for only some of its hopping windows.
+
+        Such a record is not dropped, so no counter shows it.
+        """
         window = table.group.window
         if self._has_partly_late or not isinstance(window, Hopping) or window.by_clock:
             return
@@ -166,6 +170,7 @@ class Subtopology:
             )
 
     def _forward(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Pass a batch to the join, operator or aggregation that is attached to `step`."""
         self._missing_fields.look_at(step, batch)
         target = self._targets[id(step)]
         if isinstance(target, StreamTableJoin):
@@ -187,7 +192,7 @@ class Subtopology:
                 rejections.future(parts.future)
             frame = parts.frame
             origins = frame.drop_in_place(ORIGIN).to_numpy()
-            partitions, offsets = (each[origins] for each in self._places)
+            partitions, offsets = (column[origins] for column in self._places)
             if self._topics is not None:  # parts do not carry a topic
                 is_own = (self._topics[origins] == self.policy.source.topic).fill_null(False)
                 offsets = np.where(is_own.to_numpy(), offsets, -1)
@@ -195,13 +200,18 @@ class Subtopology:
             target.add(frame.hstack([records, pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]))
 
     def _provenance(self, origins: Places) -> list[pl.Series]:
-        own = constant_column(TOPIC, self.policy.source.topic, pl.String, len(origins))
-        topics = own if self._topics is None else self._topics[origins]
-        partitions, offsets = (each[origins] for each in self._places)
+        """Return the topic, partition and offset columns for the input records at these indexes."""
+        default = constant_column(TOPIC, self.policy.source.topic, pl.String, len(origins))
+        topics = default if self._topics is None else self._topics[origins]
+        partitions, offsets = (column[origins] for column in self._places)
         return [topics.alias(TOPIC), pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]
 
     def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
-        """A reduce that raises is left to the table, which applies records in order and can name the failing one."""
+        """Compute the partial aggregates of a batch.
+
+        If a reduce function raises, the records are passed on separately. The table then applies them in order, and can
+        name the record that fails.
+        """
         if not aggregator.what.reduces:
             parts = aggregator.partial(batch, places=self._places)
             is_huge = aggregator.has_huge_sum(parts.frame)
@@ -226,7 +236,7 @@ class StreamReader:
         self._projection = flow.formats.projection(flow.root)
         self._passes_json = passes_json(flow.root)
         ends = (step.what for _, step in steps([flow.root]))
-        self._tombstone_sinks = [each for each in ends if isinstance(each, SinkNode) and each.tombstones]
+        self._tombstone_sinks = [end for end in ends if isinstance(end, SinkNode) and end.tombstones]
         self._table_rows = TableRows(*place)
         self._needs_source_columns = reads_source_columns(flow.root)
         self._warnings = warnings  # shared by all readers
@@ -250,6 +260,7 @@ class StreamReader:
             self._run(converted, original if indexes is None else lambda at: original(indexes[at]))
 
     def _run(self, records: RecordColumns, original: Callable[[int], OriginalRecord]) -> None:
+        """Decode converted records in the fastest way that works, and run the stream's steps on them."""
         rejections = DroppedRecords(self.flow.policy, len(records), original)
         if next(self._samples):
             for data in records.values_at([0, len(records) - 1]):
@@ -270,6 +281,7 @@ class StreamReader:
         self.flow.sinks.flush_tombstones(rejections)
 
     def _without_repeats(self, records: RecordColumns, kinds: Mapping[int, tuple[str, bytes | None]]) -> RecordColumns:
+        """Drop the rows that capture has read again, unless the source has `repeated_rows` set."""
         policy = self.flow.policy
         if policy.source.repeated_rows:
             return self._table_rows.taken(records, kinds)
@@ -279,7 +291,7 @@ class StreamReader:
         return without(records, list(kinds))
 
     def _projected(self, records: RecordColumns) -> ColumnBatch | None:
-        """A batch with only the columns that the steps need; None if whole values must be decoded."""
+        """Return a batch with only the columns that the steps need, or None if whole values must be decoded."""
         columns = self._projection(records)
         if columns is None:
             return None
@@ -297,7 +309,7 @@ class StreamReader:
         return ColumnBatch(frame, self.flow.root.value, values)
 
     def _decoded(self, records: RecordColumns) -> ColumnBatch | None:
-        """A batch of whole values; None if a record is invalid."""
+        """Decode all values at once into a batch. Return None if any record is invalid."""
         rows = self._format.decode_batch(records)
         timestamps = records.timestamps
         try:
@@ -314,6 +326,7 @@ class StreamReader:
         return ColumnBatch(self._frame(records.keys, timestamps), self.flow.root.value, rows)
 
     def _one_by_one(self, records: RecordColumns, rejections: DroppedRecords) -> ColumnBatch | None:
+        """Decode the records one at a time, and report the invalid ones. Return None if no record is left."""
         rows, places, times, nulls = [], [], [], []
         for place, (value, time) in enumerate(zip(records.values, records.timestamps.tolist(), strict=True)):
             if value is None and not self.flow.root.is_table:
@@ -337,7 +350,7 @@ class StreamReader:
         return ColumnBatch(frame.with_columns(pl.Series(ORIGIN, places, dtype=pl.UInt32)), self.flow.root.value, rows)
 
     def _frame(self, keys: pl.Series, timestamps: Timestamps) -> pl.DataFrame:
-        """The columns that every batch has."""
+        """Advance the stream time, and return a frame with the internal columns that every batch has."""
         topic = self._place[0]
         if int(timestamps[0]) in _SECONDS:
             self._warnings.warn(
@@ -349,6 +362,7 @@ class StreamReader:
 
 
 def _converter(flow: Subtopology, partition: int) -> RecordConverter:
+    """Return the converter that fits the records of a subtopology's source."""
     source, root = flow.policy.source, flow.root
     if not source.changes and (form := row_format(root.value.type)) is not None:
         if form.key_columns:
@@ -362,7 +376,7 @@ def _converter(flow: Subtopology, partition: int) -> RecordConverter:
 
 
 def _are_valid(timestamps: Timestamps) -> bool:
-    return bool(timestamps.view(np.uint64).max() <= _LAST_MS)  # negative ones are huge without their sign
+    return bool(timestamps.view(np.uint64).max() <= _LAST_MS)  # as unsigned numbers, negative timestamps are huge
 
 
 def _checked(timestamp: int | None) -> int:
@@ -374,7 +388,10 @@ def _checked(timestamp: int | None) -> int:
 
 
 class SourceTask:
-    """Streams skip the records before `start_offset`, and tables do not."""
+    """Feeds one partition of a source topic to its streams and table copies.
+
+    Streams skip the records before `start_offset`, but tables read them.
+    """
 
     def __init__(
         self, streams: Sequence[StreamReader], copies: Sequence[TableCopier], start_offset: Callable[[], int]
@@ -415,6 +432,8 @@ class SourceTask:
 
 
 class MergeTask:
+    """Merges the partial aggregates from a repartition topic into one partition of their table."""
+
     def __init__(self, table: TablePartition) -> None:
         self._table = table
         self._format = RepartitionFormat(table.aggregator)
@@ -432,6 +451,8 @@ class MergeTask:
 
 
 class JoinTask:
+    """Joins the repartitioned records of a stream with a table, and runs the steps after the join."""
+
     def __init__(self, plan: JoinPlan, joining: StreamTableJoin, flow: Subtopology, times: str) -> None:
         left = next(step for _, step in steps([plan.root]) if plan.step in step.next)
         self._name = plan.what.name
@@ -443,43 +464,46 @@ class JoinTask:
         self._shown = int(times) if times else UNKNOWN  # until every source partition has reported again
 
     def feed(self, records: RecordColumns) -> None:
+        """Decode repartitioned stream records, join them, and run the later steps on the results."""
         records = _without_time_records(records, self._times)
         if not len(records):
             return
         carried = [decode_join_record(value or b"") for value in records.values]
         try:
-            rows = self._left.decode([each.value for each in carried])
+            rows = self._left.decode([record.value for record in carried])
         except Broken:
             rows = None
         keys = [None if key == NO_KEY else key for key in records.keys.to_list()]
         written = zip(carried, records.timestamps.tolist(), strict=True)
-        times = [time if each.timestamp is None else each.timestamp for each, time in written]
+        times = [time if record.timestamp is None else record.timestamp for record, time in written]
         topic = self._flow.policy.source.topic
 
         def original(at: int) -> OriginalRecord:
-            each = carried[at]
-            return OriginalRecord(topic, each.partition, each.offset, keys[at], each.value, times[at], each.headers)
+            record = carried[at]
+            return OriginalRecord(
+                topic, record.partition, record.offset, keys[at], record.value, times[at], record.headers
+            )
 
         rejections = DroppedRecords(self._flow.policy, len(records), original)
-        stream_times = np.asarray([each.stream_time for each in carried], np.int64)
-        own = {KEY: pl.Series(keys, dtype=pl.Binary), TIME: np.asarray(times, np.int64), STREAM_TIME: stream_times}
-        frame = pl.DataFrame(own).with_columns(row_numbers(ORIGIN, len(keys)))
-        if (headers := headers_column([each.headers for each in carried])) is not None:
+        stream_times = np.asarray([record.stream_time for record in carried], np.int64)
+        columns = {KEY: pl.Series(keys, dtype=pl.Binary), TIME: np.asarray(times, np.int64), STREAM_TIME: stream_times}
+        frame = pl.DataFrame(columns).with_columns(row_numbers(ORIGIN, len(keys)))
+        if (headers := headers_column([record.headers for record in carried])) is not None:
             frame = frame.with_columns(headers.alias(HEADERS))
-        if any(each.change != ChangeKind.INSERT for each in carried):
-            frame = frame.with_columns(pl.Series(CHANGE, [each.change for each in carried], pl.Int8))
+        if any(record.change != ChangeKind.INSERT for record in carried):
+            frame = frame.with_columns(pl.Series(CHANGE, [record.change for record in carried], pl.Int8))
         if rows is None:
-            rows, broken = self._left.decode_valid([each.value for each in carried])
+            rows, broken = self._left.decode_valid([record.value for record in carried])
             if not self._flow.policy.source.tolerant:
                 where = original(broken[0].index)
                 reason = f"the record of {topic}-{where.partition}, offset {where.offset} has another type"
                 raise StateMismatch(self._name, f"{reason}: {broken[0]}")
-            for each in broken:
-                rejections.fail(each.index, each)
-            frame = frame.filter(~pl.col(ORIGIN).is_in([each.index for each in broken]))
+            for error in broken:
+                rejections.fail(error.index, error)
+            frame = frame.filter(~pl.col(ORIGIN).is_in([error.index for error in broken]))
         batch = ColumnBatch(frame.with_columns(row_numbers(ROW, len(rows))), self._value, rows)
-        partitions = np.asarray([each.partition for each in carried], np.int64)
-        offsets = np.asarray([each.offset for each in carried], np.int64)
+        partitions = np.asarray([record.partition for record in carried], np.int64)
+        offsets = np.asarray([record.offset for record in carried], np.int64)
         for matched in self._joining.matched(batch, rejections):
             self._flow.run(matched, rejections, partitions, offsets)
 

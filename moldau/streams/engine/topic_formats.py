@@ -1,25 +1,9 @@
-"""`format=` applies to the values of one input or output topic, and not to internal topics.
+"""Provides the encoders and decoders for a program's source and output topics.
 
-With `"json"`, a `str` or `bytes` value is written as it is. NaN and the infinities are written as the strings `"NaN"`,
-`"Infinity"` and `"-Infinity"`, which `float` fields also accept.
+Internal topics always use `ValueSerde`, whatever `format=` says.
 
-`"avro"`, `"protobuf"` and `"json-schema"` use Confluent's wire format, in which each value starts with the id of its
-schema. An id or GUID in the header `__value_schema_id` is read too. A program takes the settings of the serializers.
-Without `schema.registry.url`, it uses the registry in the variable `MOLDAU_REGISTRY`.
-
-A derived schema follows the subject's latest version. It keeps the names of records and messages, Protobuf's field
-numbers, and the units of timestamps. The number of a removed Protobuf field is reserved, and a removed JSON property
-stays as an optional one.
-
-With `auto.register.schemas=false`, the derived schema must already be registered. Add `use.latest.version=true` or
-`use.schema.id=ID` to write with an existing schema instead. That schema is looked up once, at the start.
-
-Implementation:
-
-The formats of a program's source and output topics. Internal topics always use `ValueSerde`.
-
-Only `register` and `fetch` ask the schema registry. The runner calls them before it feeds the engine, so an outage can
-delay a record, but never interrupt it or make it fail.
+Only `register` and `fetch` call the schema registry. The runner calls them before it feeds the engine. So a registry
+outage can delay a record, but never interrupt its processing or make it fail.
 """
 
 from __future__ import annotations
@@ -66,12 +50,12 @@ if TYPE_CHECKING:
     from moldau.streams.columnar.avro_projection import AvroProjection
 
 ValueEncoder = Callable[[Any], bytes]
-SchemaIds = set[tuple[str, int | str]]  # each with its topic: in another tenant's, an id may mean another schema
+SchemaIds = set[tuple[str, int | str]]  # (topic, id): the same id may mean another schema for another tenant
 Projection = Callable[[RecordColumns], dict[str, pl.Series] | None]
 
 
 class TopicFormats:
-    """`registry` is needed if `plan.uses_registry`."""
+    """Creates the encoders and decoders of a program's topics. `registry` is needed if `plan.uses_registry`."""
 
     def __init__(self, plan: ExecutionPlan, registry: StructRegistry | None = None) -> None:
         self._registry = registry
@@ -85,7 +69,7 @@ class TopicFormats:
         tables = [join.what.table for join in plan.joins.values()]
         sources: list[SourceNode | TableSource] = [*streams, *tables]
         # The values of other tables are decoded only when they are looked up.
-        decoded = [each for each in sources if isinstance(each, SourceNode) or each.timestamp or each.changes]
+        decoded = [source for source in sources if isinstance(source, SourceNode) or source.timestamp or source.changes]
         self._with_schemas = {source.topic for source in decoded if source.format in REGISTRY_FORMATS}
         # The source topics from which a table is restored, whose values may have their schema ids in headers.
         self.restored_with_schemas = {
@@ -104,14 +88,14 @@ class TopicFormats:
         return self._registry
 
     def register(self) -> None:
-        """Register or look up the schemas of all output topics. Raises what `StructRegistry.writer` does."""
+        """Register or look up the schemas of all output topics. Errors of `StructRegistry.writer` propagate."""
         for sink in self._sinks:
             self.encoder(sink)
             if sink.key_format:
                 self.key_encoder(sink.topic, sink.key_format, sink.key_type)
 
     def schema_ids(self, topic: str, records: RecordColumns) -> SchemaIds:
-        """The schemas that are needed to read these records."""
+        """Return the ids of the schemas that are needed to read these records."""
         of_keys, of_values = topic in self._with_key_schemas, topic in self._with_schemas
         records = with_schema_prefixes(records, of_keys=of_keys, of_values=of_values)
         ids: SchemaIds = set()
@@ -124,9 +108,9 @@ class TopicFormats:
         return ids
 
     def fetch(self, ids: SchemaIds) -> None:
-        """Make these schemas available to the decoders of their topics. Raises what `StructRegistry.fetch` does."""
+        """Fetch these schemas for the decoders of their topics. Errors of `StructRegistry.fetch` propagate."""
         by_topic: dict[str, dict[str, set[int | str]]] = {}
-        # Copies come before their topic's other records.
+        # Check the records that were copied from other topics first.
         for topics, schema_id in sorted(ids, key=itemgetter(0), reverse=True):
             by_topic.setdefault(topics.partition(TOPIC_SEPARATOR)[0], {}).setdefault(topics, set()).add(schema_id)
         for topic, by_origin in by_topic.items():
@@ -146,6 +130,7 @@ class TopicFormats:
         return [] if rows is None else rows.json_fields()
 
     def new_encoder(self, topic: str, form: str, value: ValueType, *, is_key: bool = False) -> ValueEncoder:
+        """Create a function that encodes values of this type for a topic, in the format `form`."""
         if (rows := row_format(value.type)) is not None:
             if form == JSON:
                 return rows.to_json
@@ -163,7 +148,7 @@ class TopicFormats:
         )
 
     def key_encoder(self, topic: str, key_format: str, key_type: Any) -> KeyEncoder:
-        """Writes the program's keys in a format. It raises ValueError."""
+        """Return a cached function that encodes keys in `key_format`. It raises ValueError for an invalid key."""
         if (options := (topic, key_format, key_type)) not in self._key_encoders:
             self._key_encoders[options] = self._new_key_encoder(*options)
         return self._key_encoders[options]
@@ -180,7 +165,10 @@ class TopicFormats:
         return key_encoder(key_format, kind, to_json if key_format == JSON else msgspec.msgpack.encode)
 
     def key_reader(self, source: SourceNode | TableSource, *, is_by_name: bool = False) -> PayloadReader:
-        """For a source with `key_format` or `changes`. `is_by_name`: the order of a key's fields does not matter."""
+        """Return a function that decodes the keys of a source with `key_format` or `changes`.
+
+        `is_by_name` says that the order of a key's fields does not matter.
+        """
         if source.key_format is None:
             has_schemas = keys_may_have_schemas(source)
             return partial(captured_key, self.payload_reader(source.topic, source.format) if has_schemas else None)
@@ -190,6 +178,7 @@ class TopicFormats:
         return read if source.changes or is_by_name else in_one_order(read)  # a primary key may be reordered
 
     def payload_reader(self, topic: str, form: str, rows: RowFormat | None = None) -> PayloadReader:
+        """Return a function that decodes a key or value into plain Python data and its column types."""
         if rows is not None and (column := rows.text_column) is not None:
             return lambda data: ({column: data.decode()}, UNKNOWN_TYPE)
         if form in REGISTRY_FORMATS:
@@ -204,7 +193,7 @@ class TopicFormats:
                 self._renamed.check(value.type, fields, f"a record of {source.topic}")
 
     def row_decoder(self, source: SourceNode | TableSource, value: ValueType) -> ValueDecoder:
-        """Reads the values of a source after `engine.sources` has converted them."""
+        """Return the decoder for a source's values, as they are after the conversions in `engine.sources`."""
         if (rows := row_format(value.type)) is not None and (rows.key_columns or source.changes):
             return ValueSerde(value)
         return self.decoder(source.topic, JSON if source.changes else source.format, value)
@@ -222,7 +211,10 @@ class TopicFormats:
         return RecordDecoder(partial(_from_msgpack, decoder.decode))
 
     def projection(self, root: Step) -> Projection:
-        """Reads the columns that a source's steps need. It gives None if whole values must be decoded."""
+        """Return a function that reads only the columns that a source's steps need.
+
+        The function returns None if whole values must be decoded.
+        """
         assert isinstance(root.what, SourceNode)
         if root.what.changes:
             return lambda _: None
@@ -255,7 +247,10 @@ def in_topic(topic: str, ids: Iterable[int | str]) -> SchemaIds:
 
 
 def _by_origin(topic: str, records: RecordColumns) -> SchemaIds:
-    """The ids of all records, each with its `schema_topics`. Empty if no record names an origin."""
+    """Return the records' schema ids, each paired with the topics from which its record was copied.
+
+    Return an empty set if no record has an origin header.
+    """
     headers = records.headers
     if headers is None or not any(headers.bin.contains(name.encode()).any() for name in ORIGIN_HEADERS):
         return set()

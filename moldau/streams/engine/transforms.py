@@ -1,4 +1,4 @@
-"""What the stateless steps do to a batch. Each reports the records that fail, and calls a function once per record."""
+"""Applies stateless steps to batches. A user's function runs once per record, and failures are reported."""
 
 from __future__ import annotations
 
@@ -59,20 +59,21 @@ class Evaluator:
         if not isinstance(predicate, Expr):
             return (kept for kept, _ in self.split(predicate, batch, rejections))
         condition, fields = self._compile(predicate, batch.value)
-        return attempted(batch, rejections, lambda some: some.having(some.with_fields(fields).filter(condition)))
+        return attempted(batch, rejections, lambda piece: piece.having(piece.with_fields(fields).filter(condition)))
 
     def split(
         self, predicate: Selector, batch: ColumnBatch, rejections: DroppedRecords
     ) -> Iterator[tuple[ColumnBatch, ColumnBatch]]:
-        """The records for which `predicate` is true, and the others."""
-        for some, results in self.evaluated(predicate, batch, rejections, _truth, pl.Boolean):
+        """Yield pairs of batches: the records for which `predicate` is true, and the other records."""
+        for piece, results in self.evaluated(predicate, batch, rejections, _truth, pl.Boolean):
             is_true = results.fill_null(False)
-            yield some.having(some.frame.filter(is_true)), some.having(some.frame.filter(~is_true))
+            yield piece.having(piece.frame.filter(is_true)), piece.having(piece.frame.filter(~is_true))
 
     def keyed(self, key: Selector, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
-        for some, results in self.evaluated(key, batch, rejections, _key, pl.Binary):
-            frame = some.frame.drop(name for name in some.frame.columns if name.startswith(RECORD_MARK))
-            yield some.having(with_keys(frame, group_keys(results.alias("key").to_frame())))
+        """Yield the records with the new keys that `key` computes."""
+        for piece, results in self.evaluated(key, batch, rejections, _key, pl.Binary):
+            frame = piece.frame.drop(name for name in piece.frame.columns if name.startswith(RECORD_MARK))
+            yield piece.having(with_keys(frame, group_keys(results.alias("key").to_frame())))
 
     def evaluated(
         self,
@@ -82,37 +83,44 @@ class Evaluator:
         convert: Callable[[Any], Any],
         dtype: Any,
     ) -> Iterator[tuple[ColumnBatch, pl.Series]]:
-        """The records that do not fail, with their results. `convert` turns a function's result into a `dtype`."""
+        """Evaluate an expression or function, and yield the records that did not fail with their results.
+
+        `convert` turns a function's result into a value of `dtype`.
+        """
         if not len(batch):
             return
         if isinstance(selector, Expr):
             expr, fields = self._compile(selector, batch.value)
             named = expr.alias(RESULT)
             yield from attempted(
-                batch, rejections, lambda some: (some, some.with_fields(fields).with_columns(named)[RESULT])
+                batch, rejections, lambda piece: (piece, piece.with_fields(fields).with_columns(named)[RESULT])
             )
             return
         batch = batch.materialized()
-        own, results = _succeeded(batch, called(lambda value: convert(selector(value)), batch, rejections))
-        yield batch.having(own), pl.Series(results, dtype=dtype)
+        frame, results = _succeeded(batch, called(lambda value: convert(selector(value)), batch, rejections))
+        yield batch.having(frame), pl.Series(results, dtype=dtype)
 
     def selected(self, what: SelectNode, value: ValueType, batch: ColumnBatch) -> ColumnBatch:
-        """Fields that pass through are taken from a column only if that restores them exactly."""
+        """Apply a select to a batch: compute its new fields, and pass the other selected fields on.
+
+        A passed field is taken from its column only if the column represents it exactly. Otherwise it is taken from the
+        original value.
+        """
         compiled = {name: self._compile(expr, batch.value) for name, expr in what.computed.items()}
-        given = batch.with_fields(dict.fromkeys(field for _, fields in compiled.values() for field in fields))
+        inputs = batch.with_fields(dict.fromkeys(field for _, fields in compiled.values() for field in fields))
         # Built from columns, because a query costs ten times as much where fields only pass through.
-        columns = given.to_dict() | {ROW: row_numbers(ROW, len(batch))}
+        columns = inputs.to_dict() | {ROW: row_numbers(ROW, len(batch))}
         known = {name: field for name, field in what.passed.items() if field in columns}
-        first, *own = (column for name, column in columns.items() if name.startswith("\0"))
-        own += [columns[field].alias(name) for name, field in known.items()]
-        integers = [integer_column(name, expr, given) for name, expr in what.computed.items()]
+        first, *outputs = (column for name, column in columns.items() if name.startswith("\0"))
+        outputs += [columns[field].alias(name) for name, field in known.items()]
+        integers = [integer_column(name, expr, inputs) for name, expr in what.computed.items()]
         if all(column is not None for column in integers):
-            own += [column for column in integers if column is not None]
+            outputs += [column for column in integers if column is not None]
         else:
-            results = given.with_columns(expr.alias(name) for name, (expr, _) in compiled.items())
-            own += map(results.get_column, compiled)
-        frame = first.to_frame().hstack(own)
-        source = batch.having(given)
+            results = inputs.with_columns(expr.alias(name) for name, (expr, _) in compiled.items())
+            outputs += map(results.get_column, compiled)
+        frame = first.to_frame().hstack(outputs)
+        source = batch.having(inputs)
 
         def rows() -> list[Any]:
             exact = [*compiled, *(name for name, field in known.items() if source.value.schema[field].is_exact)]
@@ -125,7 +133,7 @@ class Evaluator:
             if not what.extends:
                 return value.from_fields([fields[name] for name in value.schema])
             added = zip(*fields.values(), strict=True)
-            return [{**each, **dict(zip(fields, row, strict=True))} for each, row in zip(values, added, strict=True)]
+            return [{**old, **dict(zip(fields, row, strict=True))} for old, row in zip(values, added, strict=True)]
 
         # Reading a field of a function's result, or a nested one, may fail; the caller finds the record.
         is_safe = all(
@@ -141,6 +149,7 @@ class Evaluator:
 
 
 def keyed_by_fields(fields: Sequence[str], batch: ColumnBatch) -> ColumnBatch:
+    """Return a batch whose keys are made from these fields. Without fields, the keys become null."""
     frame = batch.with_fields(fields)
     frame = drop_columns(frame, *(name for name in frame.columns if name.startswith(RECORD_MARK)))
     if fields:
@@ -151,23 +160,26 @@ def keyed_by_fields(fields: Sequence[str], batch: ColumnBatch) -> ColumnBatch:
 
 
 def attempted(batch: ColumnBatch, rejections: DroppedRecords, compute: Callable[[ColumnBatch], T]) -> Iterator[T]:
-    """Like `DroppedRecords.attempt`, but a failure does not separate the old and new values of other rows."""
+    """Run `compute` on a batch, leaving out and reporting the records that fail.
+
+    Unlike `DroppedRecords.attempt`, this keeps the old and the new value of each update in the same batch.
+    """
     if CHANGE not in batch.frame.columns:
         return rejections.attempt(batch, compute)
     columns = batch.frame.columns
-    pieces = list(rejections.attempt(batch, lambda some: (some.frame, compute(some))))
+    pieces = list(rejections.attempt(batch, lambda piece: (piece.frame, compute(piece))))
     if len(pieces) < 2:
         return (result for _, result in pieces)
     return rejections.attempt(batch.having(pl.concat(frame.select(columns) for frame, _ in pieces)), compute)
 
 
 def called(function: Callable[[Any], Any], batch: ColumnBatch, rejections: DroppedRecords) -> list[Any]:
-    """The function's result for each value, or FAILED."""
+    """Call a function for each value of a batch, and return the results. A call that raises gives FAILED."""
     return _results(function, batch.selected(), batch, rejections)
 
 
 def _called_for_new_values(function: Callable[[Any], Any], batch: ColumnBatch, rejections: DroppedRecords) -> list[Any]:
-    """Like `called`, but the result for a retracted value is None."""
+    """Return a function's result for each new value, None for each retraction, and FAILED for each error."""
     if CHANGE not in batch.frame.columns:
         return called(function, batch, rejections)
     pairs = zip(batch.selected(), batch.frame[CHANGE].to_list(), strict=True)
@@ -177,19 +189,23 @@ def _called_for_new_values(function: Callable[[Any], Any], batch: ColumnBatch, r
 def mapped(
     what: MapNode, value: ValueType, batch: ColumnBatch, rejections: DroppedRecords, *, skips_old_values: bool = False
 ) -> ColumnBatch:
+    """Apply a `map` or `flat_map` function to a batch, and leave out the records that fail."""
     if what.many:
-        own, results = _flattened(batch, called(lambda each: list(what.function(each)), batch, rejections))
+        frame, results = _flattened(batch, called(lambda row: list(what.function(row)), batch, rejections))
     elif skips_old_values:
-        own, results = _succeeded(batch, _called_for_new_values(what.function, batch, rejections))
+        frame, results = _succeeded(batch, _called_for_new_values(what.function, batch, rejections))
     else:
-        own, results = _succeeded(batch, called(what.function, batch, rejections))
-    return ColumnBatch(own.with_columns(row_numbers(ROW, len(results))), value, results)
+        frame, results = _succeeded(batch, called(what.function, batch, rejections))
+    return ColumnBatch(frame.with_columns(row_numbers(ROW, len(results))), value, results)
 
 
 def peeked(
     function: Callable[[Any], object], batch: ColumnBatch, rejections: DroppedRecords, *, keeps_failed: bool = False
 ) -> ColumnBatch:
-    """The function does not see retractions."""
+    """Call a `peek` function for each new value, but not for retractions, and return the batch.
+
+    Records for which the function raises are left out, unless `keeps_failed` is true.
+    """
     batch = batch.materialized()
     results = _called_for_new_values(lambda value: _not_coroutine(function(value)), batch, rejections)
     return batch.having(_succeeded(batch, [None] * len(batch) if keeps_failed else results)[0])
@@ -198,39 +214,47 @@ def peeked(
 def mapped_records(
     what: RecordMapNode, value: ValueType, batch: ColumnBatch, rejections: DroppedRecords, *, is_timed: bool
 ) -> ColumnBatch:
-    """A tombstone is a DELETE whose value is None. `is_timed`: a later step relies on the timestamps' watermark."""
+    """Apply a `map_record` function, which may change each record's key, value, timestamp and headers.
+
+    A result without a value is a tombstone, and becomes a DELETE. `is_timed` forbids changing the timestamp, because a
+    later step relies on the watermark.
+    """
     frame = batch.frame
     deletes = {} if is_timed else _deletes_with_other_headers(batch)
 
     def apply(record: StreamRecord[Any]) -> list[tuple[Any, ...]]:
         time = record.timestamp if is_timed else None
-        found = _not_coroutine(what.function(record))
-        return [_record_row(each, time) for each in (found if isinstance(found, list | tuple | Iterator) else [found])]
+        result = _not_coroutine(what.function(record))
+        return [
+            _record_row(output, time)
+            for output in (result if isinstance(result, list | tuple | Iterator) else [result])
+        ]
 
     results = _results(apply, _stream_records(batch), batch, rejections)
     for at, delete in deletes.items():
-        # The old row decides which keys get tombstones. Their headers come from the delete, if the function takes it.
+        # The old row decides which keys get tombstones. Their headers come from the delete, unless the function fails
+        # for it.
         with suppress(*RECORD_ERRORS):
             results[at] = [(*row[:-1], other[-1]) for row, other in zip(results[at], apply(delete), strict=True)]
     if SAME_VALUE in frame.columns:
         _clear_same_results(frame, results)
-    own, rows = _flattened(batch, results)
+    outputs, rows = _flattened(batch, results)
     keys, values, times, row_headers, headers = zip(*rows, strict=True) if rows else ((), (), (), (), ())
-    own = with_keys(own, pl.Series(keys, dtype=pl.Binary)).drop(HEADERS, SAME_VALUE, strict=False)
+    outputs = with_keys(outputs, pl.Series(keys, dtype=pl.Binary)).drop(HEADERS, SAME_VALUE, strict=False)
     added = [pl.Series(TIME, times, pl.Int64), row_numbers(ROW, len(rows))]
-    if ROW_TIME in own.columns:  # unless the function sets another time, a change keeps its own
-        added[0] = own[TIME].zip_with(added[0].eq_missing(own[ROW_TIME]), added[0])
+    if ROW_TIME in outputs.columns:  # unless the function sets another time, a change keeps its own
+        added[0] = outputs[TIME].zip_with(added[0].eq_missing(outputs[ROW_TIME]), added[0])
         added += [pl.Series(ROW_TIME, times, pl.Int64), pl.Series(ROW_HEADERS, row_headers, pl.Binary)]
     if any(headers):
         added.append(pl.Series(HEADERS, headers, pl.Binary))
-    if any(each is None for each in values):
-        changes = own[CHANGE].to_list() if CHANGE in own.columns else [ChangeKind.INSERT] * len(rows)
+    if any(new is None for new in values):
+        changes = outputs[CHANGE].to_list() if CHANGE in outputs.columns else [ChangeKind.INSERT] * len(rows)
         deleted = [
-            ChangeKind.DELETE if each is None and kind != ChangeKind.UPDATE_BEFORE else kind
-            for each, kind in zip(values, changes, strict=True)
+            ChangeKind.DELETE if new is None and kind != ChangeKind.UPDATE_BEFORE else kind
+            for new, kind in zip(values, changes, strict=True)
         ]
-        added.append(pl.Series(CHANGE, list(map(int, deleted)), own.schema.get(CHANGE, pl.Int8)))
-    return ColumnBatch(own.with_columns(added), value, values)
+        added.append(pl.Series(CHANGE, list(map(int, deleted)), outputs.schema.get(CHANGE, pl.Int8)))
+    return ColumnBatch(outputs.with_columns(added), value, values)
 
 
 def _stream_records(batch: ColumnBatch) -> Iterator[StreamRecord[Any]]:
@@ -239,7 +263,10 @@ def _stream_records(batch: ColumnBatch) -> Iterator[StreamRecord[Any]]:
 
 
 def _deletes_with_other_headers(batch: ColumnBatch) -> dict[int, StreamRecord[Any]]:
-    """Copies of the deleted rows with the metadata of their deletes, by their places."""
+    """Return the deletes whose headers differ from the headers of the deleted row, by their indexes.
+
+    Each record is a copy of the row, with the timestamp and the headers of the delete.
+    """
     if ROW_TIME not in batch.frame.columns or CHANGE not in batch.frame.columns:
         return {}
     changes = batch.frame.drop(ROW_TIME)
@@ -253,7 +280,7 @@ def _deletes_with_other_headers(batch: ColumnBatch) -> dict[int, StreamRecord[An
 
 
 def _clear_same_results(frame: pl.DataFrame, results: list[Any]) -> None:
-    """Leave out the updates of metadata that change no key and no value."""
+    """Empty the results of each metadata update whose old and new results have the same keys and values."""
     is_pair = (frame[CHANGE] < 0) & (frame[CHANGE].shift(-1) > 0) & (frame[KEY] == frame[KEY].shift(-1))
     for at in (frame[SAME_VALUE] & is_pair).arg_true():
         old, new = results[at : at + 2]
@@ -262,6 +289,7 @@ def _clear_same_results(frame: pl.DataFrame, results: list[Any]) -> None:
 
 
 def _record_row(record: object, fixed_time: int | None) -> tuple[Any, ...]:
+    """Validate a record that `map_record` has returned, and return its key, value, time and headers."""
     if not isinstance(record, StreamRecord):
         raise TypeError(f"the function of map_record must return a StreamRecord or a list of them, not {record!r:.60}")
     time = to_milliseconds(record.timestamp)
@@ -277,32 +305,38 @@ def _record_row(record: object, fixed_time: int | None) -> tuple[Any, ...]:
 def _results(
     function: Callable[[Any], Any], arguments: Iterable[Any], batch: ColumnBatch, rejections: DroppedRecords
 ) -> list[Any]:
+    """Call a function for each argument. Report a call that raises, and use FAILED as its result."""
     results: list[Any] = []
-    for each in arguments:
+    for argument in arguments:
         try:
-            results.append(function(each))
+            results.append(function(argument))
         except RECORD_ERRORS as error:
             rejections.fail(batch.frame[ORIGIN][len(results)], error)
             results.append(FAILED)
     return results
 
 
-def _succeeded(batch: ColumnBatch, found: list[Any]) -> tuple[pl.DataFrame, list[Any]]:
-    """Without the columns of fields, because the function may have changed the values."""
-    own = batch.frame.select(internal_columns(batch.frame))
-    results = [each for each in found if each is not FAILED]
-    if len(results) < len(found):
-        own = own.filter(pl.Series([each is not FAILED for each in found]))
-    return own, results
+def _succeeded(batch: ColumnBatch, outcomes: list[Any]) -> tuple[pl.DataFrame, list[Any]]:
+    """Return the internal columns and the results of the records whose result is not FAILED.
+
+    The columns of fields are left out, because the user's function may have changed the values.
+    """
+    frame = batch.frame.select(internal_columns(batch.frame))
+    results = [result for result in outcomes if result is not FAILED]
+    if len(results) < len(outcomes):
+        frame = frame.filter(pl.Series([result is not FAILED for result in outcomes]))
+    return frame, results
 
 
 def _flattened(batch: ColumnBatch, lists: list[Any]) -> tuple[pl.DataFrame, list[Any]]:
-    own = batch.frame.select(internal_columns(batch.frame))
-    results = [each for found in lists if found is not FAILED for each in found]
-    return own[np.repeat(np.arange(len(lists)), [0 if found is FAILED else len(found) for found in lists])], results
+    """Flatten each record's list of results, and repeat the record's internal columns for every result."""
+    frame = batch.frame.select(internal_columns(batch.frame))
+    results = [result for items in lists if items is not FAILED for result in items]
+    return frame[np.repeat(np.arange(len(lists)), [0 if items is FAILED else len(items) for items in lists])], results
 
 
 def _not_coroutine(result: Any) -> Any:
+    """Return a function's result. Raise TypeError if it is a coroutine."""
     if type(result) is CoroutineType:  # of a lambda around an `async def`; it would never run, and always be true
         result.close()
         raise TypeError("the function must be a plain function, but it returned a coroutine")

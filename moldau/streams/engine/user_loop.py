@@ -16,17 +16,20 @@ logger = logging.getLogger("moldau.streams")
 
 _POLL_S = 0.05
 _CANCEL_S = 1.0  # for cancelled calls to end
-_STOP_S = 5.0  # for those, and the rest of the lifespans
+_STOP_S = 5.0  # for cancelled calls and the lifespans to end
 
 
 class UserLoop:
-    """The thread starts when it is needed. `sleep` waits between the attempts of a call."""
+    """Runs a program's async functions and lifespans on a thread that starts when it is first needed.
+
+    `sleep` is used to wait between the attempts of a call.
+    """
 
     def __init__(
         self, lifespans: Sequence[Lifespan] = (), sleep: Callable[[float], Awaitable[None]] = asyncio.sleep
     ) -> None:
         self.sleep = sleep
-        self.shared: dict[str, Any] = {}  # by the partitions of a step, on the loop's thread
+        self.shared: dict[str, Any] = {}  # shared by a step's partitions; used on the loop's thread
         self._lifespans = lifespans
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
@@ -36,7 +39,7 @@ class UserLoop:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def start(self, is_stopping: Callable[[], bool] = lambda: False) -> None:
-        """Enter the lifespans. Raises what they raise."""
+        """Enter the lifespans, and wait until they have started or a stop is requested. Their errors propagate."""
         if not self._lifespans:
             return
         started: Future[None] = Future()
@@ -52,12 +55,12 @@ class UserLoop:
 
     def submit(self, calls: Coroutine[Any, Any, None]) -> Future[None]:
         future = asyncio.run_coroutine_threadsafe(self._tracked(calls), self._running())
-        self._calls = {each for each in self._calls if not each.done()} | {future}
+        self._calls = {call for call in self._calls if not call.done()} | {future}
         return future
 
     def wait(self) -> None:
-        """Until all calls have ended."""
-        wait([each for each in self._calls if not each.done()])
+        """Wait until all calls have ended."""
+        wait([call for call in self._calls if not call.done()])
 
     def cancel(self) -> None:
         """Cancel all calls."""
@@ -83,6 +86,7 @@ class UserLoop:
         loop.call_soon_threadsafe(loop.stop)
 
     def _running(self) -> asyncio.AbstractEventLoop:
+        """Return the event loop, and start its thread if necessary."""
         if self._loop is None:
             self._loop = asyncio.new_event_loop()
             self._thread = threading.Thread(target=_run, args=[self._loop], name="async functions", daemon=True)
@@ -97,7 +101,7 @@ class UserLoop:
         await calls
 
     async def _live(self, started: Future[None]) -> None:
-        """One task enters and leaves the lifespans, as task groups and cancel scopes require."""
+        """Enter the lifespans, and leave them at the stop. Task groups and cancel scopes need one task for both."""
         async with AsyncExitStack() as stack:
             for lifespan in self._lifespans:
                 await stack.enter_async_context(lifespan())

@@ -15,7 +15,10 @@ _LARGEST_CALLING_PIECE = 4096  # a function may become slow at any time
 
 
 class WorkBudget:
-    """Outlasts an engine: a piece that made its transaction time out is repeated in smaller ones."""
+    """Limits the work of each commit, by running it in pieces whose size adapts to their duration.
+
+    The budget outlives an engine, so a piece that made its transaction time out is repeated in smaller pieces.
+    """
 
     def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
         self.seconds = seconds
@@ -26,7 +29,7 @@ class WorkBudget:
         self._has_called = False
 
     def begin(self, *, is_tight: bool = False) -> None:
-        """Start the work of a commit. `is_tight`: that of the memory budget."""
+        """Reset the budget for a new commit. If memory is tight, the number of rows is limited too."""
         self._left_rows = _TIGHT_ROWS if is_tight else sys.maxsize
         self._left_s = WORK_S
         if self._has_called:
@@ -34,7 +37,10 @@ class WorkBudget:
 
     @property
     def has_time(self) -> bool:
-        """Whether another piece may start. Only pieces count, so that no other task can starve the operators."""
+        """Whether another piece of work may start in this commit.
+
+        Only the time spent in pieces counts, so that other tasks cannot starve the operators.
+        """
         return self._left_s > 0 and self._left_rows > 0
 
     @property
@@ -43,7 +49,10 @@ class WorkBudget:
         return self.seconds() >= self.deadline_s
 
     def spend(self, work: Callable[[int], int], rows: int, *, calls_functions: bool) -> int | None:
-        """`run`, charged to this commit."""
+        """Run one piece of work, and charge its time and rows to this commit.
+
+        Return the size of the next piece, or None if there was nothing to do.
+        """
         self.deadline_s = self.seconds() + self._left_s
 
         def counted(most: int) -> int:
@@ -57,7 +66,7 @@ class WorkBudget:
         return following
 
     def run(self, work: Callable[[int], int], rows: int, *, calls_functions: bool) -> int | None:
-        """Run one piece of at most `rows`. Returns the size of the next one, or None if there was nothing to do."""
+        """Run `work` on at most `rows` rows. Return the size of the next piece, or None if there was no work."""
         began_s = self.seconds()
         done = work(min(rows, self.calling_rows) if calls_functions else rows)
         if not done:

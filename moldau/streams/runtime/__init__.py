@@ -1,1 +1,1 @@
-"""Running a program on a cluster: the worker, its topics, and interactive queries."""
+"""Runs a program on a cluster: the worker, its topics, and interactive queries."""

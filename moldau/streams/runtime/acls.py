@@ -1,13 +1,4 @@
-"""The rights of a stream program follow from its name, `APP`, and from its topics.
-
-- **A stream program** needs `read on topic INPUT`, `write on topic OUTPUT`, `read on group APP`,
-  `write on transactional-id prefixed APP-` and `read,write,create,delete,describe-configs on topic prefixed APP-`. A
-  dead letter topic counts as an output.
-- **A SQL view**, or an output with `create=True`, also needs `create` while its topic is missing. Its
-  `cleanup.policy` is checked only with `describe-configs`.
-- **A rebuild** also needs `read` on the outputs.
-- **A reset** also needs `delete` on the group.
-"""
+"""Derives the ACLs that a stream program needs from its name and its topics."""
 
 from __future__ import annotations
 
@@ -16,7 +7,10 @@ from moldau.streams.dsl.plan import ExecutionPlan
 
 
 def required_acls(plan: ExecutionPlan, transactional_id: str) -> list[RequiredAcl]:
-    """Outputs and dead letter topics are not vital, because they may never get a record."""
+    """Return the ACLs that a program needs to run.
+
+    The rights for ordinary outputs and dead letter topics are not vital, because those topics may never get a record.
+    """
     prefix = f"{plan.app}-"
     created = plan.created_outputs
     outputs = [topic for topic in (*plan.outputs, *plan.dead_letters) if topic not in created]

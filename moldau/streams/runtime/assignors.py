@@ -1,28 +1,13 @@
-"""A program has a task for each partition of its input and repartition topics. Its consumer group divides the tasks.
+"""Divides a program's tasks among the members of its consumer group.
 
-With the default `partition.assignment.strategy`, `cooperative-sticky`, only the tasks that move are paused. The group
-assigns only the topic with the most partitions, and the owner of its partition N runs partition N of every topic. So a
-smaller topic may be spread unevenly, and Kafka's tools show its lag but no owner. An idle program commits its offsets
-every 30 seconds, so that they do not expire.
-
-With `range`, each topic is spread evenly. All tasks then pause until every process has rejoined, usually within a
-second, and more tasks may move.
-
-Processes cannot run together if they differ in the strategy or in the assigned topic. The later process says why in its
-log and in `/status`, and waits. So such a rolling upgrade completes, but the old processes do all the work until the
-last one stops. Moldau 0.2 uses `range` and cannot read newer internal records. Keep the default strategy while any
-process of 0.2 runs, so that the new processes wait for it.
-
-Implementation:
-
-How a program's consumer group divides its tasks.
-
-With `cooperative-sticky`, the group assigns only the *anchor*: the input with the most partitions. Whoever owns its
-partition N runs the tasks of partition N of all inputs. Given all topics, that assignor would separate the sides of a
-join, and balance only the total. With `range`, the group assigns every topic.
+There is a task for each partition of the input and repartition topics. With `range`, the group assigns every topic.
+With `cooperative-sticky`, it assigns only the *anchor*, which is the input with the most partitions. The owner of the
+anchor's partition N runs partition N of all inputs. If that assignor got all topics, it would separate the sides of a
+join, and balance only the total.
 
 The broker fences a member's offsets by its generation, whichever topics they are for. But it cannot tell that members
-with different anchors would run the same tasks, so each member names its anchor in its client id:
+with different anchors would run the same tasks. So each member names its anchor in its client id, and a new member
+waits while another one has a different anchor:
 
     client.id  moldau+anchor=orders@10.0.0.5:8084
 """
@@ -41,7 +26,7 @@ Partition = tuple[str, int]
 
 
 def checked_strategy(settings: Mapping[str, str]) -> str:
-    """Raises ConfigError."""
+    """Return the configured assignment strategy. Raise ConfigError if stream programs do not support it."""
     chosen = settings.get(STRATEGY, COOPERATIVE)
     if chosen not in (EAGER, COOPERATIVE):
         raise ConfigError(f"{STRATEGY} of a stream program is {EAGER} or {COOPERATIVE}, not {chosen!r}")
@@ -49,7 +34,11 @@ def checked_strategy(settings: Mapping[str, str]) -> str:
 
 
 class TaskAssignor:
-    """`inputs`: the partition count of each topic that has tasks. `anchor` is empty if the group assigns them all."""
+    """Chooses the topics to subscribe to, and maps the assigned partitions to tasks.
+
+    `inputs` has the partition count of each topic with tasks. `anchor` is the only topic that the group assigns, or ""
+    if it assigns all topics.
+    """
 
     def __init__(self, strategy: str, inputs: Mapping[str, int]) -> None:
         self.strategy = strategy
@@ -65,7 +54,7 @@ class TaskAssignor:
         return f"{given}{ANCHOR_MARK}{self.anchor}" if self.anchor else given
 
     def tasks(self, assigned: Iterable[Partition]) -> list[Partition]:
-        """The tasks that come with partitions of the subscription."""
+        """Return the tasks that the owner of these assigned partitions must run."""
         if not self.anchor:
             return list(assigned)
         return [
@@ -76,10 +65,13 @@ class TaskAssignor:
         ]
 
     def check(self, members: Iterable[MemberDescription]) -> None:
-        """Raises KafkaError if a member divides the tasks in another way. Of two such members, the later one checks."""
+        """Raise KafkaError if another group member divides the tasks by a different topic.
+
+        The member that joins later makes this check.
+        """
         for member in members:
             if (other := member.anchor) != self.anchor:
-                theirs, ours = (f"the partitions of {each or 'each topic'}" for each in (other, self.anchor))
+                theirs, ours = (f"the partitions of {topic or 'each topic'}" for topic in (other, self.anchor))
                 raise KafkaError(
                     ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
                     f"the process at {member.host} divides the tasks by {theirs}, and this one by {ours}: "

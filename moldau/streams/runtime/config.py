@@ -95,7 +95,7 @@ class StreamsConfig:
         return ListenerSecurity(self.certificate, self.login, self.names)
 
     def directory(self, app: str, environment: Mapping[str, str] = os.environ, *, tenant: str = "") -> str:
-        """The snapshot directory of a program. Tenants on one machine may have programs of the same name."""
+        """Return a program's state directory. It includes the tenant, because tenants may use the same names."""
         return os.path.join(self.state_dir or _default_state_dir(environment), f"{app}@{tenant}" if tenant else app)
 
 
@@ -105,7 +105,10 @@ def _default_state_dir(environment: Mapping[str, str]) -> str:
 
 
 def split_settings(connection: Connection) -> tuple[StreamsConfig, Connection]:
-    """The program's own settings, and the connection without them and the schema registry's. Raises ConfigError."""
+    """Split a connection's settings into the program's own settings and a connection for the Kafka clients.
+
+    The schema registry's settings are in neither part. Raise ConfigError for an invalid value.
+    """
     rows = table(StreamsConfig)
     own = {key: value for key, value in connection.settings.items() if key in rows}
     others = {

@@ -1,4 +1,8 @@
-"""With --once no partition becomes idle, so one with only old records keeps the windows of all others open."""
+"""Warns after a run with `--once` if one partition has kept windows open.
+
+With `--once`, a partition with records never becomes idle. So a partition that has only old records holds back the
+windows of all other partitions.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,7 @@ _LAG_MINUTES = 10  # partitions always end at slightly different times
 
 
 def warn_of_held_windows(engine: StreamEngine) -> None:
+    """Warn about partitions that end so much earlier than the others that they hold back results."""
     graph, times = ProgramGraph(engine.plan), engine.partition_times()
     lags: dict[Partition, int] = {}
     for step in filter(_waits_for_event_time, graph.stages):

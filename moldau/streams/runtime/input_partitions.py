@@ -1,18 +1,8 @@
-"""When an input topic gains partitions, the program restarts its tasks from the last commit.
+"""Detects that an input topic has gained partitions, before any later work is committed.
 
-A program checks the partition counts every five seconds. With state, it also checks before each commit with records, so
-that no window becomes final without the new partitions. Internal topics keep their partition counts, and no rebuild is
-needed.
-
-`group_by_key` with a plain aggregate, and `partitioned_by_key=True`, rely on the input's partitioning. New partitions
-move keys away from their state, so such a program stops before it commits their records. Group by a field or remove the
-declaration, and rebuild.
-
-Implementation:
-
-Notices that an input topic has gained partitions, before the work that was done since then is committed.
-
-Otherwise windows would become final without the new partitions, and keys that have moved would have split counts.
+Otherwise windows would become final without the new partitions, and the state of moved keys would be split. The
+partition counts are checked every five seconds. A program with state also checks them before each commit with records.
+After a change, all tasks restart from the last commit.
 """
 
 from __future__ import annotations
@@ -34,19 +24,19 @@ _QUIET_S = 5.0  # between checks without records, and after one that failed
 
 
 def keyed_topics(plan: ExecutionPlan) -> list[str]:
-    """The input topics whose own partitioning the program relies on to find a key's state."""
-    found = [table.source for table in plan.tables.values() if not table.repartition]
+    """Return the input topics whose own partitioning decides where a key's state is."""
+    topics = [table.source for table in plan.tables.values() if not table.repartition]
     for join in plan.joins.values():
-        if join.table in plan.inputs:  # a global table is not
-            found += [join.table, join.waiting]
-    return [topic for topic in dict.fromkeys(found) if topic not in plan.internal_topics]
+        if join.table in plan.inputs:  # false for a global table
+            topics += [join.table, join.waiting]
+    return [topic for topic in dict.fromkeys(topics) if topic not in plan.internal_topics]
 
 
 class PartitionWatch:
-    """`partitions`: the counts with which the session began."""
+    """Checks the input topics for added partitions. `partitions` has the counts at the session's start."""
 
     def __init__(self, connection: Connection, plan: ExecutionPlan, partitions: Mapping[str, int]) -> None:
-        # Not the group's consumer, because this also runs in its rebalance callbacks.
+        # Use a separate client, because the check also runs in the rebalance callbacks of the group's consumer.
         self._client = connection.admin({"allow.auto.create.topics": False})
         self._known = {topic: partitions[topic] for topic in plan.inputs if topic not in plan.internal_topics}
         self._has_state = bool(plan.stages)
@@ -54,7 +44,7 @@ class PartitionWatch:
         self._has_failed = False
 
     def check(self, *, has_records: bool) -> None:
-        """Raises KafkaError, which restarts the session, if a topic has grown."""
+        """Raise KafkaError if an input topic has gained partitions. The error restarts the session."""
         if not (has_records and self._has_state and not self._has_failed) and time.monotonic() < self._due_s:
             return
         self._due_s = time.monotonic() + _QUIET_S
@@ -70,12 +60,15 @@ class PartitionWatch:
 
     def _count(self, topic: str) -> int:
         self._client.poll(0)  # renews an access token
-        found = self._client.list_topics(topic, _TIMEOUT_S).topics.get(topic)
-        return 0 if found is None else len(found.partitions)
+        metadata = self._client.list_topics(topic, _TIMEOUT_S).topics.get(topic)
+        return 0 if metadata is None else len(metadata.partitions)
 
 
 def more_partitions(topics: list[str]) -> KafkaError:
-    """Internal topics carry the partition count, and other tasks wait for that many sources: all tasks must restart."""
+    """Return the error that restarts the session after these topics have gained partitions.
+
+    All tasks must restart, because they send the partition count to later tasks, which wait for that many senders.
+    """
     return KafkaError(
         ErrorCode.REBALANCE_IN_PROGRESS, f"{', '.join(topics)} has more partitions now: restarting the session"
     )

@@ -26,7 +26,7 @@ EnsureTopic = Callable[[str, int, dict[str, str]], int]  # as `ensure_topic`
 
 
 def key_topic(app: str) -> str:
-    """The topic of the key that signs queries between processes. Only programs with logins have it."""
+    """Return the topic with the key that signs queries between processes. It exists only with logins."""
     return f"{app}-query-key"
 
 
@@ -40,8 +40,8 @@ def require_inputs(cluster: Admin, plan: ExecutionPlan) -> None:
 def prepare_topics(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str] = ()) -> dict[str, int]:
     """Create missing internal topics, and return the partition count of each topic that the program reads.
 
-    Brokers may still list the topics that were just `deleted`.
-    Raises MissingSourceTopic, KeysMoved, StateMismatch, KafkaException.
+    Brokers may still list the topics in `deleted`, which were just removed. Raise MissingSourceTopic if an input is
+    missing, KeysMoved or StateMismatch if partition counts do not fit, and KafkaException if a request fails.
     """
 
     def ensure(topic: str, partitions: int, configs: dict[str, str]) -> int:
@@ -53,7 +53,10 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str]
 
 
 def planned_partitions(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str]) -> dict[str, int]:
-    """What `prepare_topics` would return or raise once these topics are deleted. Changes nothing."""
+    """Return the partition counts that the program's topics would have after `deleted` are recreated.
+
+    This changes nothing, but raises the same errors as `prepare_topics`.
+    """
     kept = set(plan.internal_topics).difference(deleted)
     counts = cluster.partition_counts(kept) if kept else {}
     missing = [topic for topic in plan.created_outputs if not cluster.has_topic(topic)]  # `diff` creates no topics
@@ -63,6 +66,10 @@ def planned_partitions(cluster: Admin, plan: ExecutionPlan, deleted: Collection[
 def _partition_counts(
     cluster: Admin, plan: ExecutionPlan, ensure: EnsureTopic, missing_outputs: Collection[str] = ()
 ) -> dict[str, int]:
+    """Return the partition counts of a program's topics, and check that each changelog matches its input.
+
+    `ensure` is called for each internal topic with the wanted count, and returns the actual count.
+    """
     partitions = {
         topic: _partitions(cluster, topic) for topic in [*plan.sources, *plan.table_sources, *plan.global_topics]
     }
@@ -72,16 +79,16 @@ def _partition_counts(
         if isinstance(stage, JoinPlan):
             partitions.update(_prepare_join(cluster, stage, partitions, plan.internal_topics, ensure))
             continue
-        sources = [stage.source] if isinstance(stage, TablePlan) else [each.source for each in stage.inputs.values()]
-        needed = max(partitions[each] for each in sources)
+        sources = [stage.source] if isinstance(stage, TablePlan) else [port.source for port in stage.inputs.values()]
+        needed = max(partitions[source] for source in sources)
         if stage.repartition:
             needed = partitions[stage.repartition] = ensure(stage.repartition, needed, _REPARTITION)
-        found = ensure(stage.changelog, needed, _CHANGELOG)
-        if found < needed and not stage.repartition and sources[0] in plan.sources:
-            raise KeysMoved(sources[0], found, needed)
-        if found != needed:
+        actual = ensure(stage.changelog, needed, _CHANGELOG)
+        if actual < needed and not stage.repartition and sources[0] in plan.sources:
+            raise KeysMoved(sources[0], actual, needed)
+        if actual != needed:
             raise StateMismatch(
-                stage.what.name, f"{stage.changelog} has {found} partitions, but its input has {needed}"
+                stage.what.name, f"{stage.changelog} has {actual} partitions, but its input has {needed}"
             )
     for topic, sent in plan.sent.items():
         if (count := ensure(topic, needed := partitions[sent.source], _CHANGELOG)) != needed:
@@ -90,50 +97,53 @@ def _partition_counts(
 
 
 def topic_ids(cluster: Admin, plan: ExecutionPlan) -> dict[str, str]:
-    """The id of each topic that the program reads, after `prepare_topics`."""
+    """Return the ids of the program's input and internal topics. Call `prepare_topics` first."""
     return {topic.name: topic.id for topic in cluster.new_topics(list({*plan.inputs, *plan.internal_topics}))}
 
 
 def _prepare_join(
     cluster: Admin, join: JoinPlan, known: Mapping[str, int], internal: list[str], ensure: EnsureTopic
 ) -> dict[str, int]:
-    """The partition counts of both sides, which must be equal for co-partitioning."""
-    found: dict[str, int] = {}
+    """Ensure that a join's internal topics exist, and return the partition counts of both sides.
+
+    Raise an error if the counts differ, because the sides must be co-partitioned.
+    """
+    counts: dict[str, int] = {}
     if join.what.table.is_global:
-        return found
+        return counts
     if join.copied and join.table in known:  # it shares the copy of an earlier join
-        found[join.table] = known[join.table]
+        counts[join.table] = known[join.table]
     if not join.repartition:
-        found[join.source] = known[join.source]
+        counts[join.source] = known[join.source]
     if not join.copied:
-        found[join.table] = _partitions(cluster, join.table)
-    if len(set(found.values())) > 1:
-        raise NotCopartitioned(join.what.name, join.source, found[join.source], join.table, found[join.table])
-    count = max(found.values(), default=0) or max(known[join.source], known[join.what.table.topic])
+        counts[join.table] = _partitions(cluster, join.table)
+    if len(set(counts.values())) > 1:
+        raise NotCopartitioned(join.what.name, join.source, counts[join.source], join.table, counts[join.table])
+    count = max(counts.values(), default=0) or max(known[join.source], known[join.what.table.topic])
     if join.repartition:
-        found[join.repartition] = ensure(join.repartition, count, _REPARTITION)
+        counts[join.repartition] = ensure(join.repartition, count, _REPARTITION)
     if join.copied:
-        found[join.table] = ensure(join.table, count, _CHANGELOG)
-    if len(set(found.values())) > 1:
+        counts[join.table] = ensure(join.table, count, _CHANGELOG)
+    if len(set(counts.values())) > 1:
         for topic in (join.source, join.what.table.topic):
-            if topic in found and topic not in internal and found[topic] > min(found.values()):
-                raise KeysMoved(topic, min(found.values()), found[topic])
-        sides = ", ".join(f"{topic} has {number}" for topic, number in found.items())
+            if topic in counts and topic not in internal and counts[topic] > min(counts.values()):
+                raise KeysMoved(topic, min(counts.values()), counts[topic])
+        sides = ", ".join(f"{topic} has {number}" for topic, number in counts.items())
         raise StateMismatch(join.what.name, f"both sides of a join need the same number of partitions, but {sides}")
-    return found
+    return counts
 
 
 def reset(cluster: Admin, plan: ExecutionPlan, earlier: Iterable[str] = ()) -> list[str]:
-    """Delete the program's internal topics and consumer group. Returns the names of what was deleted.
+    """Delete the program's internal topics and consumer group, and return their names.
 
-    `earlier`: the internal topics of its earlier versions.
+    `earlier` lists the internal topics of earlier versions, which are deleted too.
     """
     deleted = []
-    # First, so that nothing is deleted while the program runs, or without the right to delete its group.
+    # Delete the group first. That fails while the program runs or if the right is missing, and then no topic is lost.
     if any(group.name == plan.app for group in cluster.groups()):
         cluster.delete_group(plan.app)
         deleted.append(f"group {plan.app}")
-    for topic in dict.fromkeys([*plan.internal_topics, *(each for each in earlier if each.startswith(f"{plan.app}-"))]):
+    for topic in dict.fromkeys([*plan.internal_topics, *(name for name in earlier if name.startswith(f"{plan.app}-"))]):
         if cluster.has_topic(topic):
             cluster.delete_topic(topic)
             deleted.append(topic)
@@ -146,13 +156,13 @@ def reset(cluster: Admin, plan: ExecutionPlan, earlier: Iterable[str] = ()) -> l
 
 
 def delete_retention_ms(cluster: Admin, topic: str) -> int:
-    """A topic's delete.retention.ms; 0 if it cannot be read."""
+    """Return a topic's delete.retention.ms, or 0 if it cannot be read."""
     try:
         configs = cluster.topic_configs(topic)
     except KafkaException as error:
         logger.warning("the settings of %s cannot be read: %s", topic, error)
         return 0
-    return next((int(each.value or 0) for each in configs if each.name == "delete.retention.ms"), 0)
+    return next((int(config.value or 0) for config in configs if config.name == "delete.retention.ms"), 0)
 
 
 def _require(cluster: Admin, topic: str) -> None:
@@ -162,15 +172,15 @@ def _require(cluster: Admin, topic: str) -> None:
 
 def _partitions(cluster: Admin, topic: str) -> int:
     _require(cluster, topic)
-    (found,) = cluster.topics([topic])
-    return len(found.partitions)
+    (details,) = cluster.topics([topic])
+    return len(details.partitions)
 
 
 def ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> int:
     """Create the topic if it is missing, and return its partition count."""
-    # Asked first, because CreateTopics needs the right to create it.
+    # Check first, because CreateTopics needs the create right even for an existing topic.
     if not cluster.has_topic(topic) and cluster.create_unless_exists(topic, partitions, -1, configs):
         return partitions
     # Another process may have just created it, and not all brokers know it yet.
-    (found,) = cluster.new_topics([topic])
-    return len(found.partitions)
+    (details,) = cluster.new_topics([topic])
+    return len(details.partitions)

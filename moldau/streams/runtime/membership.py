@@ -2,8 +2,8 @@
 
 confluent-kafka's consumer runs the group protocol. Its partitions stay paused, because the bulk reader fetches them.
 
-In a rebalance, the tasks that stay keep their state, and work between the batches of the others' restore. With the
-eager `range` assignor they pause until the new assignment is known; by default they do not. See `assignors`.
+During a rebalance, the tasks that stay in this process keep their state. They also keep working between the batches of
+a restore. Only with the eager `range` assignor do they pause until the new assignment is known. See `assignors`.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ logger = logging.getLogger("moldau.streams")
 
 _REQUEST_TIMEOUT_S = 30.0
 _SESSION_TIMEOUT_MS = 9000  # after which other processes take over from a killed one
-_RESTORE_SLICE_S = 0.3  # of restoring, after which the other tasks work for one commit interval
+_RESTORE_SLICE_S = 0.3  # after restoring for this long, the open tasks work for one commit interval
 _SECOND_ROUND_S = 3.0  # a new member gets its partitions only after their owners have revoked them
 _REJECTED_S = 60.0  # for members with another assignor to leave; longer than a killed one usually stays
 _RENEW_OFFSETS_S = 30.0  # less than the smallest offsets.retention.minutes
@@ -59,7 +59,7 @@ class TaskRunner(Protocol):
 
 
 class GroupMembership:
-    """One membership of the program's consumer group."""
+    """Takes part in the program's consumer group, and opens and closes tasks as partitions move."""
 
     def __init__(
         self, worker: WorkerContext, runner: TaskRunner, identity: ProcessIdentity, assignor: TaskAssignor
@@ -92,9 +92,9 @@ class GroupMembership:
         self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
         self._owned: set[Partition] = set()  # with cooperative rebalances
         self._joined_as = ""  # the member id of the last assignment
-        self._checked_as = ""  # the member id with which it has checked the others' anchors
+        self._checked_as = ""  # the member id at the last `TaskAssignor.check`
         self._rejected_s = 0.0  # since when `problem` has lasted
-        self.problem = ""  # why the group does not admit it
+        self.problem = ""  # why the group rejects this process
         self._renew_s = time.monotonic() + _RENEW_OFFSETS_S
         self._is_revoked = False  # by an eager rebalance that is not complete
         self._is_closing = False
@@ -103,11 +103,11 @@ class GroupMembership:
         self._restorer: StateRestorer | None = None
         self.open: set[Partition] = set()  # the partitions that have a task
         self.owns_partitions = False  # the open partitions are owned; false during a rebalance
-        self._stored_offsets: dict[Partition, int] = {}  # the group's offsets, as this member has found or left them
+        self._stored_offsets: dict[Partition, int] = {}  # the group's offsets, as last read or committed here
 
     @property
     def is_running(self) -> bool:
-        """Whether it has its partitions and their state."""
+        """Whether this member owns its partitions and has restored their state."""
         return self.owns_partitions and self._restorer is None
 
     @property
@@ -117,7 +117,7 @@ class GroupMembership:
 
     @property
     def member(self) -> str:
-        """The member id, or empty. The threads that serve queries ask too."""
+        """The member id, or "" if there is none. The threads that serve queries may read it too."""
         # Older versions of confluent-kafka crash if the consumer is asked while another thread closes it.
         try:
             return "" if self._is_closing else self._consumer.memberid() or ""
@@ -126,15 +126,19 @@ class GroupMembership:
 
     @property
     def must_renew_offsets(self) -> bool:
-        """Whether to commit even without records: a group's offsets expire for topics that it does not subscribe to."""
+        """Whether a commit is due even without records.
+
+        A group's offsets expire for the topics that it does not subscribe to.
+        """
         return bool(self._assignor.anchor and self.open) and time.monotonic() >= self._renew_s
 
     def committed(self, positions: Iterable[TopicPartition]) -> None:
-        self._stored_offsets |= {(each.topic, each.partition): each.offset for each in positions}
+        """Remember the offsets that were just committed."""
+        self._stored_offsets |= {(entry.topic, entry.partition): entry.offset for entry in positions}
         self._renew_s = time.monotonic() + _RENEW_OFFSETS_S
 
     def fetch_committed(self, place: Partition) -> int:
-        """The group's offset as the cluster has it now. Raises KafkaException."""
+        """Fetch the group's current offset for a partition. Raise KafkaException if the request fails."""
         (stored,) = self._consumer.committed([TopicPartition(*place)], _REQUEST_TIMEOUT_S)
         return stored.offset
 
@@ -147,7 +151,7 @@ class GroupMembership:
         self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
 
     def poll(self) -> None:
-        """Run rebalances and open the tasks of new partitions. Raises KafkaError if the partitions are lost."""
+        """Run rebalances and open the tasks of new partitions. Raise KafkaError if the partitions are lost."""
         self._poll_group()
         if self._is_lost:
             raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "our partitions were reassigned to other members")
@@ -155,7 +159,7 @@ class GroupMembership:
             self._begin()
 
     def metadata(self) -> Any:
-        """The group metadata for a transaction's offsets. Raises KafkaError if this member has expired."""
+        """Return the group metadata for a transaction's offsets. Raise KafkaError if this member has expired."""
         if self.member != self._joined_as:  # without a member id, the broker would check no generation
             raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "our partitions were reassigned to other members")
         return self._consumer.consumer_group_metadata()
@@ -166,8 +170,12 @@ class GroupMembership:
         self._consumer.close()
 
     def _poll_group(self) -> None:
-        """Poll the consumer, which runs rebalances. Errors other than a denial pass, or fail a later request."""
-        # Only once this process is joining: a group that became empty would wait group.initial.rebalance.delay.ms.
+        """Poll the consumer, which runs rebalances, and handle a rejection by the group.
+
+        Other errors are ignored: they are transient, or will fail a later request.
+        """
+        # Remove a killed predecessor only once this process is joining. An empty group would wait for
+        # group.initial.rebalance.delay.ms.
         if self._identity.has_predecessor and (self.member or self.problem):
             self._identity.remove_predecessor(self._worker.connection)
         message = self._consumer.poll(0)
@@ -181,7 +189,10 @@ class GroupMembership:
             self._wait_for_admission()
 
     def _wait_for_admission(self) -> None:
-        """The consumer keeps trying to join."""
+        """Warn that the group rejects this process, and raise KafkaError if that lasts too long.
+
+        Meanwhile the consumer keeps trying to join.
+        """
         if not self.problem:
             self._rejected_s = time.monotonic()
             self.problem = (
@@ -195,6 +206,7 @@ class GroupMembership:
             raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, self.problem)
 
     def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        """Record a new assignment. `poll` opens its tasks after this callback has returned."""
         (consumer.incremental_assign if self.is_cooperative else consumer.assign)(partitions)
         joined_before, self._joined_as = self._joined_as, self.member
         self._identity.joined(self._joined_as)
@@ -209,12 +221,14 @@ class GroupMembership:
                 self._assigned = list(self._owned)
             return
         self._assigned, self._is_revoked = assigned, False
-        # Now, not later: the next assignment may return a partition after another member has advanced it.
-        # A member that expired after it had revoked its partitions is not told that it lost them, but has a new id.
+        # Release moved partitions at once, because the next assignment may return one after another member has advanced
+        # it. A new member id means that this member expired after revoking its partitions. It gets no callback for
+        # that, and must release them all.
         self._release(self.open.difference(assigned if self._joined_as == joined_before else ()))
 
     def _revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
-        # No blocking call of the consumer here: confluent-kafka would abort the process at this poll's next callback.
+        """Commit the pending work, and give up the revoked partitions."""
+        # Make no blocking consumer call here: confluent-kafka would abort the process at this poll's next callback.
         if self.owns_partitions:
             self._runner.commit()
         if not self.is_cooperative:
@@ -237,7 +251,7 @@ class GroupMembership:
         self._is_lost = True
 
     def _tasks(self, partitions: list[TopicPartition]) -> list[Partition]:
-        return self._assignor.tasks((each.topic, each.partition) for each in partitions)
+        return self._assignor.tasks((entry.topic, entry.partition) for entry in partitions)
 
     def _release(self, gone: set[Partition]) -> None:
         self._runner.stop_reading(gone)
@@ -246,7 +260,7 @@ class GroupMembership:
         self.open -= gone
 
     def _begin(self) -> None:
-        """Initialize newly assigned partitions. Those that this process had already continue with their state."""
+        """Restore and open the tasks of newly assigned partitions. Tasks that are already open keep their state."""
         # A joined table opens before its stream, which may work while later partitions are restored.
         new = sorted(set(self._assigned or ()) - self.open, key=lambda at: (not self._engine.is_replayed(at[0]), at))
         self._assigned = None
@@ -272,7 +286,7 @@ class GroupMembership:
         asked = [TopicPartition(topic, partition) for topic, partition in new]
         known = self._consumer.committed(asked, _REQUEST_TIMEOUT_S)
         metadata = {place: stored.metadata or "" for place, stored in zip(new, known, strict=True)}
-        offsets = {place: each.offset for place, each in zip(new, known, strict=True)}
+        offsets = {place: stored.offset for place, stored in zip(new, known, strict=True)}
         self._engine.start_offsets |= {(at.topic, at.partition): start_offset(at.metadata or "") for at in known}
         self._engine.stored_frontiers |= {(at.topic, at.partition): stored_frontiers(at.metadata or "") for at in known}
         # A fetch that waits at the end of one changelog delays the next one's.
@@ -293,9 +307,9 @@ class GroupMembership:
         logger.info("assigned %d partitions of %d topics", len(self.open), len({topic for topic, _ in self.open}))
 
     def check_offsets(self) -> None:
-        """Raise KafkaError unless the group still has the offsets that belong to the state in memory.
+        """Raise KafkaError if the group's offsets no longer match the state in memory.
 
-        A member can miss a whole generation, in which another one has advanced the partitions that it kept.
+        A member can miss a whole generation, during which another member may have processed its partitions.
         """
         for stored in self._consumer.committed([TopicPartition(*place) for place in self.open], _REQUEST_TIMEOUT_S):
             if stored.offset != self._stored_offsets[stored.topic, stored.partition]:
@@ -303,15 +317,21 @@ class GroupMembership:
                 raise KafkaError(ErrorCode.ILLEGAL_GENERATION, reason)
 
     def _check_keyed_topics(self) -> None:
-        """Raises KeysMoved, also if this process has only new partitions, which have no committed offsets."""
+        """Raise KeysMoved if a topic whose partitioning the state relies on has gained partitions.
+
+        Partition 0 is checked, because this process may own only new partitions, which have no committed offsets.
+        """
         if firsts := [TopicPartition(topic, 0) for topic in self.ids.keyed]:
-            for each in self._consumer.committed(firsts, _REQUEST_TIMEOUT_S):
-                self.ids.times(each.topic, each.metadata or "")
+            for stored in self._consumer.committed(firsts, _REQUEST_TIMEOUT_S):
+                self.ids.times(stored.topic, stored.metadata or "")
 
     def _restore(
         self, restorer: StateRestorer, metadata: dict[Partition, str], committed: dict[Partition, int]
     ) -> None:
-        """Open partitions one after the other. Raises RestoreInterrupted; those that are complete stay open."""
+        """Restore and open the tasks of these partitions, one after the other.
+
+        Raise RestoreInterrupted after a rebalance or a stop request. The tasks that were completely restored stay open.
+        """
         times = {place: self.ids.times(place[0], metadata[place]) for place in committed}
         logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in committed}
         state = restorer.changelogs(set[Partition]().union(*logs.values()), self._worker.snapshots, self._engine.shape)
@@ -319,7 +339,8 @@ class GroupMembership:
         for place, offset in committed.items():
             self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
             for log in self._engine.sent.keys() & logs[place]:
-                if has_ignored(metadata[place], log[0]):  # its rows have changed meanwhile, as in a rolling upgrade
+                # The stored results are out of date, as after a rolling upgrade.
+                if has_ignored(metadata[place], log[0]):
                     self._engine.sent[log].store.delete_range(b"")
             start = first[place] if offset == OFFSET_INVALID else offset
             if self._engine.is_replayed(place[0]):
@@ -329,6 +350,7 @@ class GroupMembership:
             self.open.add(place)
 
     def _poll_while_restoring(self) -> None:
+        """Keep the membership alive during a restore, and let the open tasks work at intervals."""
         self._consumer.poll(0)
         if self._worker.stopping.is_requested or self._assigned is not None or self._is_revoked or self._is_lost:
             raise RestoreInterrupted

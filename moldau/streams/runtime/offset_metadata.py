@@ -1,9 +1,12 @@
-"""The topic ids in the metadata of a committed offset: `TIMES;NAME=ID,...`.
+"""Encodes the metadata of a committed offset, which has the form `TIMES;ENTRY,ENTRY,...`.
 
-Names and ids are stored as 32-bit checksums, because a broker limits the metadata to 4 KB. If the program relies on
-the topic's partitioning, `#=COUNT` follows, with the number of its partitions. If the partition's streams did not start
-at its beginning, `@=OFFSET` follows, with the offset at which they did. Each frontier of the task follows as
-`>KEY=TIME`, with `i` if it is idle and `e` if it has ended. Its `written` time is `<KEY=TIME`, if that is known.
+TIMES are the task's stream times. These entries exist:
+
+    NAME=ID      a topic and its id, both as 32-bit checksums, because a broker limits the metadata to 4 KB
+    #=COUNT      the topic's partition count, if the program relies on its partitioning
+    @=OFFSET     the offset at which the streams started, if that was not the partition's beginning
+    >KEY=TIME    a frontier of the task, followed by `i` if it is idle and by `e` if it has ended
+    <KEY=TIME    that frontier's `written` time, if it is known
 """
 
 from __future__ import annotations
@@ -23,10 +26,13 @@ _FRONTIER, _WRITTEN = ">", "<"
 
 
 class OffsetMetadataCodec:
-    """An offset depends on its own topic, on the program's topics, and on the tables that were copied into those."""
+    """Writes offset metadata, and uses it to detect topics that were recreated or have gained partitions.
+
+    The metadata has the ids of the offset's own topic, of the internal topics, and of the tables that joins copy.
+    """
 
     def __init__(self, plan: ExecutionPlan, ids: Mapping[str, str], keyed: Mapping[str, int] | None = None) -> None:
-        """`keyed`: the partition counts that must not change."""
+        """Prepare the entries for each topic. `keyed` has the partition counts that must not change."""
         self.keyed = keyed or {}
         self._ids = ids
         self._shared = [*plan.internal_topics, *plan.table_sources]
@@ -35,8 +41,9 @@ class OffsetMetadataCodec:
             self._texts[topic] = f"{self._texts.get(topic, '')},{_PARTITIONS}={count}"
 
     def _of(self, topic: str) -> dict[str, tuple[str, str]]:
-        known = [each for each in (topic, *self._shared) if each in self._ids]
-        return {_checksum(each): (each, _checksum(self._ids[each])) for each in known}
+        """Return the topics that an offset in `topic` depends on, as {name checksum: (name, id checksum)}."""
+        known = [name for name in (topic, *self._shared) if name in self._ids]
+        return {_checksum(name): (name, _checksum(self._ids[name])) for name in known}
 
     def metadata(self, topic: str, times: str, start: int = 0, frontiers: Frontiers | None = None) -> str:
         entries = [self._texts.get(topic, ""), *([f"{_START}={start}"] if start else [])]
@@ -46,11 +53,14 @@ class OffsetMetadataCodec:
         return f"{times};{','.join(entries)}"
 
     def times(self, topic: str, metadata: str) -> str:
-        """The stream times in stored metadata. Raises SourceTopicRecreated and KeysMoved."""
+        """Check an offset's stored metadata, and return its stream times.
+
+        Raise SourceTopicRecreated if a topic's id has changed, and KeysMoved if its partition count has changed.
+        """
         times, stored = _parse(metadata)
-        for name, (each, id_) in self._of(topic).items():
+        for name, (dependency, id_) in self._of(topic).items():
             if stored.get(name, "") not in ("", id_):
-                raise SourceTopicRecreated(each)
+                raise SourceTopicRecreated(dependency)
         if topic in self.keyed and (before := int(stored.get(_PARTITIONS, self.keyed[topic]))) != self.keyed[topic]:
             raise KeysMoved(topic, before, self.keyed[topic])
         return times
@@ -75,14 +85,17 @@ def task_progress(offset: int, metadata: str) -> TaskProgress:
 
 
 def without_ids(metadata: str, topics: Iterable[str], listed: Iterable[str]) -> str:
-    """Return metadata that stays valid when `topics` are created again. Those in `listed` appear with an empty id."""
+    """Remove the ids of `topics` from offset metadata, so that it stays valid when they are recreated.
+
+    The topics in `listed` get an entry with an empty id.
+    """
     (times, entries), names = _parse(metadata), set(map(_checksum, topics))
     entries = {name: entries[name] for name in entries if name not in names} | dict.fromkeys(map(_checksum, listed), "")
     return f"{times};{','.join(f'{name}={text}' for name, text in entries.items())}"
 
 
 def has_ignored(metadata: str, topic: str) -> bool:
-    """Return whether a program without this internal topic has committed the offset, as an earlier release does."""
+    """Return whether an offset was committed by a program version that did not have this internal topic."""
     return bool(metadata) and _checksum(topic) not in _parse(metadata)[1]
 
 

@@ -1,4 +1,4 @@
-"""Warns if added partitions have left a table's old rows in other partitions of its output than their updates.
+"""Warns if a table's output has gained partitions, so that old rows and their updates are separated.
 
 No partition count is stored. The evidence is a sample of the topic's oldest records, so the program must be allowed to
 read the topic. The sample is taken at the start, and again when the topic has grown.
@@ -28,7 +28,10 @@ _SAMPLE_BYTES = 1 << 16
 
 
 class OutputPartitionWatch:
-    """`has_moved` takes a topic and its partition count, as `has_moved_rows` does."""
+    """Checks the output topics of tables for added partitions.
+
+    `has_moved` takes a topic and its partition count, and returns whether old rows are in the wrong partition.
+    """
 
     def __init__(
         self,
@@ -42,6 +45,7 @@ class OutputPartitionWatch:
         self._due_s = -math.inf
 
     def check(self, now_s: float) -> None:
+        """If a check is due, warn about the topics whose added partitions have moved keys."""
         if not self._checked or now_s < self._due_s:
             return
         self._due_s = now_s + _INTERVAL_S
@@ -63,7 +67,10 @@ class OutputPartitionWatch:
 
 
 def has_moved_rows(connection: Connection, topic: str, partitions: int) -> bool:
-    """Return whether one of the topic's oldest rows is outside its key's partition; False if it cannot be read."""
+    """Return whether any of a topic's oldest rows is in a different partition than its key now maps to.
+
+    Return False if the topic cannot be read.
+    """
     rows: dict[tuple[int, bytes], bool] = {}
     try:
         if missing_permissions(connection, [RequiredAcl("read", TOPIC, topic)]):  # a denied fetch would be audited

@@ -1,7 +1,7 @@
-"""A program warns once if a result is older than its topic's `retention.ms`, because the broker may soon delete it.
+"""Warns if a result is older than its topic's `retention.ms`, because the broker may soon delete it.
 
-It checks the first record that each commit writes to a topic. If it may not describe the topic's configs, it assumes
-seven days. To keep such results, raise `retention.ms`, or set the topic's `message.timestamp.type` to `LogAppendTime`.
+Only the first record that each commit writes to a topic is checked. If the topic's configs cannot be read, a retention
+of seven days is assumed.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ _UNLIMITED = -1
 
 
 class RetentionWatch:
-    """Reads a topic's configs at most once, and warns at most once for it."""
+    """Warns once per topic about results that are older than its retention. It reads the configs only once."""
 
     def __init__(self, configs: Callable[[str], list[ConfigDescription]], internal_topics: Iterable[str]) -> None:
         self._configs = configs
         self._retention_ms: dict[str, int | None] = dict.fromkeys(internal_topics, _UNLIMITED)  # None: unknown
 
     def check(self, timestamps: Mapping[str, int | None], now_ms: int) -> None:
-        """`timestamps` has that of a committed record for each topic."""
+        """Warn if a timestamp is older than its topic's retention. `timestamps` has one sample for each topic."""
         for topic, timestamp in timestamps.items():
             if timestamp is None or timestamp <= 0 or (age_ms := now_ms - timestamp) < _RECENT_MS:
                 continue
@@ -43,6 +43,7 @@ class RetentionWatch:
                 logger.warning("%s", _warning(topic, age_ms, retention_ms))
 
     def _look_up(self, topic: str) -> int | None:
+        """Return the retention that applies to a topic's record timestamps: -1 if none, or None if unknown."""
         try:
             configs = {config.name: config.value or "" for config in self._configs(topic)}
         except (KafkaException, MoldauError) as error:  # a program needs no ACL to describe its outputs' configs

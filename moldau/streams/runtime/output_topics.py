@@ -17,7 +17,11 @@ logger = logging.getLogger("moldau.streams")
 
 
 def prepare_outputs(cluster: Admin, plan: ExecutionPlan, *, warns: bool = True) -> None:
-    """The other inputs must exist. `warns`: of changed topics. Raises ConfigError and KafkaException."""
+    """Check the existing outputs that have `create=True`, and create the missing ones.
+
+    The program's other input topics must exist. `warns` enables warnings about changed partitions or retention. Raise
+    ConfigError if a cleanup policy does not fit, and KafkaException if a request fails.
+    """
     check_outputs(cluster, plan, warns=warns)
     created = plan.created_outputs
     inputs = [topic for topic in plan.sources if topic not in created]
@@ -35,25 +39,28 @@ def prepare_outputs(cluster: Admin, plan: ExecutionPlan, *, warns: bool = True) 
         cluster.new_topics([topic])
 
 
-def _warn_of_added_partitions(topic: str, found: int, wanted: int) -> None:
-    if found > wanted:
+def _warn_of_added_partitions(topic: str, actual: int, wanted: int) -> None:
+    if actual > wanted:
         logger.warning(
             "%s has %d partitions instead of %d. If they were added, a row's correction goes to another partition "
             "than the row, and a sink or program may apply the old row last: write the view to a new topic. If not, "
             "give the view the option partitions = %d",
-            *(topic, found, wanted, found),
+            *(topic, actual, wanted, actual),
         )
 
 
 def check_outputs(cluster: Admin, plan: ExecutionPlan, *, warns: bool = True) -> None:
-    """Check those that exist. Raises ConfigError."""
+    """Raise ConfigError if an existing output with `create=True` has an unsuitable cleanup policy."""
     for topic, wanted in plan.created_outputs.items():
         if cluster.has_topic(topic):
             check_cleanup(topic, wanted, _configs(cluster, topic), warns=warns)
 
 
 def check_cleanup(topic: str, wanted: NewTopic, configs: Mapping[str, str], *, warns: bool = True) -> None:
-    """Raises ConfigError."""
+    """Raise ConfigError if a topic's cleanup policy would lose results or keep outdated rows.
+
+    With `warns`, also warn if its retention differs from the wanted one.
+    """
     policy = configs.get("cleanup.policy", "")
     has_limit = any(int(configs.get(name) or -1) >= 0 for name in ("retention.ms", "retention.bytes"))
     if wanted.is_compacted and "delete" in policy and has_limit:

@@ -1,6 +1,7 @@
 """Recognizes records that cannot fit a topic's `max.message.bytes`, so that they do not each abort a transaction.
 
-The limit applies after compression. The size used here is an underestimate: the broker judges the doubtful records.
+The limit applies after compression. This module underestimates the compressed size, and leaves borderline records to
+the broker.
 """
 
 from __future__ import annotations
@@ -14,7 +15,10 @@ _MARGIN = 1.02
 
 
 class OversizedRecords:
-    """For one session. `limit_of` reads a topic's limit, or returns None. `settings` are the user's client settings."""
+    """Predicts which records exceed their topic's size limit. Each session has its own instance.
+
+    `limit_of` reads a topic's limit, or returns None. `settings` are the user's client settings.
+    """
 
     def __init__(
         self, topics: Iterable[str], limit_of: Callable[[str], int | None], settings: Mapping[str, object]
@@ -27,7 +31,7 @@ class OversizedRecords:
         self._confirmed: set[str] = set()  # their limits were read in this transaction
 
     def exceeds(self, topic: str, key: bytes | None, value: bytes | None) -> bool:
-        """Whether the broker would reject the record. The topic is one of `limits`."""
+        """Return whether the broker would reject a record as too large. The topic must be in `limits`."""
         allowed = self.limits[topic] * _MARGIN
         if len(key or b"") + len(value or b"") <= allowed:
             return False

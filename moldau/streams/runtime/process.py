@@ -60,10 +60,11 @@ def run(
     delayed: Event | None = None,
     observe: Callable[[Callable[[], ProgramReport]], None] = lambda _report: None,
 ) -> bool:
-    """Implements `App.run`; `attach` is `App.attach`. Raises OSError if the `http` address cannot be bound.
+    """Run a program until it stops, and return whether a signal has stopped it. This implements `App.run`.
 
-    With `--processes`, the first process has the `pool` of the others, and each of those has its `parent`.
-    `observe` gets the function that reports the program's state. Returns whether a signal has stopped one of them.
+    `attach` is `App.attach`. With `--processes`, the first process gets the `pool` of its children, and each child gets
+    a link to its `parent`. `observe` is called with the function that reports the program's state. Raise OSError if the
+    `http` address cannot be bound.
     """
     keep_freed_memory()  # else a sixth of the CPU goes into mapping memory for each batch again
     reduce_gc_frequency()
@@ -107,7 +108,7 @@ def run(
             else:
                 http = "" if listener is None else _with_port(listener.address, 0)
                 spec = ChildSpec(connection, http, security, once, inline_pem_files(connection.settings))
-                # Not earlier, because the others would reject state that this process is about to rebuild.
+                # Start the children only after any rebuild, because they would reject the old state.
                 worker.edits.on_accepted = partial(
                     pool.start, spec, stopping, lambda: once and _has_finished(worker, pool)
                 )
@@ -138,6 +139,7 @@ def _activity(worker: StreamWorker) -> WorkerActivity | None:
 
 
 def _has_finished(worker: StreamWorker, pool: ProcessPool) -> bool:
+    """Return whether this process and all its children have run out of work."""
     engine, own = worker.engine, _activity(worker)
     if engine is None or own is None:
         return False
@@ -156,6 +158,7 @@ def _peers(worker: StreamWorker, security: ListenerSecurity) -> QueryPeers:
 def _listener(
     worker: StreamWorker, http: str | None, security: ListenerSecurity, status: ProgramStatus, peers: QueryPeers
 ) -> RestServer:
+    """Open the HTTP listener for queries, status and metrics. Use a free port if the default one is taken."""
     metrics = stream_metrics(lambda: worker.engine, worker.plan.app, status.children, status.watermarks)
     routes = http_routes(lambda: worker.engine, metrics, peers)
     routes.append(status.route())

@@ -1,15 +1,11 @@
-"""After `kill -9`, a process on the same host with the same `state.dir` replaces the killed one immediately.
+"""Lets a restarted process replace a killed one, without waiting for its session to time out.
 
-Otherwise the other processes take over after `session.timeout.ms`, by default 9 seconds.
+A running process locks a file in the state directory that holds its transactional id and its member id. A new process
+on the same host takes over an unlocked file. If that file still has a member id, its owner was killed. The new process
+then fences the old transaction, and removes the old member from the group.
 
-Implementation:
-
-Lets a restarted process take the place of a killed one, without waiting for its session to time out.
-
-A running process locks a file in the state directory that names its transactional id and its member id. The next
-process takes over a file that nobody has locked. If it names a member, that process was killed: the next one fences its
-transaction and removes it from the group. The file outlives a clean stop too, because the cluster keeps each
-transactional id for days, and counts it against a tenant's limit.
+The file is also kept after a clean stop, so that its transactional id is reused. The cluster keeps each id for days,
+and counts it against a tenant's limit.
 """
 
 from __future__ import annotations
@@ -53,6 +49,7 @@ class ProcessIdentity:
             logger.warning("a restart after a kill will wait for the session timeout: %s", error)
 
     def _claim(self, directory: str) -> None:
+        """Lock the first free identity file, and take over the ids that it holds."""
         state_dir.make(directory)
         _remove_expired(directory)
         for path in _candidates(directory):
@@ -65,19 +62,19 @@ class ProcessIdentity:
                     continue
                 raise
             self._path, self._handle = path, handle
-            found = os.read(handle, _FILE_BYTES).decode(errors="replace").split("\n")
+            lines = os.read(handle, _FILE_BYTES).decode(errors="replace").split("\n")
             self._inode_line = f"{_INODE}{os.fstat(handle).st_ino}"
-            # Processes with the same id would fence each other for ever.
-            is_copy = any(line.startswith(_INODE) and line != self._inode_line for line in found[2:3])
-            if found[0].startswith(f"{self._app}-") and found[2:] and not is_copy:
-                self.transactional_id, self._killed_member = found[:2]
+            # Ignore a copied file, because processes with the same id would fence each other forever.
+            is_copy = any(line.startswith(_INODE) and line != self._inode_line for line in lines[2:3])
+            if lines[0].startswith(f"{self._app}-") and lines[2:] and not is_copy:
+                self.transactional_id, self._killed_member = lines[:2]
             self.joined(self._killed_member)
             return
 
     def joined(self, member: str) -> None:
         """Record the member id that the group gave this process."""
         if self._handle is not None:
-            with suppress(OSError):  # costs only time, after a kill
+            with suppress(OSError):  # a failure only slows the restart after a kill
                 os.pwrite(self._handle, f"{self.transactional_id}\n{member}\n{self._inode_line}\n".encode(), 0)
 
     @property
@@ -86,7 +83,7 @@ class ProcessIdentity:
         return bool(self._killed_member)
 
     def remove_predecessor(self, connection: Connection) -> None:
-        """Remove the killed process from the group. Raises MoldauError if the cluster cannot be reached."""
+        """Remove the killed process from the group. Raise MoldauError if the cluster cannot be reached."""
         if self._killed_member:
             request = LeaveGroupRequest(self._app, members=[MemberIdentity(self._killed_member)])
             with BrokerPool(connection) as brokers:
@@ -113,8 +110,12 @@ def _remove_expired(directory: str) -> None:
 
 
 def _candidates(directory: str) -> Iterator[str]:
-    """The files to try. Killed processes' come first, newest first: the group has probably dropped older members."""
-    # With the host's name, so that a copied directory does not give two machines one identity.
+    """Yield the paths of the identity files to try, first the existing files and then new ones.
+
+    The files of killed processes come first. The newest is tried first, because the group has probably dropped older
+    members already.
+    """
+    # File names include the host name, so that a copied directory does not give two machines one identity.
     host = socket.gethostname()
     ranks: dict[str, tuple[bool, int]] = {}
     for name in os.listdir(directory):

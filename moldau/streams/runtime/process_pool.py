@@ -1,22 +1,11 @@
-"""With `--processes`, each process imports the program's module and runs its lifespans.
+"""Runs the additional worker processes of `--processes`. Each is an ordinary member of the group.
 
-- The command is ready when every process has started. With `--once`, it ends when all are idle at the same time.
-- `--http` responds for all processes. The others listen on free ports, which other machines must be able to reach.
-- The processes divide the memory budget equally. They share `state.dir`, so a moved task starts from its snapshot.
-- Ctrl-C or SIGTERM to any process makes all commit and stop. An error also stops all. `MOLDAU_TRACEBACK=1` prints its
-  traceback only if it occurred in the first process.
-- A killed process is restarted after a second. Five kills in a row, each within a minute of its start, stop the
-  command. If the first process is killed, the others commit and stop.
+The first process is both a worker and the parent. It starts the children, restarts a child that is killed, and stops
+all processes when one fails or stops. Five quick kills in a row also stop the program.
 
-Each process sets `POLARS_MAX_THREADS` to 1, unless that variable is set or the program has already imported polars.
-
-Implementation:
-
-The further worker processes of `--processes`. Each is an ordinary member of the program's group.
-
-The first process works too. It starts the others, restarts one that is killed, and stops all when one fails or stops.
-Each child has a socket to it, which carries pickles: a `ChildSpec` down, and a `ChildReport` up several times a second.
-A child stops when its socket is closed, so none outlives a parent that was killed.
+Each child is connected to the parent by a socket that carries pickles. The parent sends one `ChildSpec`, and the child
+sends a `ChildReport` several times a second. A child stops when its socket closes, so it does not outlive a killed
+parent.
 """
 
 from __future__ import annotations
@@ -48,14 +37,14 @@ logger = logging.getLogger("moldau.streams")
 _REPORT_S = 0.2
 _STOP_S = 30  # for the last commit and snapshots
 _RESTART_WAIT_S = 1.0
-_STABLE_S = 60.0  # a child that ran this long did not die of its start
+_STABLE_S = 60.0  # a child that ran this long has started successfully
 _QUICK_DEATHS_MAX = 5
 _OTHER_INSTANCES_S = 10.0  # partitions that nobody here has for this long belong to other instances
 
 
 @dataclass(frozen=True, slots=True)
 class ChildSpec:
-    """It holds passwords, which is why it is not on the command line."""
+    """The settings of a child process. They include passwords, so they are not passed on the command line."""
 
     connection: Connection
     http: str
@@ -66,7 +55,10 @@ class ChildSpec:
 
 @dataclass(frozen=True, slots=True)
 class ChildReport:
-    """`activity` is None until it has a session. `failure`: the error with which it ends."""
+    """The status that a child process sends to its parent.
+
+    `activity` is None until the child has a session. `failure` is the error that has stopped it.
+    """
 
     report: ProgramReport
     activity: WorkerActivity | None = None
@@ -84,6 +76,7 @@ class _WorkerProcess(ChildProcess):
             super().__init__([*command, str(theirs.fileno())], pass_fds=[theirs.fileno()])
 
     def _wait(self) -> int:
+        """Send the child its settings, receive its reports until it ends, and return its exit code."""
         with Channel(self._socket.detach()) as channel:
             with suppress(EOFError, OSError):
                 channel.send(self._spec)
@@ -93,7 +86,10 @@ class _WorkerProcess(ChildProcess):
 
 
 class _WorkerSupervisor(ProcessSupervisor):
-    """Restarts a child that was killed. Any other end stops the program; an error is appended to `failures`."""
+    """Restarts a child that was killed, and stops the program if the child ends in any other way.
+
+    The child's error, if any, is appended to `failures`.
+    """
 
     process: _WorkerProcess | None
 
@@ -116,7 +112,7 @@ class _WorkerSupervisor(ProcessSupervisor):
         self._record_failure()
 
     def _record_failure(self) -> int:
-        """Fail the program if the child has ended with an error. Returns its exit code."""
+        """Fail the program if the child has ended with an error. Return the child's exit code."""
         code = 0 if self.process is None else self.process.exit_code or 0
         if self.latest.failure is not None or code > 0:
             self._fail(self.latest.failure or reported_error(f"a worker process exited with code {code}"))
@@ -137,6 +133,7 @@ class _WorkerSupervisor(ProcessSupervisor):
             await self.process.until()
 
     def _should_restart(self, delay_s: float) -> bool:
+        """Return whether to restart the child that has ended. Otherwise the whole program stops."""
         del delay_s
         code = self._record_failure()
         if code == 0:  # it was told to stop
@@ -153,7 +150,10 @@ class _WorkerSupervisor(ProcessSupervisor):
 
 
 class ProcessPool:
-    """`command` starts a child, and gets the number of its socket as a further argument."""
+    """Starts and supervises a program's child processes.
+
+    `command` starts one child. The file descriptor of the child's socket is appended as an argument.
+    """
 
     def __init__(self, command: Sequence[str], processes: int) -> None:
         self.processes = processes
@@ -170,7 +170,7 @@ class ProcessPool:
         return [*latest, *(report for worker in self._workers for report in worker.ended)]
 
     def start(self, spec: ChildSpec, stopping: ShutdownFlag, is_done: Callable[[], bool]) -> None:
-        """`is_done` is polled, and requests the stop."""
+        """Start the children, and a thread that supervises them and requests a stop once `is_done` is true."""
         self._stopping = stopping
         spawn = partial(_WorkerProcess, self._command, spec)
         self._workers = [_WorkerSupervisor(spawn, stopping, self._failures) for _ in range(self.processes - 1)]
@@ -178,12 +178,15 @@ class ProcessPool:
         self._thread.start()
 
     def has_finished(self, own: WorkerActivity, partitions: int) -> bool:
-        """Whether all processes have been idle at the same time. One that ended alone could leave records unread."""
+        """Return whether all processes have been idle at the same time for long enough.
+
+        They must stop together, because a process that stopped alone could leave records unread.
+        """
         activities = [own, *filter(None, (worker.latest.activity for worker in self._workers))]
         if len(activities) < self.processes:
             return False
-        idle_s = min(each.checked_s for each in activities) - max(each.busy_s for each in activities)
-        return idle_s > (ONCE_IDLE_S if sum(each.tasks for each in activities) >= partitions else _OTHER_INSTANCES_S)
+        idle_s = min(entry.checked_s for entry in activities) - max(each.busy_s for each in activities)
+        return idle_s > (ONCE_IDLE_S if sum(entry.tasks for entry in activities) >= partitions else _OTHER_INSTANCES_S)
 
     def close(self) -> None:
         """Stop the children and wait for them."""
@@ -197,7 +200,7 @@ class ProcessPool:
                 process.send_signal(signal.SIGKILL)
 
     def check(self) -> None:
-        """Raises ProcessFailed if a child has failed."""
+        """Raise ProcessFailed if a child has failed."""
         if self._failures:
             failure = self._failures[0]
             raise caused_by(ProcessFailed(failure.message), failure.record, failure.origin)
@@ -208,12 +211,12 @@ class ProcessPool:
         while not await asyncio.to_thread(self._stopping.wait, _REPORT_S):
             if is_done():
                 self._stopping.request()
-        # All at once, or the last ones would restore the state of the first.
+        # Stop all children at once, or the last ones would begin to restore the tasks of the first ones.
         await asyncio.gather(*(worker.finish() for worker in self._workers))
 
 
 class ParentLink:
-    """A child's end of the socket. Raises EOFError if the parent is gone."""
+    """A child process's connection to its parent. The constructor raises EOFError if the parent is gone."""
 
     def __init__(self, descriptor: int) -> None:
         os.set_inheritable(descriptor, False)
@@ -239,6 +242,7 @@ class ParentLink:
             self._channel.send(ChildReport(self._report().report, None, failure))
 
     def _run(self, stopping: ShutdownFlag) -> None:
+        """Send reports until the parent closes the socket, and then stop this process."""
         try:
             while not self._channel.poll(_REPORT_S):  # the parent sends nothing more, so this is the end of the file
                 with self._lock, suppress(RuntimeError):  # the worker has changed a counter meanwhile

@@ -1,14 +1,8 @@
-"""A program pauses while it needs the schema registry and cannot reach it.
+"""Pauses a program while the schema registry is unavailable, without blocking its worker.
 
-It needs the registry at its start if it writes with a schema, and when it first reads a schema id. Its log and status
-show the pause. It keeps its partitions, and responds to queries and signals. With `--once`, it exits with an error
-after `moldau.once.registry.timeout.ms`.
-
-Implementation:
-
-Holds a program back while the schema registry is unavailable, without blocking its worker.
-
-Between attempts the worker polls its group and commits, so it keeps its partitions and no transaction times out.
+The registry is needed at the start if the program writes with a schema, and whenever it reads a new schema id. Between
+attempts to fetch a schema, the worker polls its group and commits. So it keeps its partitions, and no transaction times
+out.
 """
 
 from __future__ import annotations
@@ -33,7 +27,10 @@ _PAUSE_S = 0.05  # the schema cache spaces the requests themselves
 
 
 class RegistryGate:
-    """`wait_s`: the longest outage. Raises ConfigError if the program needs a registry and its settings are wrong."""
+    """Registers and fetches a program's schemas, and tolerates a registry outage of up to `wait_s`.
+
+    The constructor raises ConfigError if the program needs a registry and its settings are wrong.
+    """
 
     def __init__(
         self, plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag, wait_s: float = math.inf
@@ -49,8 +46,8 @@ class RegistryGate:
             from moldau.serialization.schema_cache import SchemaCache
             from moldau.serialization.structs.registry import StructRegistry
 
-            given = {key: value for key, value in connection.settings.items() if is_serializer_setting(key)}
-            self._cache = SchemaCache(SerializerSettings.parse(given, connection.settings))
+            settings = {key: value for key, value in connection.settings.items() if is_serializer_setting(key)}
+            self._cache = SchemaCache(SerializerSettings.parse(settings, connection.settings))
             registry = StructRegistry(self._cache)
         self.formats = TopicFormats(plan, registry)
 
@@ -60,7 +57,10 @@ class RegistryGate:
             pass
 
     def begin_session(self, topic_ids: Mapping[str, str]) -> None:
-        """Forget the schemas of the topics that were replaced: a share's name may have moved to another tenant's."""
+        """Forget the cached schemas of the topics whose ids have changed.
+
+        The name of a shared topic may now refer to a topic of another tenant.
+        """
         if self._cache is not None:
             for topic, topic_id in self._topic_ids.items():
                 if topic_ids.get(topic) != topic_id:
@@ -68,11 +68,11 @@ class RegistryGate:
         self._topic_ids = topic_ids
 
     def admits(self, schema_ids: SchemaIds) -> bool:
-        """Whether these schemas are fetched. If not, ask again later."""
+        """Try to fetch these schemas, and return whether they are available. If not, call this again later."""
         return not schema_ids or self._attempt(lambda: self.formats.fetch(schema_ids))
 
     def stop_waiting(self) -> None:
-        """The schemas were fetched, or their records were assigned to another process."""
+        """Clear the outage, because the schemas were fetched or their records moved to another process."""
         self._since_s, self._has_warned, self.problem = None, False, ""
 
     def close(self) -> None:
@@ -80,7 +80,10 @@ class RegistryGate:
             self._cache.close()
 
     def _attempt(self, call: Callable[[], None]) -> bool:
-        """Raises RegistryTimeout and ConfigError."""
+        """Make one call to the registry, and return False if the registry is unavailable.
+
+        Raise RegistryTimeout if the outage has lasted too long. A ConfigError from the call propagates.
+        """
         began_s = time.monotonic()
         try:
             call()

@@ -41,7 +41,10 @@ def with_headers(record: int, headers: Headers | None) -> int:
 
 
 class RejectedRecords:
-    """Outlives the sessions of a process. `findings` counts new findings."""
+    """Remembers the records that the broker has rejected, across the sessions of a process.
+
+    `suspects` were in a rejected batch, and `rejected` failed when sent alone. `findings` grows with each new entry.
+    """
 
     def __init__(self) -> None:
         self.suspects: OrderedDict[int, str] = OrderedDict()  # the reason, by fingerprint
@@ -61,9 +64,13 @@ class RejectedRecords:
         self._watched_commits = _WATCHED_COMMITS
 
     def use_batch_settings(self, settings: dict[str, int]) -> None:
-        """Before a session. Sending all records of an oversized batch one by one would outlast a transaction."""
+        """Set the batch settings for the next session, and forget the suspected records if they have changed.
+
+        Smaller batches may be accepted. Sending all records of an oversized batch one by one would take too long for a
+        transaction.
+        """
         if settings != self.batch_settings:
-            self.suspects.clear()  # those that are at fault are rejected again
+            self.suspects.clear()  # the bad records will be rejected again
         self.batch_settings = settings
 
     def committed(self) -> None:
@@ -71,28 +78,28 @@ class RejectedRecords:
         self.oversized.committed()
 
     def delivered(self, error: KafkaError | None, message: Message) -> None:
-        """The producer's delivery report."""
+        """Handle a delivery report. A record whose batch was permanently rejected becomes a suspect."""
         if error is not None and error.code() in PERMANENT:
             self._last = error
             if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
                 self.size_limited_topics.add(message.topic() or "")
-            found = fingerprint(message.topic(), message.key(), message.value())
-            self.findings += found not in self.suspects
-            self.suspects[found] = error.str()
+            record = fingerprint(message.topic(), message.key(), message.value())
+            self.findings += record not in self.suspects
+            self.suspects[record] = error.str()
             if len(self.suspects) > _REMEMBERED_MAX:
                 self.suspects.popitem(last=False)
 
     def take_error(self) -> KafkaError | None:
-        """The last rejection since the previous call."""
-        found, self._last = self._last, None
-        return found
+        """Return the last rejection since the previous call, if any."""
+        error, self._last = self._last, None
+        return error
 
     def reason(self, record: int, timestamp: int | None) -> str | None:
-        """Why a record is known to be rejected."""
+        """Return why the broker has rejected the record with this fingerprint, or None if it has not."""
         return self.rejected.get((record, timestamp)) or self.rejected.get((record, None))
 
     def reject(self, record: int, timestamp: int | None, error: KafkaError) -> None:
-        """A record was rejected when it was sent alone."""
+        """Remember that the broker rejected a record even when it was sent alone."""
         self.findings += 1
         self.rejected[record, timestamp if error.code() == KafkaError.INVALID_TIMESTAMP else None] = error.str()
         if len(self.rejected) > _REMEMBERED_MAX:

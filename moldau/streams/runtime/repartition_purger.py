@@ -1,6 +1,6 @@
 """Deletes consumed records from repartition topics.
 
-These topics have as much retention as they may, because a program may be stopped for a long time.
+These topics have the longest retention that is allowed, because a program may be stopped for a long time.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ Partition = tuple[str, int]
 
 
 class RepartitionPurger:
-    """Purges on a thread every `interval_ms`, from `start` to `close`. `committed` returns the committed offsets."""
+    """Deletes consumed records from repartition topics every `interval_ms`, on its own thread.
+
+    `committed` returns the committed offsets. `confirm` raises if a rebuild has replaced their topics.
+    """
 
     def __init__(
         self,
@@ -33,7 +36,6 @@ class RepartitionPurger:
         interval_ms: int,
         confirm: Callable[[], None] = lambda: None,
     ) -> None:
-        """`confirm` raises if a rebuild has replaced the topics that the offsets belong to."""
         self._confirm = confirm
         self._connection = connection
         self._committed = committed
@@ -51,7 +53,7 @@ class RepartitionPurger:
         self._thread.join(_LAST_S)
 
     def purge(self) -> None:
-        """Delete the records before the committed offsets. Raises MoldauError, KafkaException."""
+        """Delete the records before the committed offsets. Raise MoldauError or KafkaException on failure."""
         new = {place: offset for place, offset in self._committed().items() if offset != self._done.get(place, 0)}
         if new:
             self._confirm()
@@ -59,13 +61,13 @@ class RepartitionPurger:
             self._done.update(new)
 
     def _run(self) -> None:
-        said = ""
+        logged = ""
         closing = False
         while not closing:
             closing = self._closing.wait(self._interval_s)
             try:
                 self.purge()
             except (MoldauError, KafkaException) as error:
-                if error_text(error) != said:
-                    said = error_text(error)
-                    logger.warning("cannot purge consumed records from the repartition topics: %s", said)
+                if error_text(error) != logged:
+                    logged = error_text(error)
+                    logger.warning("cannot purge consumed records from the repartition topics: %s", logged)

@@ -1,4 +1,7 @@
-"""Checks a topic that a route has chosen before the first write, which would fail only as a transaction timeout."""
+"""Checks that a topic that a route has chosen exists, before the first write to it.
+
+A write to a missing topic would only show up as a transaction timeout.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ _REMEMBERED_MAX = 10_000
 
 
 class RouteTargets:
-    """Lasts for one session, so that a topic that was deleted is checked again."""
+    """Caches which topics exist. Each session has a new cache, so a deleted topic is checked again."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -21,7 +24,7 @@ class RouteTargets:
         self._missing_since: dict[str, float | None] = {}  # None: it exists
 
     def exists(self, topic: str) -> bool:
-        """Raises if the program may not write to it, or the cluster does not respond."""
+        """Return whether a topic exists. Raise an error if writing to it is denied or the cluster is down."""
         since = self._missing_since.get(topic, -_MISSING_S)
         if since is not None and time.monotonic() - since >= _MISSING_S:
             if len(self._missing_since) >= _REMEMBERED_MAX:

@@ -1,4 +1,4 @@
-"""A run with `--once` ends with the record counts of all its processes, without internal topics and global tables."""
+"""Formats the record counts that a run with `--once` prints at its end."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _NAMED_MAX = 10  # a route may write to thousands of topics
 
 
 def run_summary(report: ProgramReport) -> str:
-    """Return the committed records that were read, written and dropped, without those of internal topics."""
+    """Return one line with the numbers of records read, written and dropped. Internal topics do not count."""
     letters = {topic: count for topic, count in report.records_out.items() if topic in report.dead_letters}
     parts = [
         f"read {_counts(report.records_in, report.internal_topics)}",
@@ -23,6 +23,7 @@ def run_summary(report: ProgramReport) -> str:
 
 
 def _counts(counts: Mapping[str, int], excluded: Collection[str] = ()) -> str:
+    """Format the total of some counters, followed by each counter if there are only a few."""
     kept = {name: count for name, count in sorted(counts.items()) if count and name not in excluded}
     details = ", ".join(f"{name}: {count}" for name, count in kept.items())
     return f"{sum(kept.values())} ({details})" if 0 < len(kept) <= _NAMED_MAX else str(sum(kept.values()))

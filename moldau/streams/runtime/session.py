@@ -1,7 +1,7 @@
 """A session of the stream worker: consumes its assigned partitions in bulk and writes in transactions.
 
-The outputs, state changes and offsets of each commit interval are one transaction, so every record is processed exactly
-once, whenever a process is killed.
+The outputs, state changes and offsets of each commit interval form one transaction. So every record is processed
+exactly once, even if a process is killed.
 
     join the group -> restore state from changelogs -> fetch, process, commit, in a loop
 """
@@ -39,7 +39,7 @@ logger = logging.getLogger("moldau.streams")
 
 _READ_S = 0.02
 _QUIET_READ_S = 0.1  # a fetched record ends the wait; a rebalance or a global table does not
-_QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5  # without work, tasks are checked less often: after this share of the time
+_QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5  # an idle worker commits after this share of its idle time, up to this limit
 ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
 _PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
 _TIGHT_RECORDS = 1 << 14  # per piece and per transaction while memory is tight
@@ -53,7 +53,10 @@ _GENERATION_TRIES = 4
 
 
 class WorkerActivity(NamedTuple):
-    """When a worker last had work and last looked for some, in monotonic seconds, and how many tasks it had then."""
+    """Says when a worker last had work, when it last looked for work, and how many tasks it had then.
+
+    The times are monotonic seconds.
+    """
 
     busy_s: float
     checked_s: float = 0.0
@@ -61,7 +64,7 @@ class WorkerActivity(NamedTuple):
 
 
 class WorkerSession:
-    """One membership of the group, with one producer."""
+    """Fetches, processes and commits records, with one group membership and one transactional writer."""
 
     def __init__(self, worker: WorkerContext, identity: ProcessIdentity, assignor: TaskAssignor) -> None:
         app, connection, options = worker.plan.app, worker.connection, worker.options
@@ -107,21 +110,24 @@ class WorkerSession:
         self.slow_until: dict[Partition, int] = {}  # the last offset of a slow piece
 
     def inherit(self, earlier: WorkerSession) -> None:
-        """Take over what outlasts a failed session."""
+        """Take over the counters, and the positions of slow records, from the previous session."""
         self.fed, self.dropped, self.slow_until = earlier.fed, earlier.dropped, earlier.slow_until
         self.written = self._written_before = earlier.written
 
     def is_past(self, place: Partition, offset: int) -> bool:
-        """Whether this session will not process the record: it has done so, or the partition is another member's."""
+        """Return whether this session has already processed a record, or does not own its partition."""
         return place not in self.group.open or self._processed.get(place, -1) > offset
 
     @property
     def problem(self) -> str:
-        """Why no records move, if it knows. Other threads may ask."""
+        """The reason why no records are processed, or "" if none is known. Other threads may read it."""
         return self.group.problem or self._reader.stall
 
     def run(self, engine: StreamEngine, committed: Callable[[WorkerSession], None]) -> None:
-        """Run until a stop, an error, or a change of the TLS files. `committed` is called after each commit."""
+        """Join the group and process records until a stop, an error, or a change of the TLS files.
+
+        `committed` is called after each commit.
+        """
         self._engine = engine
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
         self._barrier = TableBarrier(self._worker.connection, engine, self._reader)
@@ -164,7 +170,7 @@ class WorkerSession:
             self._end(clean=clean)
 
     def _next_commit_s(self, began_s: float) -> float:
-        """When to commit again, after a commit that began at this time."""
+        """Return the monotonic time of the next commit, given the time at which the last commit began."""
         # `once` needs a commit for each step that a record passes, and then idle ones.
         interval_s = min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
         if self._parts or self._reader.drained() < self.group.open:  # behind, so throughput matters more than latency
@@ -172,16 +178,20 @@ class WorkerSession:
         return max(began_s + interval_s, time.monotonic() + interval_s / 2)
 
     def _has_read_own_writes(self) -> bool:
-        """Whether a fetch after the last commit found each internal topic read to its end. A broker may stall."""
+        """Return whether each internal topic was read to its end by a fetch made after the last commit.
+
+        Waiting for a fixed time is not enough, because a broker may stall.
+        """
         internal = set(self._engine.plan.internal_topics)
         places = (place for place in self._reader.positions if place[0] in internal)
         return all(self._reader.empty_at_ms.get(place, -1) >= self._committed_ms for place in places)
 
     def _is_full(self) -> bool:
-        """Whether to commit early, because the changes of a transaction cannot spill."""
+        """Return whether to commit early because memory is tight. Uncommitted changes cannot spill to disk."""
         return self._engine.memory.is_tight and 2 * (self._engine.fed.total() - self.fed.total()) >= _TIGHT_RECORDS
 
     def _read(self, timeout_s: float = _READ_S) -> None:
+        """Fetch records if none are pending, handle offsets that are out of range, and feed the next piece."""
         if not self.group.open or not self.group.owns_partitions:
             time.sleep(_READ_S)
             return
@@ -196,7 +206,7 @@ class WorkerSession:
             except OffsetOutOfRange as gone:
                 ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
                 if gone.offset < first and key in self._engine.repartition_partitions():
-                    raise  # the next session tells a loss from a purge by the partition's new owner
+                    raise  # the next session finds out whether they were lost, or purged by a new owner
                 if gone.offset < first:
                     logger.warning(
                         "%s-%d: offsets %d to %d were deleted before they were read", *key, gone.offset, first - 1
@@ -210,18 +220,20 @@ class WorkerSession:
         if self._parts and self._check_history():
             self._feed()
         elif self.group.must_renew_offsets:
-            self._check_history()  # the next commit would hide a restore
+            self._check_history()  # the next commit would hide a restore from a backup
 
     def _piece_records(self, place: Partition) -> int:
+        """Return the most records of a partition to feed at once."""
         if not self._engine.memory.is_tight:
             return _PIECE_RECORDS
         # One batch at a time, because a record of a repartition topic may hold thousands of rows.
         return 1 if place in self._engine.repartition_partitions() else _TIGHT_RECORDS
 
     def _check_history(self) -> bool:
-        """Raise KafkaError after a restore: the log may have grown past our offsets, but the group's went back.
+        """After an interrupted fetch, raise KafkaError if the cluster was restored from a backup.
 
-        Returns False while the group's coordinator moves.
+        The log may have grown past our positions again, so the group's offsets are checked instead. Return False if the
+        check must be repeated, because the group's coordinator is moving.
         """
         if self._checked_interruptions != self._reader.interruptions:
             try:
@@ -235,12 +247,12 @@ class WorkerSession:
         return True
 
     def _feed(self) -> None:
-        """Feed the first part, or as much of it as user functions can process in a short time."""
+        """Feed the oldest fetched records to the engine, but only as many as user functions can process quickly."""
         part = self._parts[0]
         place, records = part[:2], self._rest
         if records is None:
             if self._worker.tracer is not None:
-                self.writer.traced(value for each in part.records() for name, value in each.headers if name == HEADER)
+                self.writer.traced(value for row in part.records() for name, value in row.headers if name == HEADER)
             records = columns(part)
         size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
         if self._has_functions and part.position <= self.slow_until.get(place, -1):
@@ -268,7 +280,7 @@ class WorkerSession:
             self._piece[place] = max(1, min(fitting, 4 * size, _LARGEST_PIECE))
 
     def commit(self) -> bool:
-        """Commit the work since the last commit. Returns whether there was any."""
+        """Commit the outputs, state changes and offsets since the last commit. Return whether there were any."""
         self.group.watch.check(has_records=self._fed)
         now_ms = time.time_ns() // 1_000_000
         unfed = self._barrier.positions | {part[:2]: part.position for part in reversed(self._parts)}
@@ -285,7 +297,8 @@ class WorkerSession:
             self._worker.timeout.committed()
             return False
         self.writer.begin()
-        # Also of the paused partitions, whose tasks still write: the offsets fence this member, and delay the next one.
+        # Include paused partitions, because their tasks still write. Their offsets fence this member, and make the next
+        # owner wait for the transaction.
         positions = [
             TopicPartition(*place, position, metadata=self._offset_metadata(place))
             for place, position in (self._waiting | reached).items()
@@ -309,9 +322,11 @@ class WorkerSession:
         return self.group.ids.metadata(place[0], times, self._engine.start_offsets[place], frontiers)
 
     def _add_offsets(self, positions: list[TopicPartition]) -> None:
-        """A cooperative rebalance may raise the group's generation while the request is on its way.
+        """Add the offsets to the transaction, and write the transaction again if the generation is stale.
 
-        That fails the transaction although this member still owns the partitions. Writing it again keeps the state.
+        A cooperative rebalance may raise the group's generation while the request is in flight. That fails the
+        transaction, although this member still owns the partitions. Repeating the transaction avoids restoring the
+        state.
         """
         for tries in range(1, _GENERATION_TRIES + 1):
             try:
@@ -325,13 +340,14 @@ class WorkerSession:
                 return
 
     def pause_backlogged(self) -> None:
-        """Directly after a commit: stop reading partitions until they are ready again."""
+        """Stop reading the partitions whose tasks have a backlog. Call this directly after a commit."""
         places = self._engine.backlogged()
         paused = {place: self._processed[place] for place in places if place not in self._waiting}
         self._forget(set(paused))
         self._waiting |= paused
 
     def _forget(self, gone: set[Partition]) -> None:
+        """Stop fetching these partitions, and discard their records that were fetched but not yet fed."""
         self._reader.forget(gone)
         self._barrier.forget(gone)
         if self._parts and self._parts[0][:2] in gone:
@@ -343,7 +359,10 @@ class WorkerSession:
         return self._reader.offsets(places, EARLIEST)
 
     def start_reading(self, place: Partition, offset: int, log_start: int) -> None:
-        """Read a partition as soon as its task is ready. Raises RepartitionedRecordsLost."""
+        """Read a partition from `offset` as soon as its task is ready.
+
+        Raise RepartitionedRecordsLost if unread records of a repartition topic were deleted.
+        """
         if offset < log_start and place in self._engine.repartition_partitions():
             raise RepartitionedRecordsLost(*place, offset, log_start)
         self._waiting[place] = offset
@@ -354,6 +373,7 @@ class WorkerSession:
             self._waiting.pop(place, None)
 
     def expect_work(self, within_s: float) -> None:
+        """Count this worker as busy for the next `within_s` seconds, so that `--once` does not end yet."""
         self.activity = WorkerActivity(time.monotonic() + within_s)
 
     def work_for_an_interval(self) -> None:

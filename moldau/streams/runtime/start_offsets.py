@@ -1,18 +1,11 @@
-"""`auto.offset.reset` applies only while the program's group has no offsets.
+"""Resolves `auto.offset.reset` at a program's first start, and commits the result as its offsets.
 
-That is so at the first start, after `moldau streams reset`, and after the offsets have expired. The start offsets are
-committed at once, and a rebuild replays from them. Tables are read from the beginning, even if their topic is also a
-stream. So are partitions, topics and streams that are added later.
+A start counts as the first if the group has no offsets. The start offsets are committed before the process joins the
+group, and the broker accepts that only while the group has no members. So all processes agree, and a restart skips no
+further records. A rebuild replays from the same offsets.
 
-A program waits for a missing input topic, and says so in its log and in `/status`. With `--once` it stops instead.
-
-Implementation:
-
-Resolves `auto.offset.reset` at a program's first start, and stores the result with the group's offsets.
-
-A start is the first if the group has no offsets. They are committed before the process joins the group, and the broker
-accepts that only while the group has no members. So all processes agree, and a restart skips nothing more. A partition
-that gets no offset then is read from its beginning.
+Tables are always read from their beginning. A partition that gets no start offset, such as one that is added later, is
+also read from its beginning.
 """
 
 from __future__ import annotations
@@ -38,7 +31,10 @@ _HAS_MEMBERS = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, Error
 
 
 class FirstStart:
-    """Commits the start offsets. `position` is the value of `auto.offset.reset`. Raises ConfigError."""
+    """Commits the offsets at which a new program's streams start.
+
+    `position` is the value of `auto.offset.reset`. The constructor raises ConfigError if it is in the future.
+    """
 
     def __init__(self, plan: ExecutionPlan, connection: Connection, position: str) -> None:
         now_ms = time.time_ns() // 1_000_000
@@ -55,7 +51,10 @@ class FirstStart:
         self._is_done = self._timestamp == EARLIEST or not self._streams
 
     def commit(self, cluster: Admin) -> None:
-        """Call it before each attempt to join the group, also while input topics are missing."""
+        """Commit the start offsets if this is the program's first start.
+
+        Call this before each attempt to join the group, even while some input topics are missing.
+        """
         if self._is_done:
             return
         committed = cluster.committed(self._plan.app)
@@ -80,12 +79,14 @@ class FirstStart:
         self._is_done = bool(topics)
 
     def _resolve(self, reader: BulkReader, places: list[PartitionKey]) -> dict[PartitionKey, int]:
+        """Return each partition's offset at the start time, or its end if it has no record that recent."""
         ends = reader.offsets(places, LATEST)  # first, or a record between the two requests could be skipped
         if self._timestamp == LATEST:
             return ends
         return ends | {place: at for place, at in reader.offsets(places, self._timestamp).items() if at >= 0}
 
     def _store(self, cluster: Admin, offsets: dict[PartitionKey, int], metadata: dict[PartitionKey, str]) -> None:
+        """Commit the start offsets. It is no error if another process has already done so and joined the group."""
         app = self._plan.app
         try:
             cluster.commit(app, offsets, metadata)

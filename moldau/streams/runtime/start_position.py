@@ -1,16 +1,4 @@
-"""`auto.offset.reset` says where each partition of a new program's streams starts.
-
-| Value | Start |
-|---|---|
-| `earliest` | the first record |
-| `latest` | the end |
-| `by_duration:PT2H` | the first record that is at most this old, in ISO 8601 days, hours, minutes and seconds |
-| `by_time:2026-01-31T08:00:00Z` | the first record at or after this time |
-
-A time is ISO 8601, local if it has no zone, or epoch milliseconds. It must not be in the future. It is compared with
-record timestamps, and not with `timestamp=`. A window that began before the start has only the later records.
-librdkafka's synonyms are accepted, and its `error` means `earliest`.
-"""
+"""Parses `auto.offset.reset`, which says where the streams of a new program start."""
 
 from __future__ import annotations
 
@@ -20,7 +8,7 @@ from moldau.core.base.durations import reset_duration_ms
 
 SETTING = "auto.offset.reset"
 
-# With librdkafka's values, because a file of client settings may be shared with consumers.
+# librdkafka's values are accepted too, because a file of client settings may be shared with consumers.
 _NAMED = {
     **dict.fromkeys(("earliest", "smallest", "beginning", "error"), EARLIEST),
     **dict.fromkeys(("latest", "largest", "end"), LATEST),
@@ -28,7 +16,10 @@ _NAMED = {
 
 
 def start_timestamp(text: str, now_ms: int) -> int:
-    """Return the timestamp to look up with ListOffsets: a time, EARLIEST or LATEST. Raises ValueError."""
+    """Convert `auto.offset.reset` to a timestamp for ListOffsets: a time, EARLIEST or LATEST.
+
+    Raise ValueError if the value is invalid.
+    """
     if text.lower() in _NAMED:
         return _NAMED[text.lower()]
     kind, _, argument = text.partition(":")
@@ -43,7 +34,7 @@ def start_timestamp(text: str, now_ms: int) -> int:
 
 
 def check_start(text: str) -> str | None:
-    """Return why a value is not valid, or None."""
+    """Return why a value of `auto.offset.reset` is invalid, or None if it is valid."""
     try:
         start_timestamp(text, 0)
     except ValueError as error:

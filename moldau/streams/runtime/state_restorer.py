@@ -1,9 +1,7 @@
-"""A process restores a partition from its local snapshot, if it has one, and then from the rest of the changelog.
+"""Restores state from local snapshots and changelogs, and shows the progress.
 
-It reads a batch at a time, spills as needed, and stays in its group. A rebalance or a stop interrupts the restore. The
-progress is in `/status`, and is shown as a bar on a terminal, or else logged every 5 seconds.
-
-A store is also discarded and restored after an aborted transaction, and when its partition returns after a rebalance.
+A partition starts from its snapshot, if it has one, and then reads the rest of its changelog. Records are read a batch
+at a time, so that the state can spill and the process stays in its group. A rebalance or a stop interrupts the restore.
 """
 
 from __future__ import annotations
@@ -48,7 +46,7 @@ def show_progress() -> None:
 
 
 class RestoreDisplay:
-    """A bar on a terminal, and log lines elsewhere. A quick restore shows neither."""
+    """Shows a restore's progress as a bar on a terminal, or else in the log. A quick restore shows nothing."""
 
     def __init__(
         self, output: TextIO | None = None, now_s: Callable[[], float] = time.monotonic, verb: str = "restoring"
@@ -84,7 +82,10 @@ class RestoreDisplay:
 
 
 class StateRestorer:
-    """`poll` keeps the group membership alive and raises RestoreInterrupted. Other threads may read `progress`."""
+    """Reads the snapshots and changelogs from which tasks restore their state.
+
+    `poll` keeps the group membership alive, and may raise RestoreInterrupted. Other threads may read `progress`.
+    """
 
     def __init__(self, reader: BulkReader, poll: Callable[[], None], with_schemas: Container[str] = ()) -> None:
         self._with_schemas = with_schemas  # the topics whose schema ids may be in headers
@@ -99,27 +100,32 @@ class StateRestorer:
     def changelogs(
         self, logs: Collection[Partition], snapshots: StateSnapshotManager, shape: Callable[[str], str]
     ) -> dict[Partition, Changelog]:
-        """Apart from each snapshot's last record, none is fetched until a store asks for it."""
+        """Return a `Changelog` for each partition, with its usable snapshot and a reader for the later records.
+
+        Only the last record of each snapshot is fetched now, to validate it. The rest is fetched when a store asks for
+        it.
+        """
         if not logs:
             return {}
         # A killed process may have left a transaction open before its successor's committed records.
         ends = self._reader.offsets(logs, LATEST, with_open=True)
         first = self._reader.offsets(logs, EARLIEST)
-        # Now, because a read may refresh the leaders of its own topic only.
+        # Look up the ids before any read, because a read may refresh the metadata of only its own topic.
         topic_ids = {topic: self._reader.topic_id(topic) for topic, _ in logs}
         fingerprints = partial(read_fingerprints, self._reader, waiting=self._poll)
-        found = {}
+        changelogs = {}
         for log in logs:
             extent = ChangelogExtent(topic_ids[log[0]], first[log], ends[log])
             saved = snapshots.find(log, extent, shape(log[0]), fingerprints)
             start = self._reached[log] = first[log] if saved is None else saved.offset
             timed = partial(self._batches, log, start, ends[log])
-            found[log] = Changelog(partial(_without_times, timed), ends[log], saved, timed)
+            changelogs[log] = Changelog(partial(_without_times, timed), ends[log], saved, timed)
             self._snapshots += saved is not None
         self.progress = RestoreProgress(0, sum(ends[log] - self._reached[log] for log in logs))
-        return found
+        return changelogs
 
     def _batches(self, log: Partition, start: int, end: int) -> Iterator[TimedPairs]:
+        """Yield a changelog's records from `start` to `end` in batches, and poll the group between them."""
         self._reader.seek({log: start})
         batch: list[Pair] = []
         times: list[int] = []
@@ -162,6 +168,7 @@ def _without_times(batches: Callable[[], Iterator[TimedPairs]]) -> Iterator[Sequ
 
 
 def _decoded(part: FetchedPartition, *, has_schemas: bool) -> TimedPairs:
+    """Return the key-value pairs and the timestamps of fetched records."""
     if not has_schemas and sum(batch.count for batch in part.batches) < _BULK_RECORDS:
         records = list(part.records())
         return [(record.key, record.value) for record in records], [record.timestamp for record in records]
@@ -170,7 +177,7 @@ def _decoded(part: FetchedPartition, *, has_schemas: bool) -> TimedPairs:
 
 
 def pieces(part: FetchedPartition, most: int) -> Iterator[FetchedPartition]:
-    """Split a part at batch boundaries into pieces of about `most` records."""
+    """Split a partition's fetched records at batch boundaries, into pieces of about `most` records."""
     position, batches, count = part.position, list[RecordBatch](), 0
     for batch in part.batches:
         if batches and count + batch.count > most:

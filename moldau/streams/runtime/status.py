@@ -1,21 +1,10 @@
-"""`/status` describes one instance of a program, with all its `processes`. Counters start with the instance.
+"""Builds the `/status` report of one instance of a program, including its child processes.
 
-| Field | Meaning |
-|---|---|
-| `state` | `starting` (also while it restores or waits), `running`, `rebalancing` or `failed` |
-| `steps` | each step's `inputs` and `watermark` |
-| `tables` | each table's columns, window size and changelog |
-| `inputs`, `outputs`, `dead_letters`, `internal_topics` | the program's topics |
-| `records_in`, `records_out`, `dropped` | counts as of the last commit, by topic or by reason |
-| `restore` | `done` and `total` of a restore, in changelog offsets |
-| `errors` | the last ten dropped records of each reason, with their offsets; a current outage |
+With logins, the report is filtered for the caller. A topic's name needs `describe` on that topic or on the cluster. An
+error message needs `read` on the topic of its record, and on joined topics.
 
-With logins, a topic's name needs `describe` on that topic or on the cluster. An error message needs `read` on the topic
-of its record, and on joined topics.
-
-A process that stops on an error leaves its last status as `PORT.json` in the directory `MOLDAU_STATUS_DIR`, which
-`moldau up` sets. A console with the same variable shows that file. The next process on that port reports `failed` until
-it gets past the record.
+If the previous process on this port stopped with an error, that failure is reported until the program gets past the
+failing record.
 """
 
 from __future__ import annotations
@@ -74,7 +63,7 @@ from moldau.worker.rest import RestRequest, RestRoute, route
 
 
 class ProgramStatus:
-    """Reads the worker's counters from another thread. `last_failure` is replaced once the port is known."""
+    """Reports a worker's status from another thread. The owner replaces `last_failure` once the port is known."""
 
     def __init__(self, worker: StreamWorker, pool: ProcessPool | None) -> None:
         self._pool = pool
@@ -84,6 +73,8 @@ class ProgramStatus:
         self.last_failure = LastFailure(0, ProgramReport)
 
     def route(self) -> RestRoute:
+        """Return the HTTP route for `/status`, which shows only what the caller may see."""
+
         def respond(request: RestRequest) -> ProgramReport:
             require_group(request, self._described.name)
             report = self.last_failure.added_to(self.report(), self._is_past)
@@ -97,7 +88,7 @@ class ProgramStatus:
         return route("GET", STATUS_PATH, respond, any_user)
 
     def report(self) -> ProgramReport:
-        """Of this process and its children."""
+        """Return the combined status of this process and its children."""
         own = self._own_report()
         return own if self._pool is None else _merged(own, self._pool.reports(), self._pool.processes)
 
@@ -105,11 +96,12 @@ class ProgramStatus:
         return [] if self._pool is None else self._pool.reports()
 
     def watermarks(self) -> dict[str, int]:
-        """By the name of a table or operator, or by the topic of a source."""
+        """Return the watermarks in milliseconds, by the name of a table or operator, or by a source's topic."""
         timed = [(step.watermark, step.table or step.name or step.topic) for step in self.report().steps]
-        return {stage: time for time, stage in sorted((each for each in timed if each[0] is not None), reverse=True)}  # type: ignore[misc]
+        return {stage: time for time, stage in sorted((pair for pair in timed if pair[0] is not None), reverse=True)}  # type: ignore[misc]
 
     def _own_report(self) -> ProgramReport:
+        """Return the status of this process alone."""
         worker, session = self._worker, self._worker.session
         if session is not None and self._described.internal_topics != worker.plan.internal_topics:
             self._described = described(worker.plan)  # a renamed step keeps its earlier topics
@@ -132,6 +124,7 @@ class ProgramStatus:
         )
 
     def _is_past(self, record: RecordPosition | None) -> bool:
+        """Return whether the program is running, and has passed the record at which an earlier process failed."""
         session = self._worker.session
         if session is None or not session.has_run or not session.group.is_running:
             return False
@@ -139,18 +132,19 @@ class ProgramStatus:
 
 
 def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int) -> ProgramReport:
+    """Combine the reports of several processes into one."""
     reports = [own, *others]
-    restores = [each.restore for each in reports if each.restore is not None]
+    restores = [report.restore for report in reports if report.restore is not None]
     counters = {
-        name: dict(sum((Counter(getattr(each, name)) for each in reports), Counter[str]()))
+        name: dict(sum((Counter(getattr(report, name)) for report in reports), Counter[str]()))
         for name in ("records_in", "records_out", "dropped")
     }
     return structs.replace(
         own,
-        state=next((each.state for each in reports if each.state is not NodeState.RUNNING), NodeState.RUNNING),
+        state=next((report.state for report in reports if report.state is not NodeState.RUNNING), NodeState.RUNNING),
         steps=earliest_watermarks(reports),
-        errors=[error for each in reports for error in each.errors],
-        restore=RestoreProgress(sum(each.done for each in restores), sum(each.total for each in restores))
+        errors=[error for report in reports for error in report.errors],
+        restore=RestoreProgress(sum(part.done for part in restores), sum(part.total for part in restores))
         if restores
         else None,
         processes=processes,
@@ -159,15 +153,15 @@ def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int)
 
 
 def described(plan: ExecutionPlan) -> ProgramReport:
-    """The part of the report that follows from the program's code."""
-    found = [
+    """Return the static part of a program's status: its steps, tables and topics."""
+    steps = [
         structs.replace(_step(plan, step), parent=inputs[0] if len(inputs) == 1 else None, inputs=inputs)
         for step, inputs in graph(plan)
     ]
     program = ProgramGraph(plan)
     return ProgramReport(
         plan.app,
-        steps=found,
+        steps=steps,
         tables=[_table_report(program, table) for table in queried_tables(plan).values()],
         inputs=plan.inputs,
         lookups=list(dict.fromkeys(join.table for join in plan.joins.values())),
@@ -178,6 +172,7 @@ def described(plan: ExecutionPlan) -> ProgramReport:
 
 
 def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
+    """Describe one step for the status report."""
     what, text = step.what, str(step.what)
     if isinstance(what, SourceNode | SinkNode):
         return TopologyStep("source" if isinstance(what, SourceNode) else "sink", text, topic=what.topic)
@@ -200,11 +195,14 @@ def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
 
 
 def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
+    """Describe the table of a plain aggregation for the status report."""
     what, group = table.what, table.what.group
-    results = {name: each.result(what.of.schema) for name, each in what.aggregates.items() if name != REDUCED}
+    results = {name: column.result(what.of.schema) for name, column in what.aggregates.items() if name != REDUCED}
     time_field = plan.stream_of(table.root).timestamp
     times = [
-        name for name, each in what.aggregates.items() if each.kind in ("min", "max") and repr(each.of) == time_field
+        name
+        for name, column in what.aggregates.items()
+        if column.kind in ("min", "max") and repr(column.of) == time_field
     ]
     return TableReport(
         what.name,
@@ -218,6 +216,7 @@ def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
 
 
 def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
+    """Describe the table of an operator for the status report."""
     what = plan.operators[table.name].what
     columns = {name: kind.value for name, kind in table.columns.items() if name != REDUCED}
     report = TableReport(table.name, table.changelog, columns, table.key_columns or [KEY_COLUMN])
@@ -244,8 +243,10 @@ def _table_report(program: ProgramGraph, table: QueriedTable) -> TableReport:
 
 
 def _input_fields(what: AggregationNode) -> dict[str, list[str]]:
-    """The fields that each column is computed from, as masking rules name them."""
-    computed = {name: each.of for name, each in what.aggregates.items() if each.of is not None and each.kind != "count"}
+    """Return the input fields from which each column is computed, named as in masking rules."""
+    computed = {
+        name: column.of for name, column in what.aggregates.items() if column.of is not None and column.kind != "count"
+    }
     return {
         name: sorted({field.rsplit(TYPE_MARK, 1)[0] for field in fields_of(expr)})
         for name, expr in {**what.group.by, **computed}.items()

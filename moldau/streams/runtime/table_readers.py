@@ -22,7 +22,7 @@ from moldau.worker.shutdown import ShutdownFlag
 
 logger = logging.getLogger("moldau.streams")
 
-_HELD_BYTES = 4 << 20  # of one partition; then it is no longer fetched
+_HELD_BYTES = 4 << 20  # a partition that holds back more is no longer fetched
 _PIECE_RECORDS = 1 << 15
 _LOAD_READ_S = 0.1
 _RETRY_S = 0.2
@@ -31,33 +31,37 @@ _PARTITIONS_S = 30.0  # how often global tables are checked for added partitions
 
 @dataclass(slots=True)
 class TableEnds:
-    """`offsets`: the ends of the tables, looked up after the stream's records before `stream_end` were written."""
+    """The table offsets that a stream's records before `stream_end` must wait for.
+
+    `offsets` are the tables' end offsets, looked up after those records were written. They are None until the lookup.
+    """
 
     stream_end: int
     offsets: dict[Partition, int] | None = None
 
 
 class TableBarrier:
-    """A record passes once its joins have every row that was in their tables' topics when it was fetched.
+    """Holds back a stream's records until the joined tables have all rows that existed at their fetch.
 
-    `reader` fetches the records. A stream that lags needs one lookup of the tables' ends for all that it has to read.
+    `reader` fetches the records. For a stream that lags, one lookup of the tables' end offsets covers the whole
+    backlog.
     """
 
     def __init__(self, connection: Connection, engine: StreamEngine, reader: BulkReader) -> None:
         self._tables = engine.join_tables
         self._reader = reader
-        self._offsets = BulkReader(connection)  # the other one always has a fetch in flight
+        self._offsets = BulkReader(connection)  # `reader` always has a fetch in flight
         self._ends: dict[Partition, TableEnds] = {}
         self._held: dict[Partition, deque[tuple[FetchedPartition, TableEnds]]] = {}
         self._retry_s = 0.0
 
     @property
     def positions(self) -> dict[Partition, int]:
-        """The first offset of the records that are held back."""
+        """The offset of the first held record of each partition."""
         return {place: held[0][0].position for place, held in self._held.items()}
 
     def passed(self, fetched: Iterable[FetchedPartition]) -> list[FetchedPartition]:
-        """The parts that may be fed now, including those that were held back."""
+        """Take newly fetched records, and return all records whose tables have caught up."""
         passed = []
         for part in fetched:
             place = part[:2]
@@ -82,6 +86,7 @@ class TableBarrier:
         self._offsets.close()
 
     def _look_up_ends(self) -> None:
+        """Look up the tables' end offsets for the held records that do not have them yet."""
         unknown = [(place, ends) for place, held in self._held.items() for _, ends in held if ends.offsets is None]
         if not unknown or time.monotonic() < self._retry_s:
             return
@@ -97,6 +102,7 @@ class TableBarrier:
             ends.offsets = offsets
 
     def _released(self, place: Partition) -> list[FetchedPartition]:
+        """Return a partition's held records whose tables have caught up, and pause or resume fetching it."""
         held, released = self._held[place], []
         while held and (ends := held[0][1].offsets) is not None and self._tables.have_rows(*place, ends):
             released.append(held.popleft()[0])
@@ -140,7 +146,7 @@ class GlobalTableReader:
             self._engine.memory.enforce()
 
     def read(self, timeout_s: float = 0.0) -> None:
-        """Feed a piece of what has arrived."""
+        """Feed the next piece of the global tables' records to the engine, and tell it how far they were read."""
         if not self._topics:
             return
         if not self._parts:
@@ -158,34 +164,39 @@ class GlobalTableReader:
                 )
         unread = {part[:2]: part.position for part in reversed(self._parts)}
         if self._checked_interruptions != self._reader.interruptions:
-            unread = dict.fromkeys(self._reader.positions, -1)  # joins wait, because the rows may be lost ones
+            # Joins wait, because the topic may have lost loaded rows.
+            unread = dict.fromkeys(self._reader.positions, -1)
         self._engine.join_tables.reached_global({**self._reader.positions, **unread})
 
     def close(self) -> None:
         self._reader.close()
 
     def _fetch(self, timeout_s: float) -> None:
+        """Fetch more records. After an interruption, check that the topics still have the loaded rows."""
         if time.monotonic() >= self._check_s:
             try:
                 self._add_partitions()
             except (KafkaError, Unreachable) as error:
                 logger.debug("the partitions of global tables are unknown: %s", error)
         try:
-            self._parts.extend(each for part in self._reader.read(timeout_s) for each in pieces(part, _PIECE_RECORDS))
+            self._parts.extend(piece for part in self._reader.read(timeout_s) for piece in pieces(part, _PIECE_RECORDS))
         except OffsetOutOfRange as gone:
             starts = self._reader.offsets([gone.key], EARLIEST)
             if gone.offset >= starts[gone.key]:
                 raise  # the log went back, as after a restore: the next session loads the table without lost rows
             self._reader.seek(starts)
         if self._checked_interruptions != self._reader.interruptions:
-            # New records may also have replaced the aborted ones after the last that was fed.
+            # Fetch again after the last fed record, because new records may have replaced the aborted ones there.
             self._reader.seek({place: self._last_offsets.get(place, -1) + 1 for place in self._reader.positions})
             self._parts.clear()
             if time.monotonic() >= self._retry_s:
                 self._check_history()
 
     def _check_history(self) -> None:
-        """Raise KafkaError if a record that was fed is lost, although the log may have grown again."""
+        """Raise KafkaError if a topic has lost a record that was already fed, as after a restore from a backup.
+
+        The last records are compared too, because the log may have grown again.
+        """
         try:
             ends = self._reader.offsets(self._last_offsets, LATEST, with_open=True)
             lost = [place for place, offset in self._last_offsets.items() if offset >= ends[place]]

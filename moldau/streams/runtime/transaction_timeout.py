@@ -1,15 +1,7 @@
-"""A single call, and all calls on the results of one commit, should finish within `transaction.timeout.ms` (10 s).
+"""Increases the transaction timeout while the work of one commit does not fit into it.
 
-Records are processed in chunks of about 0.3 seconds, so a program with a slow function still commits. If a transaction
-times out, its chunk is processed again, one record at a time. If a commit times out twice, the program warns and raises
-the timeout, up to four minutes, until its commits are quick again. A timeout that you set never changes.
-
-Implementation:
-
-Raises the transaction timeout while the work of one commit does not fit into it.
-
-Otherwise the broker would abort the same transaction again and again. The timeout is short at other times, because it
-is also the longest that a killed process's transaction blocks readers.
+Otherwise the broker would abort the same transaction again and again. At other times the timeout is short, because a
+killed process's transaction blocks readers for that long.
 """
 
 from __future__ import annotations
@@ -30,7 +22,10 @@ _QUICK_COMMITS = 300  # in a row, after which the default applies again
 
 
 class TransactionTimeout:
-    """Outlasts a session. `settings`: the client settings; a timeout that is set there never changes."""
+    """Adapts the transaction timeout to the duration of commits, across sessions.
+
+    A timeout that the user has set in the client `settings` never changes.
+    """
 
     def __init__(self, settings: Mapping[str, object], now_s: Callable[[], float] = time.monotonic) -> None:
         self._is_fixed = SETTING in settings
@@ -42,7 +37,10 @@ class TransactionTimeout:
 
     @contextmanager
     def working(self) -> Iterator[None]:
-        """Only processing counts: a longer timeout does not help against an outage."""
+        """Count the block's duration as processing time. Waiting for the cluster should not be counted.
+
+        A longer timeout does not help against an outage.
+        """
         began_s = self._now_s()
         try:
             yield
@@ -50,13 +48,14 @@ class TransactionTimeout:
             self._worked_s += self._now_s() - began_s
 
     def committed(self) -> None:
+        """Record a successful commit. After many quick commits, return to the default timeout."""
         is_quick = 2000 * self._take_worked_s() < DEFAULT_MS
         self._quick_commits = self._quick_commits + 1 if is_quick else 0
         if self._quick_commits >= _QUICK_COMMITS:
             self.reset()
 
     def failed(self) -> None:
-        """The session has ended with an error."""
+        """Record a failed session, and increase the timeout if slow processing has repeatedly used it up."""
         worked_s = self._take_worked_s()
         if worked_s * 1000 < 0.8 * self.ms:  # the rest may have gone into writing
             return

@@ -37,7 +37,10 @@ _WRITE_BYTES = 250  # what keeping a record costs besides its key and value
 
 
 class TransactionalWriter:
-    """One producer. The first write after a commit begins the next transaction."""
+    """Writes records and offsets with one transactional producer.
+
+    The first write after a commit begins the next transaction.
+    """
 
     def __init__(
         self,
@@ -85,16 +88,17 @@ class TransactionalWriter:
         )
 
     def _linger_ms(self) -> int:
-        """Long, because nobody sees a record before the commit, which flushes it.
+        """Return the producer's linger.ms, which is long but well below any delivery timeout.
 
-        librdkafka's thread spins while records are overdue and five requests are in flight. It also requires that they
-        are due before they time out.
+        It adds no latency, because records are invisible until the commit flushes them. With a short value,
+        librdkafka's thread spins while records are overdue and five requests are in flight. librdkafka also requires it
+        to be shorter than the delivery timeout.
         """
-        given = (str(self._connection.settings.get(name, "")) for name in _DELIVERY_TIMEOUTS)
-        return min([_LINGER_MS, *(int(ms) // 10 for ms in given if ms.isdecimal())])
+        timeouts = (str(self._connection.settings.get(name, "")) for name in _DELIVERY_TIMEOUTS)
+        return min([_LINGER_MS, *(int(ms) // 10 for ms in timeouts if ms.isdecimal())])
 
     def adopt_timeout(self) -> None:
-        """Between transactions. A producer's timeout cannot change, so it is replaced."""
+        """Replace the producer if the transaction timeout has changed. Call this between transactions."""
         if self._producer_timeout_ms != self._timeout.ms:
             self._replace_producer()
 
@@ -112,7 +116,11 @@ class TransactionalWriter:
         headers: Headers | None = None,
         written: OffsetCallback | None = None,
     ) -> None:
-        """Write a record in the open transaction, beginning one if needed. Raises WriteFailed, Unwritable."""
+        """Write a record in the open transaction, beginning one if needed.
+
+        Raise Unwritable if the broker will never accept the record, and WriteFailed for other errors. A record from a
+        batch that was rejected earlier is sent alone, to find out whether it was the cause.
+        """
         self.counts[topic] += 1
         if topic not in self._timestamps:
             self._timestamps[topic] = timestamp
@@ -120,13 +128,13 @@ class TransactionalWriter:
         if topic in (oversized := self._refusals.oversized).limits and oversized.exceeds(topic, key, value):
             raise self._rejected(topic, f"Message size too large for max.message.bytes={oversized.limits[topic]}")
         suspect = None
-        if self._refusals.suspects and (found := fingerprint(topic, key, value)) in self._refusals.suspects:
-            suspect = with_headers(found, headers)
+        if self._refusals.suspects and (record := fingerprint(topic, key, value)) in self._refusals.suspects:
+            suspect = with_headers(record, headers)
             if reason := self._refusals.reason(suspect, timestamp):
                 raise self._rejected(topic, reason)
             self._flush()
         if self._tracer is not None:
-            headers = [*(each for each in headers or () if each[0] != HEADER), (HEADER, self.traced(()).traceparent)]
+            headers = [*(pair for pair in headers or () if pair[0] != HEADER), (HEADER, self.traced(()).traceparent)]
         try:
             if not self.in_transaction:
                 self.begin()
@@ -160,14 +168,15 @@ class TransactionalWriter:
         times: Sequence[int] | None,
         partition: int,
     ) -> int:
-        """Write records without a Python call for each, and return how many of the first ones were written.
+        """Write records in bulk, without a Python call for each, and return how many were written.
 
-        It stops at any problem. The caller passes the other records to `write`, which waits or reports the error.
+        Writing stops at the first problem. The caller passes the remaining records to `write`, which waits or reports
+        the error.
         """
         if self._tracer is not None or self._refusals.needs_reports or topic in self._refusals.oversized.limits:
             return 0
-        results: list[None] = []  # `extend` keeps those before an exception
-        with suppress(KafkaException, BufferError, TypeError):  # the last for a null timestamp
+        results: list[None] = []  # `extend` keeps the results before an exception
+        with suppress(KafkaException, BufferError, TypeError):  # TypeError is for a null timestamp
             self.begin()
             options = repeat(partition), repeat(None), repeat(None)
             results.extend(map(self._producer.produce, repeat(topic), values, keys, *options, times or repeat(0)))
@@ -181,6 +190,7 @@ class TransactionalWriter:
         return count
 
     def _rejected(self, topic: str, reason: str) -> Unwritable:
+        """Remove a rejected record from the counts, and return the error to raise for it."""
         self.counts[topic] -= 1
         if "size too large" in reason:  # librdkafka's text, for its own limit and for the broker's
             reason += " (raise the program's message.max.bytes, or the topic's max.message.bytes)"
@@ -192,7 +202,10 @@ class TransactionalWriter:
         return timestamps
 
     def _flush(self, alone: int | None = None, timestamp: int | None = None) -> None:
-        """Wait for the delivery reports. `alone`: the fingerprint, if only one record is in flight."""
+        """Wait for all delivery reports, and raise WriteFailed if a record was rejected or is still in flight.
+
+        If only one record is in flight, `alone` is its fingerprint, under which a rejection is remembered.
+        """
         self._refusals.take_error()
         try:
             with unwrap_fatal_errors():
@@ -221,16 +234,18 @@ class TransactionalWriter:
 
     @property
     def can_repeat(self) -> bool:
+        """Whether all records of the open transaction were kept for `repeat_transaction`."""
         return self._room > 0
 
     def repeat_transaction(self) -> None:
+        """Abort the open transaction, and write its records again in a new one."""
         writes, self._writes, counts = self._writes, [], self.counts.copy()
         self._room = self._repeatable_bytes
         self._producer.abort_transaction(_REQUEST_TIMEOUT_S)
         self._replace_producer()  # the records that the abort has purged may have left a gap in its sequence numbers
         self._producer.begin_transaction()
-        for each in chain.from_iterable(writes):
-            self.write(*each)
+        for record in chain.from_iterable(writes):
+            self.write(*record)
         self.counts = counts
 
     def send_offsets(self, positions: list[TopicPartition], group: Any) -> None:
@@ -246,7 +261,7 @@ class TransactionalWriter:
         )
 
     def traced(self, parents: Iterable[bytes | None]) -> Span:
-        """The span of the next commit. It begins with the first batch, whose records have `parents`."""
+        """Return the tracing span of the next commit. If there is none yet, start it with these trace parents."""
         assert self._tracer is not None
         if self._span is None:
             self._span = self._tracer.start(f"process {self._app}", parents, messaging__operation__type="process")
@@ -267,13 +282,13 @@ class TransactionalWriter:
             logger.debug("the last transaction was not aborted: %s", error)
 
     def collect_reports(self) -> None:
-        """After `close`: the reports of rejected records."""
+        """Process the remaining delivery reports after `close`, to learn which records were rejected."""
         with suppress(KafkaException), unwrap_fatal_errors():
             self._producer.poll(0)
 
 
 def _offset_callback(written: OffsetCallback, refusals: RejectedRecords) -> Callable[[Any, Message], None]:
-    """A delivery callback that passes the offset to `written`."""
+    """Return a delivery callback that records rejections, and passes a written record's offset to `written`."""
 
     def delivered(error: Any, message: Message) -> None:
         refusals.delivered(error, message)

@@ -71,7 +71,7 @@ class StreamWorker(WorkerContext):
         once: bool = False,
         edits: EditPolicy | None = None,
     ) -> None:
-        """`once`: request a stop at the end of the input. Raises ConfigError."""
+        """With `once`, the worker stops at the end of its input. Raise ConfigError for invalid settings."""
         super().__init__(plan, connection, stopping, once=once)
         self._strategy = checked_strategy(self.connection.settings)
         self._first_start = FirstStart(plan, self.connection, self.options.start_position)
@@ -83,7 +83,7 @@ class StreamWorker(WorkerContext):
             partial(has_moved_rows, replace(self.connection, timeout_s=_DIAGNOSIS_S)),
         )
         self.delayed = Event()  # set if the start takes long, because an input is missing or state is rebuilt
-        self.is_child = False  # of `--processes`: the first process has connected with the same settings
+        self.is_child = False  # with `--processes`; the parent has connected with the same settings
         # With `once`, the summary reports late records.
         self._warns_of_late = not once and not any(isinstance(step.what, LateNode) for step in plan.steps)
         self._budget = WorkBudget()
@@ -100,12 +100,12 @@ class StreamWorker(WorkerContext):
 
     @property
     def problem(self) -> PipelineError | None:
-        """Why the program makes no progress, if it knows."""
+        """The reason why the program makes no progress, or None if none is known."""
         waiting = self.registry.problem or (self.session and self.session.problem)
         return reported_error(waiting) if waiting else self.retried_error
 
     def purgeable_offsets(self) -> dict[Partition, int]:
-        """The committed offsets in repartition topics. Records before them are never read again."""
+        """Return the committed offsets of the repartition topics. Earlier records are never read again."""
         engine, session = self.engine, self.session
         if engine is None or session is None:
             return {}
@@ -113,7 +113,11 @@ class StreamWorker(WorkerContext):
         return {place: committed[place] for place in engine.repartition_partitions() if place in committed}
 
     def run(self) -> None:
-        """Raises TaskFailed, StateMismatch, MissingSourceTopic, LoginFailed, CorruptData; with `once` also outages."""
+        """Run the program until a stop is requested.
+
+        Errors that a retry cannot fix are raised, such as TaskFailed, StateMismatch, MissingSourceTopic, LoginFailed
+        and CorruptData. With `once`, a lasting outage is raised too.
+        """
         # All sessions share one transactional id, so each immediately aborts what the last one left open.
         with closing(ProcessIdentity(self.plan.app, self.directory)) as identity:
             require_permissions(self.connection, required_acls(self.plan, identity.transactional_id))
@@ -126,7 +130,10 @@ class StreamWorker(WorkerContext):
                     self._close_stores()
 
     def _close_stores(self) -> None:
-        """Not at the end of a session: while the cluster is unreachable, queries still get the last commit."""
+        """Close the state stores, and remove abandoned spill files.
+
+        This is not done when a session ends, so that queries still work while the cluster is unreachable.
+        """
         if self.engine is not None:
             self.engine.memory.close()
         remove_abandoned_spills(self.directory)
@@ -136,7 +143,7 @@ class StreamWorker(WorkerContext):
         return Admin(replace(self.connection, timeout_s=_DIAGNOSIS_S))
 
     def _await_inputs(self, cluster: Admin) -> bool:
-        """Wait until all input topics exist, and commit the start offsets. Returns False after a stop request."""
+        """Wait until all input topics exist, and commit the start offsets. Return False after a stop request."""
         logged = ""
         while not self.stopping.is_requested:
             try:
@@ -144,10 +151,10 @@ class StreamWorker(WorkerContext):
                 prepare_outputs(cluster, self.plan, warns=self.session is None)
                 problem = ""
             except MissingSourceTopic as error:
-                if self.once or self.session is not None:  # the latter: it was deleted while the program ran
+                if self.once or self.session is not None:  # after a session, the topic must have been deleted
                     raise
                 problem = f"waiting for an input: {error}"
-            self._first_start.commit(cluster)  # while it waits too, so that no record of that time is skipped
+            self._first_start.commit(cluster)  # also while waiting, so that records written meanwhile are not skipped
             if problem != logged:
                 logger.warning("%s", problem or "all input topics exist now")
                 logged, self.retried_error = problem, reported_error(problem) if problem else None
@@ -158,7 +165,10 @@ class StreamWorker(WorkerContext):
         return False
 
     def _missing_output(self, written: list[str]) -> str:
-        """Describe a written topic that does not exist, if any. Such a write shows only as a transaction timeout."""
+        """Return a message if one of the written topics does not exist, or else "".
+
+        A write to a missing topic shows up only as a transaction timeout.
+        """
         with suppress(KafkaException, MoldauError):
             for topic in written:
                 if not self._quick_admin.has_topic(topic):
@@ -166,6 +176,7 @@ class StreamWorker(WorkerContext):
         return ""
 
     def _new_session(self, cluster: Admin, identity: ProcessIdentity) -> tuple[WorkerSession, StreamEngine]:
+        """Prepare the topics, and create a session and an engine that continue the previous counters."""
         partitions = prepare_topics(cluster, self.plan)
         self.snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
         ids = topic_ids(cluster, self.plan)
@@ -208,10 +219,11 @@ class StreamWorker(WorkerContext):
             )
 
     def _has_connected(self) -> bool:
-        """Whether the program has reached the cluster with its settings."""
+        """Return whether the program has ever reached the cluster with its settings."""
         return self.session is not None or self.delayed.is_set() or self.is_child
 
     def _run(self, identity: ProcessIdentity) -> None:
+        """Run one session after another, and retry with a backoff after errors of the cluster."""
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
 
         def committed(session: WorkerSession) -> None:
@@ -234,7 +246,7 @@ class StreamWorker(WorkerContext):
                 self.snapshots.take(engine.states, last=True)
             except (KafkaException, KafkaError, TlsFailed, Unreachable, WriteFailed) as error:
                 if isinstance(error, TlsFailed) and not self._has_connected():
-                    raise  # wrong settings; later a broker is restarting, or its certificate changed before ours
+                    raise  # at the start it means wrong settings; later, a broker restart or a new certificate
                 self.timeout.failed()
                 self.refusals.transaction_failed()
                 if isinstance(error, KafkaException) and error.args[0].code() == ErrorCode.INVALID_TRANSACTION_TIMEOUT:

@@ -1,4 +1,4 @@
-"""The part of a stream worker that its sessions use. It outlasts them."""
+"""Holds the settings and resources of a stream worker that outlast its sessions."""
 
 from __future__ import annotations
 
@@ -18,14 +18,17 @@ from moldau.worker.tracing import tracer_from_environment
 
 
 class WorkerContext:
-    """Holds a worker's settings and the resources that its sessions share. Raises ConfigError."""
+    """Holds a worker's settings and the resources that its sessions share.
+
+    The constructor raises ConfigError if a setting is invalid.
+    """
 
     def __init__(self, plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag, *, once: bool) -> None:
         self.options, self.connection = split_settings(connection)
         self.plan = plan
         self.stopping = stopping
         self.once = once
-        self.ends_itself = True  # with `once`; else its owner watches `WorkerSession.activity`
+        self.ends_itself = True  # with `once`; if false, the process pool decides when to stop
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
         self.registry = RegistryGate(plan, connection, stopping, wait_s)
         self.directory = self.options.directory(plan.app, tenant=self.connection.tenant)

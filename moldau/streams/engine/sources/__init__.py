@@ -1,1 +1,1 @@
-"""Brings the records of source topics into the form that steps take: their keys, schema ids and change events."""
+"""Prepares the records of source topics for the steps: converts keys, schema ids and change events."""

@@ -1,22 +1,10 @@
-"""Without `timestamp=`, a change event has its time in the database, `source.ts_ms`.
+"""Converts the change events of one source partition: to rows for a stream, and to messages for a table.
 
-So a connector's lag does not move an event to another window, or to another row in a lookup. A lookup still sees only
-the rows that were in the table's topic when its record was fetched. Some events have another time:
+By default, an event gets its time in the database, `source.ts_ms`. So a connector's lag does not move the event to
+another window, or to another row in a lookup. An event without that field keeps its record's timestamp.
 
-- A flattened event has the time at which it was sent, unless the transform has `add.fields=source.ts_ms`.
-- So does a tombstone without a delete event, and a truncate or the end of a snapshot from Moldau's capture.
-- MariaDB and MySQL may give the statement's time, in whole seconds. Use a `grace` as long as your transactions.
-
-The key `{"id":7}` becomes `7`, and `{"shop":"a","id":7}` becomes `["a",7]`. A table rejects an event without a key. A
-field of `on=` needs the type of its key column, such as `Decimal` for a numeric one. Set `key_type=` if the key has
-padding, or a decimal or timestamp as plain text.
-
-Keys may be JSON, MessagePack or the text of one column. They may have schema ids if the values do. For other keys, set
-`key_format=`. `Struct{id=7}`, which Java's `StringConverter` writes, is rejected.
-
-Implementation:
-
-Converts the change events of one source partition: to rows for a stream, and to messages for a table.
+A key is reduced to its values: `{"id":7}` becomes `7`, and `{"shop":"a","id":7}` becomes `["a",7]`. A table rejects an
+event without a key.
 """
 
 from __future__ import annotations
@@ -77,6 +65,7 @@ class _CaptureHeaders(NamedTuple):
 
 @lru_cache(CACHED_SCHEMAS)
 def _capture_headers(cell: bytes | None) -> _CaptureHeaders:
+    """Parse the headers that capture has set, and separate the headers that results inherit."""
     headers = unpack_headers(cell)
     inherited = pack_headers(header for header in headers if not header[0].startswith(_OF_EVENT))
     writer = zlib.crc32(dict(headers).get(WRITER_HEADER) or b"")
@@ -98,6 +87,8 @@ class _Record(NamedTuple):
 
 
 class _EventDecoder:
+    """Decodes the keys and change events of a source, and warns about missing columns."""
+
     def __init__(
         self, source: SourceNode | TableSource, row: ValueType, formats: TopicFormats, *, is_table: bool = False
     ) -> None:
@@ -123,7 +114,7 @@ class _EventDecoder:
         )
 
     def _warn_of_missing(self, fields: Collection[str], columns: Sequence[str]) -> None:
-        """Warn once of each field that has lost its column, or whose default would hide a wrong name."""
+        """Warn once about each field whose column was dropped, or is missing so that the field gets its default."""
         self._seen.update(fields if self._is_table else ())
         for field in sorted(self._seen.difference(fields, self._dropped)):
             self._dropped.add(field)
@@ -147,7 +138,10 @@ class _EventDecoder:
         return map(_Record, range(len(records)), records.keys.to_list(), records.values, cells, *places)
 
     def decode(self, record: _Record) -> tuple[bytes | None, ChangeEvent]:
-        """Raises Broken and TaskFailed."""
+        """Return a record's key and change event.
+
+        Raise Broken if the record is unreadable, and TaskFailed if a renamed column makes earlier rows wrong.
+        """
         try:
             headers = _row_headers(record.cell)
             event = self._events.event(record.value, headers, record.timestamp)
@@ -170,7 +164,10 @@ class _EventDecoder:
 
 
 class StreamChanges:
-    """Each new version of a row becomes a JSON value. A delete and a truncate have no value."""
+    """Converts change events for a stream.
+
+    Each new version of a row becomes a JSON value. A delete and a truncate have no value.
+    """
 
     def __init__(self, source: SourceNode, row: ValueType, formats: TopicFormats) -> None:
         self._decoder = _EventDecoder(source, row, formats)
@@ -196,16 +193,17 @@ class StreamChanges:
 
 
 class TableChanges:
-    """The values of its results are the messages of `captured_format`."""
+    """Converts change events to the `captured_format` messages that update a table."""
 
     def __init__(self, source: SourceNode | TableSource, row: ValueType, formats: TopicFormats, partition: int) -> None:
         self._topic, self._partition = source.topic, partition
         self._decoder = _EventDecoder(source, row, formats, is_table=True)
         self._serde = ValueSerde(row, is_external=True)
-        self._reported: dict[int, SnapshotMark] = {}  # the latest that has ended, by writer
+        self._reported: dict[int, SnapshotMark] = {}  # the latest finished snapshot, by writer
         self._warnings = LogLimiter(logger)
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
+        """Return a message for each change, and messages that report the progress of snapshots."""
         messages = []
         for (writer, mark), group in groupby(self._decoder.records(records), self._snapshot_of):
             run = list(group)
@@ -218,11 +216,12 @@ class TableChanges:
                 except Broken as error:
                     reject(record.at, error)
                     messages += self._skipped(record)
-            if mark and mark.is_counted:  # after the rows, so that the table has those that it has counted
+            if mark and mark.is_counted:  # last, so that the table already has the counted rows
                 messages.append(self._progress(run[-1], writer, mark, len(run)))
         return _converted(records, messages)
 
     def _snapshot_of(self, record: _Record) -> tuple[int, SnapshotMark | None]:
+        """Return a record's writer and snapshot mark. A mark that was copied from another topic is ignored."""
         writer, mark, *_ = _capture_headers(record.cell)
         if mark is not None and mark.state is SnapshotState.KEPT:
             self._warnings.warn(
@@ -240,13 +239,15 @@ class TableChanges:
         return writer, None
 
     def _progress(self, record: _Record, writer: int, mark: SnapshotMark, counted: int) -> _Record:
+        """Return a message that reports `counted` rows of a snapshot, and its total if it has ended."""
         total = mark.rows if mark.state in _ENDED else None
-        # Any later record may be the first to tell of a truncate, whose time must not depend on that.
+        # Any later record may be the first to report a truncate, so the truncate's time is taken from the mark.
         time = min(mark.id, record.timestamp) if total == 0 else record.timestamp
         origin = EventOrigin(writer, 0, mark.id, self._partition, record.offset, time, (record.timestamp, 0))
         return _message(record, None, SnapshotProgress(origin, counted, total))
 
     def _change(self, record: _Record, writer: int, mark: SnapshotMark | None) -> list[_Record]:
+        """Return the message for one change event, if it needs one. Raise Broken if the event is invalid."""
         if _capture_headers(record.cell).is_carrier:
             return []
         key, event = self._decoder.decode(record)
@@ -264,11 +265,14 @@ class TableChanges:
                 "or read the topic with app.stream",
             )
         if event.row is not None and not event.unchanged:
-            self._check(event.row)  # here, a dead letter still has the original record
+            self._check(event.row)  # checked now, while a dead letter can still get the original record
         return [_message(record, key, RowChange(origin, event.row, list(event.unchanged), event.is_read and not mark))]
 
     def _skipped(self, record: _Record) -> list[_Record]:
-        """A later update must not take an unchanged large value from the row before this event."""
+        """Return a message that tells the table that an event of this key was skipped.
+
+        A later update must not copy an unchanged large value from the stored row, which is now out of date.
+        """
         try:
             key, _ = self._decoder.decode(record._replace(value=None))
         except Broken:
@@ -277,6 +281,7 @@ class TableChanges:
         return [] if key is None else [_message(record, key, SkippedChange(origin))]
 
     def _check(self, row: bytes) -> None:
+        """Raise Broken if a row does not fit the table's class."""
         try:
             self._serde.decode([row])
         except Broken as error:
@@ -287,7 +292,10 @@ class TableChanges:
 
 
 def _event_time(record: _Record, event: ChangeEvent) -> int:
-    """A record has the time of its sending, which depends on the connector's lag. No change is later than that."""
+    """Return when a change happened in the database, but at most the record's timestamp.
+
+    The record's timestamp is the time of sending, which includes the connector's lag.
+    """
     return min(event.time_ms or record.timestamp, record.timestamp)
 
 

@@ -9,7 +9,10 @@ from moldau.streams.operators.operator import GROUP_KEY
 
 
 class ChangeShuffleWriter(ShuffleWriter):
-    """A message without a key concerns all rows, so every partition gets it, at its place among the others."""
+    """Repartitions the messages of a captured table.
+
+    A message without a key concerns all rows. It is sent to every partition, in order with the other messages.
+    """
 
     def _send(self, frame: pl.DataFrame) -> None:
         start = 0

@@ -26,7 +26,7 @@ from moldau.streams.engine.topic_formats import TopicFormats
 
 
 class AppendedRows(PlainRecords):
-    """For rows without a key, of which none can be removed."""
+    """Converts the records of a SQL table without a primary key, and rejects retractions and revisions."""
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         if not (corrections := _with_header(records, RETRACTION) | _with_header(records, REVISION)):
@@ -39,7 +39,10 @@ class AppendedRows(PlainRecords):
 
 
 class RowsWithKeys:
-    """Equal keys get one form, and a value becomes the internal JSON of its row, including the key's columns."""
+    """Converts the records of a SQL table with a primary key.
+
+    Keys are normalized. Each value becomes the internal JSON of its row, including the key's columns.
+    """
 
     def __init__(
         self, source: SourceNode | TableSource, value: ValueType, form: RowFormat, formats: TopicFormats
@@ -72,7 +75,7 @@ class RowsWithKeys:
         )
 
     def captured(self, key: bytes | None, event: ChangeEvent, headers: RowHeaders) -> tuple[bytes | None, ChangeEvent]:
-        """Convert a change event. Raises the errors of `UNREADABLE`."""
+        """Convert a change event's key and row to their internal form. Raise one of `UNREADABLE` if invalid."""
         form = self._format
         parts = self._key(key, headers) if form.key_columns and not event.is_truncate else ()
         if event.row is not None:
@@ -82,6 +85,7 @@ class RowsWithKeys:
         return group_key(parts, nulls=True) if parts else key, event
 
     def _key(self, data: bytes | None, headers: RowHeaders | None = None) -> Sequence[Any]:
+        """Decode a record's key into the values of the primary key's columns."""
         columns = ", ".join(self._format.key_columns)
         if data is None:
             raise ValueError(f"the record has no key, but the primary key ({columns}) is read from it")
@@ -103,6 +107,7 @@ def _raw_key(data: bytes) -> Payload:
 
 
 def _with_header(records: RecordColumns, name: str) -> set[int]:
+    """Return the indexes of the records that have this header."""
     headers = records.headers
     if headers is None or not headers.bin.contains(name.encode()).any():
         return set()

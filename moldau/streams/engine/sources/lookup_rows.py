@@ -33,7 +33,7 @@ class TableContext(NamedTuple):
 
 
 class LookupRows:
-    """For a topic whose values are rows."""
+    """Converts the records of a joined table whose values are plain rows, not change events."""
 
     def __init__(self, table: TableSource, partition: int, context: TableContext) -> None:
         self._table_rows = TableRows(table.topic, partition)
@@ -41,13 +41,13 @@ class LookupRows:
         self._reject = partial(_reject, table, context)
 
     def read(self, records: RecordColumns, partition: int) -> RecordColumns:
-        """Raises TaskFailed."""
+        """Return the converted records. Raise TaskFailed for an invalid one, if the table does not skip errors."""
         records = self._table_rows.taken(records, repeated_kinds(records))
         return self._converter.convert(records, partial(self._reject, partition, records)).records
 
 
 class GlobalChanges:
-    """For a global table with change events. `put` gets the key and the JSON of each version, and its time."""
+    """Applies change events to a global table. `put` gets the key, the JSON and the time of each row version."""
 
     def __init__(
         self, table: TableSource, context: TableContext, put: Callable[[Sequence[Pair], Sequence[int]], None]
@@ -60,7 +60,7 @@ class GlobalChanges:
         )
 
     def feed(self, records: RecordColumns, partition: int) -> None:
-        """Raises TaskFailed."""
+        """Apply change events. Raise TaskFailed for an invalid one, if the table does not skip errors."""
         messages = self._converter(partition).convert(records, partial(self._reject, partition, records)).records
         for index, (key, value) in enumerate(zip(messages.keys.to_list(), messages.values, strict=True)):
             try:
@@ -70,7 +70,7 @@ class GlobalChanges:
             self._sweep()
 
     def caught_up(self) -> None:
-        """Every partition was read to its end."""
+        """Stop waiting for the rest of any snapshot, because every partition was read to its end."""
         self._rows.stop_waiting(())
         self._sweep()
 
@@ -82,6 +82,7 @@ class GlobalChanges:
 def _reject(
     table: TableSource, context: TableContext, partition: int, records: RecordColumns, index: int, error: Exception
 ) -> None:
+    """Count a table's invalid record as dropped. Raise TaskFailed if the table does not skip errors."""
     offset = int(records.offsets[index])
     if table.errors != "skip":
         advice = 'to skip such records, set errors="skip" on the table'

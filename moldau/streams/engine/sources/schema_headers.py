@@ -1,4 +1,4 @@
-"""Schema ids that a serializer has put into headers, instead of before the data."""
+"""Handles schema ids that a serializer has put into headers, instead of in front of the data."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from moldau.streams.columnar.records import RecordColumns
 
 
 def with_schema_prefixes(records: RecordColumns, *, of_keys: bool, of_values: bool) -> RecordColumns:
-    """Move the ids before the data. A result must not inherit such a header, since it has another schema."""
+    """Move schema ids from the headers to the front of the keys and values.
+
+    The headers are removed, because the results have other schemas and must not inherit them.
+    """
     if (headers := records.headers) is None:
         return records
     wanted = [KEY_HEADER] * of_keys + [VALUE_HEADER] * of_values
@@ -35,6 +38,7 @@ def without_headers(headers: pl.Series, is_removed: Callable[[str], bool]) -> pl
 
 
 def _prefixed(payloads: Sequence[bytes | None], prefixes: pl.Series) -> list[bytes | None]:
+    """Put each valid schema id in `prefixes` in front of its payload."""
     valid = {prefix for prefix in prefixes.unique().to_list() if prefix and schema_in(prefix) is not None}
     pairs = zip(prefixes.to_list(), payloads, strict=True)
     return [prefix + data if data is not None and prefix in valid else data for prefix, data in pairs]

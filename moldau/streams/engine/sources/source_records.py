@@ -21,7 +21,10 @@ Reject = Callable[[int, Exception], None]  # takes a record's index
 
 
 class ConvertedRecords(NamedTuple):
-    """`indexes` has the index of the original of each record. It is None if they are the same."""
+    """The result of a conversion.
+
+    `indexes` has each record's index before the conversion. It is None if the indexes are unchanged.
+    """
 
     records: RecordColumns
     indexes: Sequence[int] | None = None
@@ -29,10 +32,12 @@ class ConvertedRecords(NamedTuple):
 
 class RecordConverter(Protocol):
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
-        """Raises what `reject` does."""
+        """Return the converted records. Call `reject`, which may raise, for each invalid record."""
 
 
 class PlainRecords:
+    """Decodes the keys of a source without change events, and turns JSON nulls into tombstones where needed."""
+
     def __init__(
         self, source: SourceNode | TableSource, value: ValueType, formats: TopicFormats, *, is_table: bool
     ) -> None:
@@ -70,7 +75,7 @@ def is_json(form: str, value: ValueType) -> bool:
 
 
 def framed(records: RecordColumns, source: SourceNode | TableSource) -> RecordColumns:
-    """Return the records with each schema id that the source needs before its data."""
+    """Return the records with their schema ids moved from headers into the data, if the source uses schemas."""
     has_schemas = source.format in REGISTRY_FORMATS
     return with_schema_prefixes(records, of_keys=keys_may_have_schemas(source), of_values=has_schemas)
 

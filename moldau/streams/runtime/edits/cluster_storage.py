@@ -1,4 +1,4 @@
-"""A program's topics and offsets on a cluster, as a `ProgramStorage`."""
+"""Implements `ProgramStorage` on a program's topics and offsets in a cluster."""
 
 from __future__ import annotations
 
@@ -57,7 +57,11 @@ _RECORD_BYTES = 100  # what a record costs besides its key and value
 
 
 class ClusterStorage:
-    """`admits` fetches schemas, and says whether it has them. `wait_s`: how long `exclusive` waits for processes."""
+    """Reads and writes a program's topics, offsets and manifest in a cluster.
+
+    `admits` fetches schemas, and returns whether they are available. `wait_s` is how long `exclusive` waits for the
+    program's other processes to stop.
+    """
 
     def __init__(
         self,
@@ -92,7 +96,7 @@ class ClusterStorage:
         return self.manifests.routes
 
     def progress(self, *, stable: bool = False) -> dict[Partition, TaskProgress]:
-        return {place: offset_metadata.task_progress(*each) for place, each in self._committed(stable=stable).items()}
+        return {place: offset_metadata.task_progress(*entry) for place, entry in self._committed(stable=stable).items()}
 
     def topic_id(self, topic: str) -> str:
         return self._cluster.topics([topic])[0].id if self.existing([topic]) else ""
@@ -107,10 +111,10 @@ class ClusterStorage:
     def extent(self, topic: str) -> TopicExtent:
         if not self._cluster.has_topic(topic):
             return TopicExtent("", [])
-        (found,) = self._cluster.topics([topic])
+        (details,) = self._cluster.topics([topic])
         with BulkReader(self._connection) as reader:
-            starts, ends = reader.offsets(found.keys, EARLIEST), reader.offsets(found.keys, LATEST, with_open=True)
-        return TopicExtent(found.id, [range(starts[place], ends[place]) for place in sorted(found.keys)])
+            starts, ends = reader.offsets(details.keys, EARLIEST), reader.offsets(details.keys, LATEST, with_open=True)
+        return TopicExtent(details.id, [range(starts[place], ends[place]) for place in sorted(details.keys)])
 
     def is_only_compacted(self, topic: str) -> bool:
         try:
@@ -119,7 +123,7 @@ class ClusterStorage:
             if not is_authorization_error(error):
                 raise
             return False
-        return any((each.name, each.value) == ("cleanup.policy", "compact") for each in configs)
+        return any((config.name, config.value) == ("cleanup.policy", "compact") for config in configs)
 
     def read(self, ranges: Mapping[Partition, range], *, transactional: bool = False) -> Iterator[Chunk]:
         for part in self._fetch(ranges):
@@ -132,7 +136,11 @@ class ClusterStorage:
                 yield _chunk(part._replace(batches=list(batches)), ranges[part[:2]].stop), is_own
 
     def _is_own(self, batch: RecordBatch) -> bool:
-        """Return whether the program has written a batch. Producers from before 0.5 or a reset are not recorded."""
+        """Return whether one of the program's producers has written a batch.
+
+        Producers from before version 0.5 or before a reset are not in the manifest topic. The internal topics are
+        searched for them once.
+        """
         if batch.is_transactional and batch.producer_id not in self.manifests.producers and not self._has_searched:
             self._has_searched, stored = True, self.manifest() or Manifest()
             topics = self.existing({*stored.topics, *stored.retired, *self._plan.internal_topics})
@@ -142,6 +150,7 @@ class ClusterStorage:
         return batch.producer_id in self.manifests.producers
 
     def _fetch(self, ranges: Mapping[Partition, range]) -> Iterator[FetchedPartition]:
+        """Yield the records at these offsets in pieces. Raise ReadStalled if reading makes no progress."""
         ends = {place: offsets.stop for place, offsets in ranges.items() if offsets}
         with BulkReader(self._connection, max_bytes=4 << 20, partition_max_bytes=1 << 20, max_wait_ms=50) as reader:
             reader.finds_gaps = True
@@ -219,13 +228,13 @@ class ClusterStorage:
 
     def replace_topics(self, topics: Collection[str]) -> None:
         self.replaced = topics
-        old = self._cluster.topics(sorted(found)) if (found := self.existing(topics)) else []
+        old = self._cluster.topics(sorted(names)) if (names := self.existing(topics)) else []
         for topic in old:
             self._lock.check()
             self._cluster.delete_topic(topic.name)
         prepare_topics(self._cluster, self._plan, deleted=topics)
         # Brokers learn of the new topics after the controller has responded.
-        while old and {each.id for each in old}.intersection(topic_ids(self._cluster, self._plan).values()):
+        while old and {topic.id for topic in old}.intersection(topic_ids(self._cluster, self._plan).values()):
             self.check_stop()
             self._stopping.wait(_READ_S)
 
@@ -238,7 +247,7 @@ class ClusterStorage:
         partition: int,
         headers: Headers | None,
     ) -> None:
-        # Collected first, because finding the next difference may take longer than a transaction may.
+        # Buffer the records, because finding the next difference may take longer than the transaction timeout.
         self._uncommitted.append((topic, key, value, time, partition, headers))
         self._uncommitted_bytes += _RECORD_BYTES + len(key or b"") + len(value or b"")
         if self._uncommitted_bytes >= _TRANSACTION_BYTES:
@@ -246,6 +255,7 @@ class ClusterStorage:
             self._send().commit()
 
     def finish(self, manifest: Manifest, progress: Mapping[Partition, TaskProgress]) -> None:
+        """Commit the buffered records, the manifest and the offsets in one transaction."""
         plan, counts = self._plan, self.partition_counts(())
         keyed = {topic: counts[topic] for topic in keyed_topics(plan)}
         codec = offset_metadata.OffsetMetadataCodec(plan, topic_ids(self._cluster, plan), keyed)
@@ -264,6 +274,7 @@ class ClusterStorage:
         writer.commit()
 
     def _send(self) -> TransactionalWriter:
+        """Write the buffered records, and return the writer so that the caller can commit."""
         assert self._writer is not None
         self._lock.check()
         records, self._uncommitted, self._uncommitted_bytes = self._uncommitted, [], 0

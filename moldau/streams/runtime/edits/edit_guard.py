@@ -39,20 +39,23 @@ logger = logging.getLogger("moldau.streams")
 
 @dataclass
 class EditPolicy:
-    """`commands` replace the general ones in error messages."""
+    """Says how a program starts after an edit. `commands` replace the placeholder commands in errors."""
 
     mode: OnEdit = OnEdit.STOP
     commands: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def of_call(cls, *, rebuild: bool, keep_state: bool) -> EditPolicy:
-        """For `App.run`. Raises ValueError for both."""
+        """Return the policy for the arguments of `App.run`. Raise ValueError if both are true."""
         calls = {REBUILD: "app.run(rebuild=True)", KEEP_STATE: "app.run(keep_state=True)"}
         return cls(OnEdit.of(rebuild=rebuild, keep_state=keep_state), calls)
 
 
 class EditGuard:
-    """Other threads may read `progress`. `on_accepted` is called once, when the state fits the program."""
+    """Makes sure that the stored state fits the program before a worker runs tasks, and rebuilds it if asked.
+
+    Other threads may read `progress`. `on_accepted` is called once, when the state fits.
+    """
 
     def __init__(
         self,
@@ -68,7 +71,7 @@ class EditGuard:
         self._editor = ProgramEditor(plan)
         self._mode = policy.mode
         self._rebuilds = 0
-        self._is_recorded = False  # the producer of the current session
+        self._is_recorded = False  # whether the manifest topic has this session's producer
         self._storage: ClusterStorage
         self.progress: RestoreProgress | None = None
         self.on_accepted: Callable[[], None] | None = None
@@ -80,7 +83,11 @@ class EditGuard:
         return [topic for topic in graph.sinks if topic != ANY_TOPIC and graph.table_sinks(topic)]
 
     def prepare(self, cluster: Admin, user_loop: UserLoop, delayed: Event) -> bool:
-        """Before each session. A replay sets `delayed`. Returns False after a stop request. Raises StateMismatch."""
+        """Check the stored state before a session starts, and rebuild it if the mode asks for that.
+
+        A rebuild sets the event `delayed`. Return False if a stop request has interrupted it. Raise StateMismatch if
+        the state does not fit the program.
+        """
         resources = self._connect(cluster, user_loop)
         with closing(RestoreDisplay(verb="rebuilding")) as display:
 
@@ -109,26 +116,32 @@ class EditGuard:
         return True
 
     def report(self, cluster: Admin) -> EditReport:
-        """Describe what `prepare` would do in each mode."""
+        """Report what a start would do with each option, without changing anything."""
         resources = self._connect(cluster, UserLoop())
         return edit_report(self._editor.compare(self._storage), self._storage, resources)
 
     def joined(self, transactional_id: str) -> None:
-        """Call `confirm` for new tasks, and record the session's producer if it writes a table."""
+        """After an assignment, check for a concurrent rebuild, and record the producer if it writes a table."""
         self.confirm()
         if not self._is_recorded and any(map(self._editor.graph.table_sinks, self._editor.graph.sinks)):
             self._storage.manifests.record_producer(transactional_id)
             self._is_recorded = True
 
     def confirm(self) -> None:
-        """After joining the group. Raises KafkaError, which restarts the session, if a rebuild came in between."""
+        """Raise KafkaError if another process has rebuilt the state since `prepare`.
+
+        Call this after joining the group. The error restarts the session.
+        """
         manifest = self._storage.manifest()
         if manifest is not None and manifest.rebuilds != self._rebuilds:
             raise KafkaError(ErrorCode.REBALANCE_IN_PROGRESS, "another process has rebuilt the state")
 
     @contextmanager
     def explaining(self) -> Iterator[None]:
-        """Puts the complete commands into errors, and makes sure that a rebuild covers state that was rejected."""
+        """Complete the placeholder commands in errors that the block raises.
+
+        If a step has rejected its state, also record that in the manifest, so that the next rebuild includes the step.
+        """
         try:
             yield
         except MoldauError as error:
@@ -140,6 +153,7 @@ class EditGuard:
             raise
 
     def _connect(self, cluster: Admin, user_loop: UserLoop) -> ReplayResources:
+        """Create the storage for a new session, and return the resources that a rebuild would use."""
         options, connection, registry = self._options, self._connection, self._registry
         wait_s, limit = options.rebuild_wait_ms / 1000, SizeLimit.from_settings(connection.settings)
         self._storage = ClusterStorage(self._plan, connection, cluster, self._stopping, registry.admits, wait_s)
@@ -154,11 +168,12 @@ class EditGuard:
         )
 
     def _route_check(self) -> Callable[[str], bool]:
+        """Return a function that checks whether a route's topic exists, and records the topic for rebuilds."""
         targets, graph = RouteTargets(self._connection), self._editor.graph
 
         def exists(topic: str) -> bool:
-            if found := targets.exists(topic):
+            if is_present := targets.exists(topic):
                 self._storage.manifests.add_route(topic)
-            return found
+            return is_present
 
         return exists if ANY_TOPIC in graph.sinks and graph.stages else targets.exists

@@ -1,7 +1,7 @@
-"""Keeps a program's processes from running during a switch, by being the only member of their consumer group.
+"""Keeps a program's processes from running while a rebuild replaces their state.
 
-The member uses an assignor that no process does, so the group rejects them until it has left. A killed rebuild's
-membership expires.
+The rebuild joins their consumer group as its only member. It uses a different assignor than the processes, so the group
+rejects them until the rebuild has left. If the rebuild is killed, its membership expires.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ _CLIENT_ID = "moldau-rebuild"
 
 
 class GroupLock:
-    """`topic`: any that the program may read. `wait_s`: how long to wait for running processes."""
+    """A lock on a program, held by being the only member of its consumer group.
+
+    `topic` is any topic that the program may read. `wait_s` is how long to wait for running processes to stop.
+    """
 
     def __init__(
         self, app: str, topic: str, connection: Connection, cluster: Admin, stopping: ShutdownFlag, wait_s: float
@@ -43,13 +46,15 @@ class GroupLock:
         own = {STRATEGY: "roundrobin", "client.id": _CLIENT_ID}
         self._connection = replace(connection, settings={**connection.settings, **own})
         self._member = ""
-        self.consumer: Consumer  # while it is held
+        self.consumer: Consumer  # set while the lock is held
 
     @contextmanager
     def held(self, is_needed: Callable[[], bool]) -> Iterator[None]:
-        """Waits only while it `is_needed`, because another process may do the same rebuild and then keep running.
+        """Wait until the group is empty, and hold the lock during the block.
 
-        Raises ProgramIsRunning and RebuildInterrupted.
+        If `is_needed` returns false during the wait, the block runs without the lock. Another process may have done the
+        same rebuild, and will then keep running. Raise ProgramIsRunning after the timeout, and RebuildInterrupted after
+        a stop request.
         """
         while self._await_empty_group(is_needed):
             with self._joined():
@@ -60,7 +65,7 @@ class GroupLock:
         yield
 
     def has_processes(self) -> bool:
-        """Return whether the group has members that are no rebuilds."""
+        """Return whether the group has members other than rebuilds."""
         return any(client_id != _CLIENT_ID for client_id in self._members().values())
 
     def check(self) -> None:
@@ -69,13 +74,14 @@ class GroupLock:
             raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"the rebuild is no longer a member of group {self._app}")
 
     def _members(self) -> dict[str, str]:
-        """The client id of each member."""
+        """Return the client id of each group member, by member id."""
         try:
-            return {each.id: each.client_id for each in self._cluster.group(self._app).members}
+            return {member.id: member.client_id for member in self._cluster.group(self._app).members}
         except NotFound:
             return {}
 
     def _await_empty_group(self, is_needed: Callable[[], bool]) -> bool:
+        """Wait until the group has no members. Return False if the lock is no longer needed."""
         began_s, warnings = time.monotonic(), LogLimiter(logger)
         while (members := self._members()) and not self._stopping.is_requested:
             warnings.warn(
@@ -97,6 +103,7 @@ class GroupLock:
 
     @contextmanager
     def _joined(self) -> Iterator[None]:
+        """Join the group without fetching, and keep the membership alive on a thread during the block."""
         settings = {"group.id": self._app, "enable.auto.commit": False, "session.timeout.ms": _SESSION_TIMEOUT_MS}
         assigned, leaving = Event(), Event()
 

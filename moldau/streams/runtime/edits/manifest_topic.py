@@ -1,7 +1,7 @@
 """Reads and writes the compacted topic `APP-program-manifest`.
 
 key  "manifest"       value  a `Manifest`, as JSON
-key  "route:TOPIC"    value  empty: a route without declared topics has chosen this one
+key  "route:TOPIC"    value  empty: a route without declared topics has written to TOPIC
 key  "producer:ID"    value  empty: the producer with this id belongs to the program
 """
 
@@ -36,7 +36,10 @@ _TIMEOUT_S = 30.0
 
 
 class ManifestTopic:
-    """A program that may not use the topic runs without it, as earlier releases did."""
+    """Reads and writes a program's manifest, its routed topics and its producer ids.
+
+    A program without access to the manifest topic runs without it, as earlier releases did.
+    """
 
     def __init__(self, app: str, connection: Connection, cluster: Admin) -> None:
         self.name = manifest_topic(app)
@@ -49,7 +52,10 @@ class ManifestTopic:
         self._warnings = LogLimiter(logger)
 
     def read(self) -> Manifest | None:
-        """Raises ConfigError if the topic holds an invalid manifest."""
+        """Return the stored manifest, if any, and update `routes` and `producers`.
+
+        Raise ConfigError if the manifest is invalid.
+        """
         if not self._cluster.partition_counts([self.name]) or missing_permissions(self._connection, [self.right]):
             return None
         manifest = None
@@ -70,13 +76,13 @@ class ManifestTopic:
         self._put([(MANIFEST_KEY, msgspec.json.encode(manifest))], is_vital=is_vital)
 
     def add_route(self, topic: str) -> None:
-        """Before the first record for it: a rebuild may have to delete the rows there."""
+        """Record a route's topic before the first write to it, because a rebuild may have to delete rows there."""
         if topic not in self.routes:
             self._put([(_ROUTE + topic.encode(), b"")], is_vital=False)
             self.routes.add(topic)
 
     def record_producer(self, transactional_id: str) -> None:
-        """Record a producer before its first write, so that a rebuild can tell its keys from other producers'."""
+        """Record a producer's id before its first write, so that a rebuild can recognize the program's records."""
         with suppress(MoldauError):  # as on Kafka 2; a rebuild then looks for the producer in the changelogs
             self.add_producers({transaction(self._connection, transactional_id).producer_id})
 
@@ -96,6 +102,7 @@ class ManifestTopic:
             self.producers |= new
 
     def _put(self, records: list[tuple[bytes, bytes]], *, is_vital: bool) -> None:
+        """Append records to the topic. If that is forbidden and they are not vital, only log a warning."""
         try:
             append_records(self._connection, self._cluster, self.name, records, {"cleanup.policy": "compact"})
         except KafkaException as error:

@@ -1,4 +1,7 @@
-"""Traces the columns of a table back to input records, so that the console can mask them. In doubt it names more."""
+"""Traces the columns of a table back to input fields, so that the console can mask them.
+
+When in doubt, it reports too many fields rather than too few.
+"""
 
 from __future__ import annotations
 
@@ -36,13 +39,16 @@ from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.runtime.queries.queried_tables import KEY_COLUMN, column_names
 
 RECORD_KEY = f"{RECORD_MARK}key"
-_GROUP = "group by "  # before a field of a group: the result of a reduce may have another field of that name
+_GROUP = "group by "  # prefix for grouping fields, because a reduce's result may use the same names
 _ANYTHING = f"{RECORD_MARK}anything"
 _HEADERS = f"{RECORD_MARK}header"  # change capture repeats values in them
 
 
 def table_origins(graph: ProgramGraph, table: Step) -> dict[str, ColumnOrigin]:
-    """Return the origin of each column. That of "*" applies to the others, such as the fields of a dict."""
+    """Return the input fields from which each column of a table is computed.
+
+    The entry "*" applies to all unlisted columns, such as the fields of a dict.
+    """
     what = getattr(table.what, "aggregation", table.what)
     fields = {column: name for name, column in column_names(table.value).items()}
     if isinstance(what, AggregationNode):
@@ -53,9 +59,10 @@ def table_origins(graph: ProgramGraph, table: Step) -> dict[str, ColumnOrigin]:
 
 
 def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
-    """`field` is one of the table's, or RECORD_KEY.
+    """Trace one field of a table, or its RECORD_KEY, back to the fields of the input topics.
 
-    The results of a mapped function are unknown, unless it has `keeps_fields`: no value moves to another old field.
+    The origin is unknown after a `map` function, unless that function is marked with `keeps_fields`. That mark promises
+    that no value moves to another existing field.
     """
     origin, pending, seen = ColumnOrigin(), [(table, field)], set[tuple[Step, str]]()
     while pending:
@@ -78,18 +85,20 @@ def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
                 pending.append((step, what.timestamp))
             continue
         joined = [what.table] if isinstance(what, JoinNode) else []
-        for earlier in _input_fields(step, name, [*(each.value for each in inputs), *(each.value for each in joined)]):
-            pending += [(each, earlier) for each in inputs if _has(each.value, earlier)]
-            for source in (each for each in joined if _has(each.value, earlier)):
+        for earlier in _input_fields(step, name, [*(sent.value for sent in inputs), *(side.value for side in joined)]):
+            pending += [(sent, earlier) for sent in inputs if _has(sent.value, earlier)]
+            for source in (side for side in joined if _has(side.value, earlier)):
                 _add_source(origin, source, source.value, earlier)
     return origin
 
 
 def _has(value: ValueType, name: str) -> bool:
+    """Return whether records of this type may have the named field."""
     return name.startswith(RECORD_MARK) or value.schema.is_open or name in list(value.schema)
 
 
 def _add_source(origin: ColumnOrigin, source: SourceNode | TableSource, value: ValueType, name: str) -> None:
+    """Add a source's field to `origin`, under every name that the field may have in the topic."""
     form = row_format(value.type)
     if name == RECORD_KEY:
         origin.has_key = True
@@ -116,6 +125,7 @@ def _add_source(origin: ColumnOrigin, source: SourceNode | TableSource, value: V
 
 
 def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str]:
+    """Return the input fields from which a step computes its field `name`, or [_ANYTHING] if unknown."""
     what = getattr(step.what, "stored", step.what)  # the versions of a table have the same fields
     what = getattr(what, "aggregation", what)
     if isinstance(what, ProcessNode) and name == RECORD_KEY:
@@ -136,15 +146,16 @@ def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[st
         return _aggregated(what.aggregates[name]) if name in what.aggregates else [TIMESTAMP]
     if isinstance(what, MapNode) and not getattr(what.function, "keeps_fields", False):
         return [_ANYTHING]
-    given = [field for value in inputs for field in value.schema]
-    if name in given or (len(inputs) == 1 and inputs[0].schema.is_open):
+    known = [field for value in inputs for field in value.schema]
+    if name in known or (len(inputs) == 1 and inputs[0].schema.is_open):
         return [name]
-    # It has a join's prefix, or replaces a field, as the item of a list does.
-    renamed = [field for field in given if name.endswith(field) or (len(inputs) == 1 and not _has(step.value, field))]
+    # The field has a join's prefix, or it replaces an input field, as the item of an exploded list does.
+    renamed = [field for field in known if name.endswith(field) or (len(inputs) == 1 and not _has(step.value, field))]
     return renamed if renamed and not step.value.schema.is_open else [_ANYTHING]
 
 
 def _key_fields(step: Step) -> Iterable[str]:
+    """Return the input fields from which a step computes its record key, or [_ANYTHING] if unknown."""
     what = step.what
     if isinstance(what, KeyNode) and isinstance(what.key, Expr):
         return _read_by(what.key)
@@ -159,7 +170,7 @@ def _key_fields(step: Step) -> Iterable[str]:
 
 
 def _aggregated(aggregate: Aggregate | None) -> Iterable[str]:
-    """Ranks and counts show no values."""
+    """Return the input fields whose values an aggregate may reveal. Ranks and counts reveal none."""
     if aggregate is None or aggregate.kind == "count":
         return []
     return [_ANYTHING] if aggregate.of is None else _read_by(aggregate.of)
@@ -170,5 +181,6 @@ def _read_by(expr: Expr) -> Iterator[str]:
 
 
 def _with_parents(path: str) -> list[str]:
+    """Return a dotted path and all its prefixes, such as ["a", "a.b"] for "a.b"."""
     parts = path.split(".")
     return [".".join(parts[: depth + 1]) for depth in range(len(parts))]

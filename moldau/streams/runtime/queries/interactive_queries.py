@@ -1,17 +1,7 @@
-"""A running program serves its tables over HTTP, as of the last commit.
+"""Serves a running program's tables and metrics over HTTP, as of the last commit.
 
-`moldau streams run` listens on `--http`: by default 127.0.0.1:8084, or a free port if that one is taken.
-
-| Path | Response | Permission with `--login` |
-|---|---|---|
-| `/tables/NAME` | rows | `read` on topic `APP-NAME-changelog` |
-| `/tables/NAME/KEY` | one row; a key with several fields is a JSON array | the same |
-| `/` | the tables and the dropped records | `describe` on group `APP` |
-| `/status` | what the console shows | the same |
-| `/health` | 200 once the program runs | none |
-
-`/metrics` has the counters for Prometheus. Any process serves a whole table by querying the others. During a rebalance,
-or if a process is unreachable, the response is 503 with the reason.
+Any process can serve a whole table, by asking the other processes for their parts, called shares. During a rebalance,
+or if a process is unreachable, the response is 503. With logins, querying a table needs `read` on its changelog topic.
 """
 
 from __future__ import annotations
@@ -39,13 +29,16 @@ from moldau.worker.rest import RestError, RestRequest, RestRoute, route
 def http_routes(
     engine: Callable[[], StreamEngine | None], metrics: Gauges, peers: QueryPeers | None = None
 ) -> list[RestRoute]:
-    """`/`, `/tables/NAME`, `/tables/NAME/KEY`, `/metrics`, `/health`, and `/shares/NAME` for the other processes."""
+    """Return the HTTP routes for a program's overview, tables, metrics and health.
+
+    The program's other processes use `/shares/NAME` to get this process's part of a table.
+    """
 
     def running() -> StreamEngine:
-        found = engine()
-        if found is None:
+        current = engine()
+        if current is None:
             raise RestError(503, "the program is not running yet")
-        return found
+        return current
 
     def status(request: RestRequest) -> Any:
         plan = running().plan
@@ -59,15 +52,17 @@ def http_routes(
     def query(request: RestRequest) -> TableQuery:
         name, tables = request.path["name"], queried_tables(running().plan)
         if name not in tables:
-            changelogs = request.caller.allowed_topics(AclOperation.READ, [each.changelog for each in tables.values()])
-            readable = [each for each in tables if tables[each].changelog in changelogs]
+            changelogs = request.caller.allowed_topics(
+                AclOperation.READ, [known.changelog for known in tables.values()]
+            )
+            readable = [known for known in tables if tables[known].changelog in changelogs]
             raise RestError(404, f"unknown table {name}; tables: {', '.join(readable) or 'none'}")
         return TableQuery(running(), name, peers)
 
     def asked(request: RestRequest) -> TableQuery:
-        found = query(request)
-        require_topics(request, AclOperation.READ, [found.changelog])
-        return found
+        table_query = query(request)
+        require_topics(request, AclOperation.READ, [table_query.changelog])
+        return table_query
 
     def share(request: RestRequest) -> QueryResponse:
         if peers is None:
@@ -94,7 +89,7 @@ def http_routes(
 
 
 class TableQuery:
-    """The responses to the queries of one table. Methods raise RestError."""
+    """Builds the HTTP responses to the queries of one table. Its methods raise RestError."""
 
     def __init__(self, engine: StreamEngine, name: str, peers: QueryPeers | None) -> None:
         self._view = WholeTableView(lambda: engine, name, lambda: peers)
@@ -102,12 +97,12 @@ class TableQuery:
         self.changelog = self._table.changelog
 
     def rows(self, given: Mapping[str, str]) -> Any:
-        """The first rows of all processes together."""
+        """Return the response to a table query with these URL parameters, merged from all processes."""
         with _as_http_errors():
             query = self._view.resolved(self._table, parse_query(self._with_time(given), self._table))
             shares = self._view.shares(query)
             rows = named_floats(self._table.returned(query, self._view.merged(query, shares)))
-        windows = self._table.kept_windows(each for share in shares for each in share.windows)
+        windows = self._table.kept_windows(window for share in shares for window in share.windows)
         start = (query.window or 0) if windows and not query.has_times else None
         response: dict[str, Any] = {"window_start": start, "windows": windows, "rows": rows}
         bounds = (*query.start, *query.stop) if self._table.has_record_keys and not query.compare else ()
@@ -119,27 +114,30 @@ class TableQuery:
         with _as_http_errors():
             query = parse_query(self._with_time({"window": window, "key": key}), self._table)
             start = self._view.resolved(self._table, query).window
-            found = self._view.get(*query.key, window=start)
-        if found is None:
+            row = self._view.get(*query.key, window=start)
+        if row is None:
             raise RestError(404, f"{self._table.name} has no row {key}{f' in window {start}' if start else ''}")
-        return dict(named_floats(found))
+        return dict(named_floats(row))
 
     def share(self, given: Mapping[str, str]) -> QueryResponse:
-        """This process's part of the response to another process's query."""
+        """Return this process's part of the result, for a query that another process has forwarded."""
         with _as_http_errors():
             return self._view.share(parse_query(given, self._table))
 
     def _with_time(self, given: Mapping[str, str]) -> dict[str, str]:
-        """With a time in place of `window=closed`, and without `window=latest`, which is the default."""
-        found = dict(given)
-        window = found.pop("window", "")
+        """Return the URL parameters with `window=closed` replaced by that window's start time.
+
+        `window=latest` is removed, because it is the default.
+        """
+        parameters = dict(given)
+        window = parameters.pop("window", "")
         if window == "closed":
             if self._table.windowing is Windowing.DYNAMIC:
                 raise RestError(400, f"each key of {self._table.name} has its own windows: use since and until")
             if (closed := self._view.closed()) is None:
                 raise RestError(404, "no window has closed yet")
             window = str(closed)
-        return found if window in ("", "latest") else {**found, "window": window}
+        return parameters if window in ("", "latest") else {**parameters, "window": window}
 
 
 @contextmanager
@@ -158,7 +156,10 @@ def stream_metrics(
     others: Callable[[], Sequence[ProgramReport]] = tuple,
     watermarks: Callable[[], Mapping[str, int]] = dict,
 ) -> Gauges:
-    """`others`: the reports of the child processes. `watermarks`: in ms, by stage."""
+    """Create a program's metrics: records read, records dropped, and watermarks.
+
+    `others` returns the reports of the child processes. `watermarks` returns milliseconds by stage.
+    """
     metrics = Gauges()
 
     def totals(label: str, own: Mapping[str, int], theirs: Iterable[Mapping[str, int]]) -> Iterator[Sample]:

@@ -1,21 +1,13 @@
-"""A program's processes query each other, so give `--certificate` and `--login` to all of them.
+"""Forwards queries between a program's processes, so that any of them can serve a whole table.
 
-Anyone who may join the consumer group can advertise an address, so processes never send each other a password. The
-process that receives a query checks the user's permission, and signs its own requests with a key from the topic
-`APP-query-key`. **Whoever may read that topic can read every table of the program.** Delete the topic to replace the
-key. The processes follow within a minute.
-
-A certificate must be valid for the address that its process advertises, which `application.server` can set. The others
-verify it with `ssl.ca.location`, the system's CAs, or their own certificate and the `ca.crt` beside it.
-
-Implementation:
-
-Queries between a program's processes, so that any of them can serve a whole table.
-
-A process advertises its HTTP address after the last "@" of its consumer's client id. Any Kafka broker returns that in
-the group's description, and forgets it when the member leaves.
+A process advertises its HTTP address after the last "@" of its consumer's client id. Any Kafka broker returns that id
+in the group's description, and forgets it when the member leaves.
 
     client.id  moldau@10.0.0.5:8084, or moldau@https://pages-0.example:8084
+
+Anyone who may join the group can advertise an address, so processes never send each other a password. The process that
+receives a query checks the user's permission, and signs its own requests; see `query_key`. Whoever can read the signing
+key can therefore read every table of the program.
 """
 
 from __future__ import annotations
@@ -48,7 +40,10 @@ _SIGNATURE = "Moldau-Query-Signature"
 
 
 class QueryResponse(msgspec.Struct):
-    """One process's part of a table. `member`: its group member id. `closed_before`: earlier windows are final."""
+    """One process's part of a query result.
+
+    `member` is the process's group member id. The windows that start before `closed_before` have closed.
+    """
 
     member: str
     partitions: list[int]
@@ -61,30 +56,31 @@ _response_decoder = msgspec.json.Decoder(QueryResponse)
 
 
 def client_id_with_address(client_id: str, address: str) -> str:
-    """A client id that advertises `address`, which is empty if the process serves no queries."""
+    """Return a client id that advertises `address`. The address is empty if the process serves no queries."""
     return f"{client_id}@{address}"
 
 
 def advertised_address(address: str) -> str:
-    """The address to advertise for a listener: this machine's name if it listens on all interfaces."""
+    """Return the address to advertise for a listener. A wildcard host is replaced by this machine's name."""
     host, port = split_address(address)
     return f"{socket.gethostname()}:{port}" if host in _ANYWHERE else address
 
 
 def with_https(address: str) -> str:
-    """The address to advertise for a listener with a certificate."""
+    """Return an address with the scheme https."""
     return _HTTPS + address.rpartition("://")[2]
 
 
 def local_query_path(table: str, asked: Mapping[str, str]) -> str:
-    """The path at which a process serves only its own partitions."""
+    """Return the URL path that queries only a process's own partitions of a table."""
     return f"/shares/{quote(table, safe='')}?{urlencode(asked)}"
 
 
 class QueryPeers:
-    """The other processes. `members` describes the group, and `own` returns this member's id. Thread-safe.
+    """Sends queries to the program's other processes. It is thread-safe.
 
-    `key`: for listeners with logins. `trust` creates the TLS context that verifies the others' certificates.
+    `members` returns the group's members, and `own` returns this process's member id. `key` signs the queries if the
+    listeners require logins. `trust` creates the TLS context that verifies the other processes' certificates.
     """
 
     def __init__(
@@ -104,18 +100,19 @@ class QueryPeers:
         self._known_until_s = 0.0
 
     def shares(self, topic: str, partitions: Iterable[int], path: str) -> list[QueryResponse]:
-        """The responses of the owners of these partitions. Fails with 503 if one does not respond."""
+        """Query the processes that own these partitions. Raise RestError (503) if one does not respond."""
         wanted = list(partitions)
-        owners = [member for member in self._others() if any(member.reads(topic, each) for each in wanted)]
+        owners = [member for member in self._others() if any(member.reads(topic, number) for number in wanted)]
         return [self._ask(member, path) for member in owners]
 
     def require_peer(self, request: RestRequest) -> None:
-        """With logins, fails with 403 unless another process of the program signed this request."""
+        """Raise RestError (403) if logins are required and no process of the program has signed this request."""
         signature = request.headers.get(_SIGNATURE, "")
         if self._key is not None and not self._key.is_valid(signature, self.own(), request.target):
             raise RestError(403, "only the program's own processes may use this route")
 
     def _others(self) -> list[MemberDescription]:
+        """Return the other members of the group, from a briefly cached description."""
         with self._lock:
             if time.monotonic() > self._known_until_s:
                 try:
@@ -126,6 +123,7 @@ class QueryPeers:
             return self._known
 
     def _ask(self, member: MemberDescription, path: str) -> QueryResponse:
+        """Send a query to another process and return its response. Raise RestError if that fails."""
         address = member.client_id.rpartition("@")[2]
         if "@" not in member.client_id or not address:
             raise RestError(503, f"the process at {member.host} holds part of this table but serves no queries")
@@ -137,9 +135,9 @@ class QueryPeers:
             client = HttpClient(*split_address(address), tls, timeout_s=_TIMEOUT_S, response_max=_RESPONSE_MAX)
             status, content, _ = client.request("GET", path, None, headers)
             if status == 200:
-                found = _response_decoder.decode(content)
-                if found.member == member.id:
-                    return found
+                response = _response_decoder.decode(content)
+                if response.member == member.id:
+                    return response
             elif status == 400:
                 raise RestError(400, msgspec.json.decode(content)["message"])
             elif status == 403 and self._key is None:

@@ -1,24 +1,11 @@
-"""The fields of a queried row depend on the kind of table.
+"""Describes the tables that can be queried, and reads their partitions as of the last commit.
 
-- An aggregation has the group's fields, the window's bounds if any, and the aggregates. `reduce` has `value` instead.
-- With sessions and sliding windows, a table query returns all windows that are kept, and a key query the last one.
-- A topic's table, a join of tables and `as_table` have `_key` and the value's fields.
-- A SQL view, `materialize` and `keep_recent` have the value's fields. If those do not contain the key, a query with
-  `start` also returns `_key`, with which you can read the next page.
-- A processor has `_key` and `state`.
-
-A record's `_key` is text. Queries compare it as a number if a bound is a Python number, if the URL has
-`compare=numbers`, or if the program declares a number, as with `key_type=int` or `key_format="long"`. The parts of a
-key are then compared one by one, numbers come before other text, and the query reads all rows.
+A table whose rows do not contain their key gets the column `_key`. For a topic's table, that is the text of the record
+key, which a query may compare as text or as numbers.
 
 Queries also see spilled state. A query by key reads an index, and a query with `by` reads the whole window in slices. A
-range reads only its own rows if the key is one string, or if the table has plain aggregates with fixed windows or none.
-Otherwise it reads all rows. Except in those plain aggregates, the first range query, and the first after a spill, sorts
-the keys in memory while commits continue.
-
-Implementation:
-
-The tables that can be queried, and how one partition of each kind is read, as of its last commit.
+range query reads only its own rows if the key is one string, or if the table has plain aggregates with fixed windows or
+none. Otherwise it scans all rows.
 """
 
 from __future__ import annotations
@@ -81,10 +68,11 @@ class Windowing(Enum):
 
 @dataclass(frozen=True, slots=True)
 class RowQuery:
-    """The `first` rows of one `key`, or of the keys with `start <= key < stop`; ordered by column `by`, or else by key.
+    """A query for the rows of one `key`, or of the keys with `start <= key < stop`.
 
-    `window` selects the window with that start. `since` and `until` select those with `since <= start < until`; of
-    sessions and sliding windows, those that overlap that time.
+    The rows are ordered by the column `by`, or else by key, and `first` limits their number. `window` selects the
+    window with that start. `since` and `until` select the windows that start in that range, which excludes `until`.
+    Sessions and sliding windows are selected if they overlap the range.
     """
 
     key: Sequence[Any] = ()
@@ -103,15 +91,16 @@ class RowQuery:
         return self.since is not None or self.until is not None
 
     def selects(self, start: int, last: int) -> bool:
-        """Whether it selects a window. `last` is its last time that counts."""
+        """Return whether the query selects a window. `last` is compared with `since`, and `start` with `until`."""
         is_between = (self.since is None or last >= self.since) and (self.until is None or start < self.until)
         return is_between and self.window in (None, start)
 
 
 class QueriedTable(NamedTuple):
-    """`topic` has the table's partitions; with `is_by_key` a key's partition follows from it. `keys`: their types.
+    """Describes a table that can be queried.
 
-    `key_columns` is empty if the key is in KEY_COLUMN.
+    The table is partitioned like `topic`. With `is_by_key`, a row's partition can be computed from its key. `keys` has
+    the types of the key's fields. `key_columns` is empty if the key is in KEY_COLUMN.
     """
 
     name: str
@@ -124,16 +113,19 @@ class QueriedTable(NamedTuple):
     windowing: Windowing = Windowing.NONE
     has_nulls: bool = False  # null is a group
     hides_key: bool = False  # KEY_COLUMN is returned only if the query has a `start`
-    keep_ms: int | None = None  # a window that is further before the newest may be gone from some partitions
+    keep_ms: int | None = None  # windows more than this before the newest may be gone from some partitions
     has_number_keys: bool = False  # its record keys are compared as numbers by default
 
     @property
     def has_record_keys(self) -> bool:
-        """Whether its keys are the text of record keys, whatever they stand for."""
+        """Whether the table's keys are plain record keys, shown as text, rather than typed columns."""
         return not self.key_columns and self.keys == [FieldType.STR]
 
     def with_comparison(self, query: RowQuery) -> RowQuery:
-        """Decide whether a query compares record keys as numbers. If so, its bounds become record keys too."""
+        """Return the query with `compare` set, if it should compare record keys as numbers.
+
+        In that case, its bounds are converted to record keys.
+        """
         if not self.has_record_keys:
             return replace(query, compare="")
         has_numbers = any(isinstance(part, int | float | Decimal) for part in (*query.start, *query.stop))
@@ -143,16 +135,18 @@ class QueriedTable(NamedTuple):
         return replace(query, start=start, stop=stop, compare="numbers")
 
     def kept_windows(self, starts: Iterable[int]) -> list[int]:
+        """Sort window starts, and leave out the old windows that some partitions may have deleted."""
         windows = sorted(set(starts))
         return windows if self.keep_ms is None else [start for start in windows if start >= windows[-1] - self.keep_ms]
 
     def returned(self, query: RowQuery, rows: list[Row]) -> list[Row]:
+        """Return the rows as the user sees them, without the key column if the table hides it."""
         if not self.hides_key or query.start:
             return rows
         return [{name: value for name, value in row.items() if name != KEY_COLUMN} for row in rows]
 
     def key_order(self, values: Sequence[Any], compare: str = "") -> tuple[Any, ...]:
-        """A key, or its first fields, in a form that can be compared. Null is first, and NaN last."""
+        """Return a sort key for a table's key, or for its first fields. Null sorts first, and NaN last."""
         if compare == "numbers" and values:
             return _number_order(values[0])
         parts = map(comparable, values, self.keys)
@@ -162,6 +156,7 @@ class QueriedTable(NamedTuple):
         return group_key(values, nulls=self.has_nulls)
 
     def key_in(self, row: Row, compare: str) -> tuple[Any, ...]:
+        """Return the sort key of a row's key."""
         if self.key_columns:
             return self.key_order([row[name] for name in self.key_columns])
         return self.key_order(row[KEY_COLUMN] if len(self.keys) > 1 else [row[KEY_COLUMN]], compare)
@@ -177,7 +172,7 @@ def _number_order(key: str) -> tuple[Any, ...]:
 
 
 def typed(value: Any, kind: FieldType | None) -> Any:
-    """A value that may have come from another process as JSON text."""
+    """Restore the type of a value that another process may have sent as a JSON string."""
     if isinstance(value, str) and kind is not None and kind.stored in _TEXT_IN_JSON:
         with suppress(msgspec.ValidationError):
             return msgspec.convert(value, kind.stored)
@@ -208,6 +203,7 @@ def _grouped_table(
 
 
 def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
+    """Describe an operator's state as a table for queries. Return None if it cannot be queried."""
     what, names = plan.what, column_names(plan.step.value)
     columns = {names[name]: kind for name, kind in plan.step.value.schema.items()}
     if isinstance(what, MaterializedNode | RecentResultsNode):
@@ -229,6 +225,7 @@ def column_names(value: ValueType) -> dict[str, str]:
 def _results_table(
     plan: OperatorPlan, what: MaterializedNode | RecentResultsNode, columns: Mapping[str, FieldType], key: list[str]
 ) -> QueriedTable:
+    """Describe the table in which `materialize` or `keep_recent` stores results."""
     is_by_key = isinstance(what, MaterializedNode) and what.is_keyed
     keep_ms = what.keep_ms if isinstance(what, RecentResultsNode) and what.window_ms is not None else None
     return QueriedTable(
@@ -247,33 +244,40 @@ def _results_table(
 
 
 class QueriedPartition(Protocol):
+    """Reads one partition of a table, as of its last commit."""
+
     partition: int
 
     def windows(self) -> list[int]:
-        """The starts of its fixed windows."""
+        """Return the starts of the partition's fixed windows."""
 
     def closed_before(self) -> int | None:
-        """The windows that start earlier have a result. None if it keeps no window open."""
+        """Return a time such that all windows that start earlier have closed, or None if it holds none open."""
 
     def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
-        """Rows of a fixed window, or of 0, among which are the first that the query selects."""
+        """Yield pages of candidate rows for a query. The caller sorts them and applies the limit.
+
+        `window` is the start of a fixed window, or 0 if the table has no fixed windows.
+        """
 
 
 def queried_partitions(engine: StreamEngine, table: QueriedTable) -> list[QueriedPartition]:
-    """The partitions of this process, without those that are being restored."""
-    found: list[QueriedPartition] = [
-        _AggregatePartition(each) for (name, _), each in list(engine.tables.items()) if name == table.name
+    """Return this process's partitions of a table, except those that are being restored."""
+    readers: list[QueriedPartition] = [
+        _AggregatePartition(state) for (name, _), state in list(engine.tables.items()) if name == table.name
     ]
     for (name, _), task in list(engine.operators.items()):
         if name == table.name and table.windowing is Windowing.DYNAMIC:
-            found.append(_DynamicWindowPartition(task, table))
+            readers.append(_DynamicWindowPartition(task, table))
         elif name == table.name:
             kind = _ProcessorPartition if isinstance(task.operator, ProcessOperator) else _OperatorPartition
-            found.append(kind(task, table))
-    return [each for each in found if engine.is_open(table.topic, each.partition)]
+            readers.append(kind(task, table))
+    return [reader for reader in readers if engine.is_open(table.topic, reader.partition)]
 
 
 class _AggregatePartition:
+    """Reads one partition of a plain aggregation for queries."""
+
     def __init__(self, table: TablePartition) -> None:
         self.partition = table.partition
         self._table = table
@@ -296,6 +300,7 @@ class _AggregatePartition:
             yield [_readable(row, kinds) for row in frame.to_dicts()]
 
     def _parts(self, query: RowQuery, window: int) -> Iterator[pl.DataFrame]:
+        """Yield the stored partial aggregates of a window that a query needs."""
         view, start = self._table.queried, query.start
         if query.key:
             yield view.find(window, query.key)
@@ -312,6 +317,7 @@ class _AggregatePartition:
 
 
 def _readable(row: Row, kinds: Sequence[tuple[str, FieldType]]) -> Row:
+    """Convert a stored row's decimals and its `reduce` result to the values that a query returns."""
     for name, kind in kinds:
         if kind.family == "decimal" and name in row:
             (row[name],) = kind.from_cells([row[name]])
@@ -321,13 +327,18 @@ def _readable(row: Row, kinds: Sequence[tuple[str, FieldType]]) -> Row:
 
 
 def _has_ranges_per_key(plan: OperatorPlan) -> bool:
+    """Return whether an operator stores several entries per key, so that a lookup needs a range scan."""
     if isinstance(plan.what, StoredAggregationNode):
-        return any(each.kind == "collect" for each in plan.what.aggregation.aggregates.values())
+        return any(column.kind == "collect" for column in plan.what.aggregation.aggregates.values())
     return isinstance(plan.what, DynamicWindowNode)
 
 
 class _OperatorPartition:
-    """A store is ordered by the bytes of its keys. That is their order only for strings; other ranges read all rows."""
+    """Reads one partition of an operator's table for queries.
+
+    The store is ordered by the bytes of its keys, which matches the key order only for strings. Range queries on other
+    keys scan all rows.
+    """
 
     def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
         self.partition = task.partition
@@ -341,16 +352,17 @@ class _OperatorPartition:
         return operator.closed_before() if isinstance(operator := self._task.operator, QueryableOperator) else None
 
     def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
+        """Yield pages of the rows that have the query's key, or are in its range of keys."""
         table = self._table
         if query.key:
             if _has_ranges_per_key(self._task.plan):
                 self._task.store.view.prepare_ranges()
             with self._task.store.view.lock:  # a row may have several entries, which must be of one commit
-                found = self._of_key(table.record_key(query.key), query, window)
-            yield found
+                matches = self._of_key(table.record_key(query.key), query, window)
+            yield matches
             return
         if table.keys == [FieldType.STR] and not table.has_nulls and query.compare != "numbers":
-            start, stop = (key_of(each) if each else None for each in (query.start, query.stop))
+            start, stop = (key_of(bound) if bound else None for bound in (query.start, query.stop))
             rows = self._between(start or b"", stop, query, window)
             rows = rows if query.by else islice(rows, query.first)
         else:
@@ -371,6 +383,7 @@ class _OperatorPartition:
         return (self._as_row(key, row) for key, row in rows)
 
     def _as_row(self, key: bytes, row: Any) -> Row:
+        """Convert a stored key and value to the dict that a query returns."""
         what, table = self._task.plan.what, self._table
         if isinstance(what, StoredAggregationNode) and what.aggregation.reduces:
             plain = plain_key(key) if table.has_nulls else key
@@ -400,7 +413,7 @@ class _ProcessorPartition(_OperatorPartition):
 
 
 class _DynamicWindowPartition(_OperatorPartition):
-    """Reads through a second operator, whose store is the committed one."""
+    """Reads sessions or sliding windows for queries, through a copy of the operator on the committed store."""
 
     def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
         super().__init__(task, table)

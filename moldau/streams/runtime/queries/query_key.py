@@ -3,7 +3,7 @@
 Any member of the group can advertise any address, so a forwarded query carries no password, neither the caller's nor
 the program's. Its signature is valid for one path at one member. Kafka Connect's workers do the same (KIP-507).
 
-    topic  APP-query-key, one partition, compacted: unlike an unlimited retention, no bound of a tenant forbids that
+    topic  APP-query-key, one partition, compacted, because a tenant's limits may forbid unlimited retention
     key    random, so that compaction keeps every record
     value  32 random bytes. The first record counts, so processes that write at the same time agree.
 """
@@ -31,7 +31,11 @@ _CONFIGS = {"cleanup.policy": "compact"}
 
 
 class QueryKey:
-    """Read on first use, and created by the first query that is forwarded. Thread-safe. Fails with 503."""
+    """Signs and verifies the queries between a program's processes. It is thread-safe.
+
+    The key is read on first use, and is created by the first forwarded query. The methods raise RestError (503) if its
+    topic is not accessible.
+    """
 
     def __init__(self, connection: Connection, app: str) -> None:
         self._connection = connection
@@ -48,6 +52,7 @@ class QueryKey:
         return bool(key) and hmac.compare_digest(signature.encode(), _signature(key, member, path).encode())
 
     def _current(self, *, create: bool) -> bytes:
+        """Return the cached key, and read it again when it is old. With `create`, create a missing key."""
         with self._lock:
             if not self._key or time.monotonic() > self._known_until_s:
                 try:
@@ -60,7 +65,7 @@ class QueryKey:
             return self._key
 
     def _read(self) -> bytes:
-        """The first key in the topic; empty if there is none."""
+        """Return the first key in the topic, or empty bytes if there is none."""
         if not Admin(self._connection).has_topic(self._topic):
             return b""
         with BulkReader(self._connection) as reader:
@@ -70,6 +75,7 @@ class QueryKey:
         return b""
 
     def _create(self) -> bytes:
+        """Write a random key, and return the topic's first key, which another process may have written."""
         cluster = Admin(self._connection)
         ensure_topic(cluster, self._topic, 1, _CONFIGS)
         cluster.new_topics([self._topic])

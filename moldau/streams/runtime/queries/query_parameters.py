@@ -1,19 +1,7 @@
-"""The parameters of a URL select the rows of a table.
+"""Converts between a `RowQuery` and URL parameters, for queries from users and from other processes.
 
-| Parameter | Meaning |
-|---|---|
-| `window` | `latest` (the default), `closed` for the last closed window, or a window's start in milliseconds |
-| `by`, `order` | the column to sort by; highest first, unless `order=asc` |
-| `first` | the number of rows; by default 100, and at most 10,000 |
-| `start`, `stop` | the rows with `start <= key < stop`, in the order of the keys unless `by` is given |
-| `compare` | `numbers` or `text`: how to compare `_key`; the default is `text`, unless the program declares a number |
-| `since`, `until` | all windows that start in that time, or all sessions and sliding windows that overlap it |
-
-For a key with several fields, `start` and `stop` are arrays of the first fields.
-
-Implementation:
-
-A query as the parameters of a URL, both from users and between processes. Parsing raises RestError with 400.
+Invalid parameters raise RestError with the status 400. A key with several fields is a JSON array, and a bound may have
+only the first fields.
 """
 
 from __future__ import annotations
@@ -38,7 +26,7 @@ _TEXTUAL = (str, datetime, date, Decimal)
 
 
 def parse_query(given: Mapping[str, str], table: QueriedTable) -> RowQuery:
-    """`window` must be a time, or absent."""
+    """Parse URL parameters into a query. The caller must have replaced `window=latest` or `window=closed`."""
     first, order = given.get("first", "100"), given.get("order", "desc")
     if not first.isdecimal() or len(first) > 9 or int(first) > MAX_ROWS:
         raise RestError(400, f"first must be a number up to {MAX_ROWS}, not {first!r}")
@@ -55,6 +43,7 @@ def parse_query(given: Mapping[str, str], table: QueriedTable) -> RowQuery:
 
 
 def parameters_of(query: RowQuery, table: QueriedTable) -> dict[str, str]:
+    """Return the URL parameters with which a query is forwarded to another process."""
     keys = {"key": query.key, "start": query.start, "stop": query.stop}
     times = {"window": query.window, "since": query.since, "until": query.until}
     return {
@@ -96,7 +85,7 @@ def _key(text: str, table: QueriedTable) -> tuple[Any, ...]:
 
 
 def _bound(text: str, table: QueriedTable) -> tuple[Any, ...]:
-    """A key, or the first fields of one."""
+    """Parse a bound of a key range, which is a whole key or only its first fields."""
     kinds = table.keys
     if len(kinds) == 1:
         return _key(text, table)
@@ -108,10 +97,11 @@ def _bound(text: str, table: QueriedTable) -> tuple[Any, ...]:
 
 
 def _fields(array: str, kinds: Sequence[FieldType], given: str) -> tuple[Any, ...]:
+    """Parse a JSON array as key fields of these types. `given` is the user's text, for the error message."""
     try:
-        found: tuple[Any, ...] = msgspec.json.decode(array, type=stored_row(kinds))
+        fields: tuple[Any, ...] = msgspec.json.decode(array, type=stored_row(kinds))
     except (msgspec.DecodeError, RecursionError) as error:
         raise RestError(
             400, f"{given!r} is not a valid key: write it as JSON, and several fields as an array ({error})"
         ) from None
-    return found
+    return fields

@@ -52,7 +52,7 @@ class TableView:
 
         Sessions and sliding windows differ by key, and are not listed.
         """
-        starts, table = (window for each in self._partitions() for window in each.windows()), self._table()
+        starts, table = (window for reader in self._partitions() for window in reader.windows()), self._table()
         return [] if table is None else table.kept_windows(starts)
 
     def closed(self) -> int | None:
@@ -62,12 +62,12 @@ class TableView:
 
     def closed_before(self) -> int:
         """Return a time such that all windows that start before it have closed."""
-        times = (each.closed_before() for each in self._partitions())
+        times = (reader.closed_before() for reader in self._partitions())
         return min((time for time in times if time is not None), default=_NEVER)
 
     def partitions(self) -> list[int]:
         """Return the table's partitions that are assigned to this process."""
-        return sorted(each.partition for each in self._partitions())
+        return sorted(reader.partition for reader in self._partitions())
 
     def get(self, *group: Any, window: int | None = None) -> Row | None:
         """Return the row of one key, or None if there is none.
@@ -138,7 +138,7 @@ class TableView:
             >>> app.view("spent").rows(by="cents", first=1)
             [{'customer': 'bob', 'cents': 900}]
         """
-        low, high = (() if each is None else each if isinstance(each, tuple) else (each,) for each in (start, stop))
+        low, high = (() if key is None else key if isinstance(key, tuple) else (key,) for key in (start, stop))
         return self._returned(RowQuery((), low, high, window, since, until, by, first, ascending))
 
     def select(self, query: RowQuery) -> list[Row]:
@@ -152,15 +152,15 @@ class TableView:
         table = self._table()
         if table is None:
             return []
-        query, found = self.resolved(table, query), list[Row]()
+        query, rows = self.resolved(table, query), list[Row]()
         for partition in self._partitions():
             windows = [query.window or 0]
             if table.windowing is Windowing.FIXED and query.has_times:
-                windows = [each for each in partition.windows() if query.selects(each, each)]
+                windows = [start for start in partition.windows() if query.selects(start, start)]
             for window in windows:
                 for page in partition.pages(query, window):
-                    found = _first_rows(table, query, found + page)
-        return found
+                    rows = _first_rows(table, query, rows + page)
+        return rows
 
     def resolved(self, table: QueriedTable, query: RowQuery) -> RowQuery:
         """Check a query, and return it with the latest window filled in if it needs one.
@@ -216,7 +216,10 @@ class TableView:
 
 
 class WholeTableView(TableView):
-    """All partitions. Methods raise TableUnavailable unless each has exactly one owner that responds."""
+    """Queries all partitions of a table, in whichever processes they are.
+
+    Its methods raise TableUnavailable if a partition does not have exactly one owner that responds.
+    """
 
     def __init__(
         self, engine: Callable[[], StreamEngine | None], name: str, peers: Callable[[], QueryPeers | None]
@@ -236,12 +239,13 @@ class WholeTableView(TableView):
         return self.merged(query, self.shares(query))
 
     def merged(self, query: RowQuery, shares: Sequence[QueryResponse]) -> list[Row]:
+        """Merge the responses of several processes into the rows that a query returns."""
         table = self._running()[1]
         rows = (row for share in shares for row in share.rows)
         return _first_rows(table, query, [_with_types(row, table.columns) for row in rows])
 
     def share(self, query: RowQuery) -> QueryResponse:
-        """This process's part of the response."""
+        """Run a query on this process's partitions only, and return that part of the result."""
         view, peers = self._local, self._peers()
         before = view.partitions()
         rows = [_plain(row) for row in view.select(query)] if query.first else []
@@ -252,13 +256,13 @@ class WholeTableView(TableView):
         return QueryResponse("" if peers is None else peers.own(), before, windows, closed_before, rows)
 
     def shares(self, query: RowQuery) -> list[QueryResponse]:
-        """The responses of the owners of the key's partition, or of all."""
+        """Run a query in each process that owns a relevant partition, and return their responses."""
         if not 0 <= query.first <= MAX_ROWS:
             raise ValueError(f"first must be a number up to {MAX_ROWS}, not {query.first}")
         (engine, table), peers = self._running(), self._peers()
         query, count = self.resolved(table, query), engine.partitions[table.topic]
-        # Other values may be written in several ways.
-        is_exact = table.is_by_key and query.key and all(isinstance(each, str | int) for each in query.key)
+        # Only strings and integers have a single encoding, from which the partition can be computed.
+        is_exact = table.is_by_key and query.key and all(isinstance(part, str | int) for part in query.key)
         key = table.record_key(query.key) if is_exact else b""
         wanted = {partition_of(key, count)} if key else set(range(count))
         shares = [self.share(query)]
@@ -267,9 +271,9 @@ class WholeTableView(TableView):
                 shares += peers.shares(table.topic, missing, local_query_path(table.name, parameters_of(query, table)))
             except RestError as error:
                 raise (ValueError if error.status == 400 else TableUnavailable)(str(error)) from None
-        found = sorted(each for share in shares for each in share.partitions if each in wanted)
-        if found != sorted(wanted):
-            moving = sorted(each for each in wanted if found.count(each) != 1)
+        served = sorted(number for share in shares for number in share.partitions if number in wanted)
+        if served != sorted(wanted):
+            moving = sorted(number for number in wanted if served.count(number) != 1)
             raise TableUnavailable(f"partitions {moving} of {table.name} are being rebalanced; retry in a moment")
         return sorted(shares, key=lambda share: share.partitions)
 
@@ -281,6 +285,7 @@ class WholeTableView(TableView):
 
 
 def _first_rows(table: QueriedTable, query: RowQuery, rows: list[Row]) -> list[Row]:
+    """Sort rows by the query's column, or else by key, and return as many as the query asks for."""
     by, kind = query.by, table.columns.get(query.by)
     if not by:
         key_in = partial(table.key_in, compare=table.with_comparison(query).compare)
@@ -304,6 +309,6 @@ def _with_types(row: Row, columns: Mapping[str, Any]) -> Row:
 
 
 def _plain(row: Row) -> Row:
-    """With the records in it, such as those of `top`, as dicts."""
-    found: Row = msgspec.to_builtins(row, builtin_types=(bytes, datetime, date, Decimal), enc_hook=write_external)
-    return found
+    """Return a row with its nested records, such as the results of `top`, converted to dicts."""
+    plain: Row = msgspec.to_builtins(row, builtin_types=(bytes, datetime, date, Decimal), enc_hook=write_external)
+    return plain
