@@ -157,7 +157,7 @@ def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
             )
     if any(change.severity is Severity.UNKNOWN for change in comparison.stages.values()):
         logger.warning(
-            "the stored state has no fingerprints yet, and is taken to be this program's. If the program was edited "
+            "the stored state has no fingerprints yet, and is assumed to fit this program. If the program was edited "
             "since it last ran, start it once with --rebuild-all"
         )
 

@@ -198,8 +198,8 @@ class GroupMembership:
             self.problem = (
                 f"group {self._app} is being rebuilt, or has members that do not use "
                 f"{STRATEGY}={self._assignor.strategy}: "
-                "this process starts when they have stopped. To run beside them, set their strategy, unless they "
-                "are of release 0.2"
+                "this process starts when they have stopped. To run beside them, give this process their strategy. "
+                "Do not do that if they run release 0.2"
             )
             logger.warning("%s", self.problem)
         elif time.monotonic() - self._rejected_s > _REJECTED_S:

@@ -185,7 +185,7 @@ class ProcessPool:
         activities = [own, *filter(None, (worker.latest.activity for worker in self._workers))]
         if len(activities) < self.processes:
             return False
-        idle_s = min(entry.checked_s for entry in activities) - max(each.busy_s for each in activities)
+        idle_s = min(entry.checked_s for entry in activities) - max(entry.busy_s for entry in activities)
         return idle_s > (ONCE_IDLE_S if sum(entry.tasks for entry in activities) >= partitions else _OTHER_INSTANCES_S)
 
     def close(self) -> None:

@@ -212,9 +212,8 @@ class StreamWorker(WorkerContext):
             self._warns_of_late = False
             logger.warning(
                 "%s drops late records (%d so far), because their windows had closed or a join had stopped waiting for "
-                "them. Raise grace=, or group by the time instead of using a window, as for several log files. The "
-                "output of another program may not be ordered by time: then add the windows to that program. This is "
-                "logged only once",
+                "them. Raise grace=, or group by the time instead of using a window. If the input comes from another "
+                "program, compute the windows in that program. This is logged only once",
                 *(self.plan.app, count),
             )
 
