@@ -30,10 +30,10 @@ def run(
     say: Say,
     ready: Callable[[], None] = lambda: None,
 ) -> None:
-    """Serve until SIGTERM or Ctrl-C. Raises ConfigError if the address cannot be bound."""
+    """Serve the console until SIGTERM or Ctrl-C. Raise ConfigError if the address cannot be bound."""
     remarks = [remark for target in targets if (remark := startup_notice(target, options))]
     try:
-        listening = listen(host, port)  # before the ready line, so that its readers can connect at once
+        listening = listen(host, port)  # first, so that clients can connect as soon as "ready" is printed
     except OSError as error:
         raise ConfigError(f"the console cannot listen on {host}:{port}: {error.strerror or error}") from None
     site = Site(targets, options)
@@ -59,9 +59,9 @@ def run(
 
 
 def startup_notice(target: ConsoleCluster, options: ConsoleOptions) -> str:
-    """The startup message about a cluster's authentication; empty if there is nothing to report.
+    """Return the startup message about a cluster's authentication, or an empty string if there is none.
 
-    Raises ConfigError if a cluster without authentication would be exposed to other machines.
+    Raise ConfigError if a cluster without authentication would be exposed to other machines.
     """
     try:
         mechanisms = target.mechanisms()

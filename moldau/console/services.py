@@ -32,7 +32,10 @@ WITHHELD = (
 
 @contextmanager
 def registry(context: PageContext) -> Iterator[RegistryClient]:
-    """A registry client. Raises PageError if none is configured, or if it needs credentials that cannot be sent."""
+    """Yield a schema registry client with the user's login.
+
+    Raise PageError if no registry is configured, or if it needs credentials that cannot be sent safely.
+    """
     url = context.registry
     if not url:
         raise PageError("No schema registry is configured. Start the console with --registry URL.", 404)
@@ -47,12 +50,12 @@ def registry(context: PageContext) -> Iterator[RegistryClient]:
 
 
 def registry_client(url: str, settings: Mapping[str, str]) -> RegistryClient:
-    """A registry client with the CA and credentials from the user's cluster `settings`."""
+    """Return a registry client with the CA and credentials from the user's cluster `settings`."""
     return RegistryClient(url, **credentials(url, settings), **cluster_cas(settings), timeout_s=TIMEOUT_S)
 
 
 def connect(context: PageContext) -> ConnectClient:
-    """A Connect client. Raises PageError if no worker is configured."""
+    """Return a Connect client with the user's login. Raise PageError if no worker is configured."""
     url = context.options.connect
     if not url:
         option = context.service_option("connect")
@@ -61,13 +64,13 @@ def connect(context: PageContext) -> ConnectClient:
 
 
 def cached_connectors(context: PageContext) -> CachedValue[list[ConnectorStatus]]:
-    """The cached connectors that the user may see; empty if no worker is configured."""
+    """Return the cached connectors that the user may see. The list is empty if no worker is configured."""
     if not context.options.connect:
         return CachedValue([], 0.0)
     try:
-        found, age_s, problem = context.login.cached("connectors", lambda _: connect(context).connectors())
+        connectors, age_s, problem = context.login.cached("connectors", lambda _: connect(context).connectors())
         view = latest_snapshot(context.login).value
-        return CachedValue(visible_connectors(found, view.state, view.groups), age_s, problem)
+        return CachedValue(visible_connectors(connectors, view.state, view.groups), age_s, problem)
     except MoldauError as error:
         return CachedValue([], 0.0, str(error))
 
@@ -75,12 +78,12 @@ def cached_connectors(context: PageContext) -> CachedValue[list[ConnectorStatus]
 def visible_connectors(
     connectors: Iterable[ConnectorStatus], state: ClusterState, groups: Collection[str] = ()
 ) -> list[ConnectorStatus]:
-    """The connectors that the user may see. The console filters too, because a worker may have no logins."""
+    """Return the connectors that the user may see. A worker without authentication does not filter them itself."""
     return own_connectors(list(connectors), _SnapshotPermissions(state, groups))
 
 
 class _SnapshotPermissions:
-    """A user's Permissions, from the topics and groups that the cluster has shown them."""
+    """A user's Permissions, derived from the topics and groups in that user's cluster snapshot."""
 
     def __init__(self, state: ClusterState, groups: Collection[str]) -> None:
         self._state = state

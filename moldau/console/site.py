@@ -35,9 +35,10 @@ class TenantServices:
 
 @dataclass(frozen=True, slots=True)
 class ConsoleOptions:
-    """`root` is the path prefix behind a reverse proxy, and `public` the HOST[:PORT] there.
+    """The console's settings.
 
-    `connect`, `programs` and `projections` are those of users without a tenant.
+    Behind a reverse proxy, `root` is the path prefix and `public` is the HOST[:PORT] that browsers use. `connect`,
+    `programs` and `projections` are the services for users without a tenant.
     """
 
     root: str = ""
@@ -53,20 +54,23 @@ class ConsoleOptions:
     shown_characters_max: int = 200_000  # of a key or a value on a record's page
     map_nodes_max: int = 500
     health_timeout_ms: int = HEALTH_TIMEOUT_MS
-    own_tenant: str = ""  # in which the console's platform runs
+    own_tenant: str = ""  # the tenant in which the console's `moldau up` runs
     tenant_services: Mapping[str, TenantServices] = field(default_factory=dict)
     sql: SqlLimits = field(default_factory=SqlLimits)
 
     def for_tenant(self, tenant: str) -> ConsoleOptions:
-        """With only that tenant's services. One without logins would show everything to any tenant's administrator."""
+        """Return the options with only the services of `tenant`.
+
+        A service without authentication would otherwise show everything to every tenant's administrator.
+        """
         if not tenant:
             return self
-        own = self.tenant_services.get(tenant, TenantServices())
-        return replace(self, connect=own.connect, programs=own.programs, projections=own.projections)
+        services = self.tenant_services.get(tenant, TenantServices())
+        return replace(self, connect=services.connect, programs=services.programs, projections=services.projections)
 
 
 class Site:
-    """One instance per process."""
+    """The console's process-wide state: clusters, sessions, SQL processes and templates."""
 
     def __init__(self, targets: Sequence[ConsoleCluster], options: ConsoleOptions) -> None:
         self.targets = {target.name: target for target in targets}
@@ -87,16 +91,18 @@ class Site:
         self._templates.globals.update(site=self, version=__version__)
 
     def options_of(self, login: ClusterLogin) -> ConsoleOptions:
-        """With the services of the login's tenant, and masking rules that know both names of a tenant's topic."""
+        """Return the options for a login: its tenant's services, and masking rules that match topics with or without a
+        tenant prefix.
+        """
         options = self.options.for_tenant(login.tenant)
         return replace(options, masking=options.masking.also_by(login.other_name))
 
     def url(self, *parts: str, **query: Any) -> str:
-        """A URL below the console's root."""
+        """Return a URL below the console's root."""
         return address(self.options.root, parts, query)
 
     def asset(self, path: str) -> str:
-        """The URL of a file in `static/`. It contains the version, so that browsers can cache the file."""
+        """Return the URL of a file in `static/`. It contains the version, so that browsers can cache the file."""
         return f"{self.options.root}/static/{path}?{__version__}"
 
     def render(self, template: str, **values: Any) -> str:
@@ -110,7 +116,7 @@ class Site:
 
 
 def address(root: str, parts: Sequence[str], query: Mapping[str, Any]) -> str:
-    """A quoted URL path with a query. Values that are None or empty are left out."""
+    """Build a quoted URL path with a query string. Values that are None, False or empty are left out."""
     path = "/".join(quote(part, safe="") for part in parts)
-    given = [(name.rstrip("_"), value) for name, value in query.items() if value not in (None, "", False)]
-    return f"{root}/{path}" + (f"?{urlencode(given, doseq=True)}" if given else "")
+    params = [(name.rstrip("_"), value) for name, value in query.items() if value not in (None, "", False)]
+    return f"{root}/{path}" + (f"?{urlencode(params, doseq=True)}" if params else "")

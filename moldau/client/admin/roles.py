@@ -31,7 +31,7 @@ class GrantedRole(NamedTuple):
 
 
 def grant_role(connection: Connection, principal: str, grant: Mapping[str, Any]) -> list[AclBinding]:
-    """Create the role's ACLs and return them. Raises ValueError for an invalid grant."""
+    """Create a role's ACLs for a principal and return them. Raise ValueError for an invalid grant."""
     wanted = roles.role_acls(principal, grant, _tenant_of(connection, principal))
     create_acls(connection, wanted)
     return wanted

@@ -14,9 +14,10 @@ EDGES_PER_NODE = 10  # the node limit times this is the edge limit
 
 @dataclass(frozen=True, slots=True)
 class MapFilter:
-    """`text` is part of a name and `focus` a node's id; both keep the nodes upstream and downstream too.
+    """The user's filter for the pipeline map.
 
-    `problems` keeps the nodes with a problem and their neighbours. `internal` shows internal topics.
+    `text` selects nodes by a part of their name, and `focus` selects one by its id. Both also keep all nodes upstream
+    and downstream. `problems` keeps the nodes with a problem and their neighbours. `internal` shows internal topics.
     """
 
     text: str = ""
@@ -30,7 +31,10 @@ class MapFilter:
 
 @dataclass(frozen=True, slots=True)
 class MapSelection:
-    """`loose_topics` have no edge in the whole graph. `omitted` is the number of nodes beyond the limit."""
+    """The nodes and edges that the map draws.
+
+    `loose_topics` have no edges, and are listed separately. `omitted` counts the nodes beyond the limit.
+    """
 
     nodes: list[PipelineNode]
     edges: list[PipelineEdge]
@@ -39,7 +43,7 @@ class MapSelection:
 
 
 def with_internal_topics(graph: PipelineGraph, rates: Mapping[str, float]) -> PipelineGraph:
-    """The graph with the topics that it leaves out. `rates` has every topic of the cluster."""
+    """Return the graph with the internal topics added as nodes. `rates` must have every topic of the cluster."""
     known = {node.name for node in graph.nodes if node.kind is NodeKind.TOPIC}
     added = {name: PipelineNode(NodeKind.TOPIC, name, rate=rates[name]) for name in sorted(rates.keys() - known)}
     edges = [
@@ -54,7 +58,10 @@ def with_internal_topics(graph: PipelineGraph, rates: Mapping[str, float]) -> Pi
 def select(
     graph: PipelineGraph, wanted: MapFilter, *, troubled: Collection[str], internal: Collection[str], nodes_max: int
 ) -> MapSelection:
-    """`troubled` has the ids of the nodes with a problem, and `internal` the ids of internal topics."""
+    """Apply the user's filter and the node limit to the pipeline graph.
+
+    `troubled` has the ids of the nodes with a problem, and `internal` the ids of internal topics.
+    """
     nodes = {
         node.id: node
         for node in graph.nodes
@@ -66,18 +73,18 @@ def select(
     if wanted.focus:
         kept &= _lineage([wanted.focus], edges)
     if wanted.text:
-        kept &= _lineage([each for each in kept if wanted.matches(nodes[each])], edges)
+        kept &= _lineage([key for key in kept if wanted.matches(nodes[key])], edges)
     if wanted.problems:
         wrong = kept.intersection(troubled)
         kept &= wrong.union(*(edge for edge in edges if not wrong.isdisjoint(edge)))
-    loose = {each for each in kept - connected if nodes[each].kind is NodeKind.TOPIC and each != wanted.focus}
+    loose = {key for key in kept - connected if nodes[key].kind is NodeKind.TOPIC and key != wanted.focus}
     kept -= loose
-    ordered = sorted((each for each in nodes if each in kept), key=lambda each: each != wanted.focus)
+    ordered = sorted((key for key in nodes if key in kept), key=lambda key: key != wanted.focus)
     drawn = _within_limit(ordered, _between(kept, edges), nodes_max)
     return MapSelection(
-        nodes=[node for each, node in nodes.items() if each in drawn],
+        nodes=[node for key, node in nodes.items() if key in drawn],
         edges=[edge for edge in graph.edges if edge.source in drawn and edge.target in drawn],
-        loose_topics=[node for each, node in nodes.items() if each in loose],
+        loose_topics=[node for key, node in nodes.items() if key in loose],
         omitted=len(kept) - len(drawn),
     )
 
@@ -87,7 +94,7 @@ def _between(nodes: Collection[str], edges: Iterable[EdgeKey]) -> list[EdgeKey]:
 
 
 def _lineage(starts: Collection[str], edges: Collection[EdgeKey]) -> set[str]:
-    """These nodes, and all nodes upstream and downstream of them."""
+    """Return the nodes in `starts`, and all nodes upstream and downstream of them."""
     return _reachable(starts, edges) | _reachable(starts, [(target, source) for source, target in edges])
 
 
@@ -95,17 +102,17 @@ def _reachable(starts: Iterable[str], edges: Iterable[EdgeKey]) -> set[str]:
     successors: dict[str, set[str]] = defaultdict(set)
     for source, target in edges:
         successors[source].add(target)
-    found = set(starts)
-    pending = list(found)
+    reached = set(starts)
+    pending = list(reached)
     while pending:
-        new = successors[pending.pop()] - found
-        found |= new
+        new = successors[pending.pop()] - reached
+        reached |= new
         pending += new
-    return found
+    return reached
 
 
 def _within_limit(nodes: list[str], edges: list[EdgeKey], nodes_max: int) -> set[str]:
-    """The first nodes, one pipeline after the other, so that at most one pipeline is incomplete."""
+    """Return the nodes that fit the map's limits. Pipelines are added one by one, so only the last can be cut off."""
     neighbours: dict[str, list[str]] = defaultdict(list)
     for source, target in edges:
         neighbours[source].append(target)
@@ -113,7 +120,7 @@ def _within_limit(nodes: list[str], edges: list[EdgeKey], nodes_max: int) -> set
     taken: set[str] = set()
     edge_count = 0
     for node in (node for part in components(nodes, edges) for node in part):
-        edge_count += sum(each in taken for each in neighbours[node])
+        edge_count += sum(neighbour in taken for neighbour in neighbours[node])
         if len(taken) >= nodes_max or edge_count > nodes_max * EDGES_PER_NODE:
             break
         taken.add(node)

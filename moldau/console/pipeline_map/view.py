@@ -1,19 +1,4 @@
-"""Lines and labels on the map have these meanings:
-
-- A rate counts written records for a topic or a source, and consumed records for other nodes. It needs two samples
-  within 15 seconds, so it appears a moment after you open the map.
-- Dots on a line mean that records are moving. They stand still if there are more than 40 such lines, or if your system
-  asks for reduced motion.
-- A dashed line leads to a dead letter topic.
-- `failed`, `unreachable` and `3 errors` link to the record that caused the error, or else to the node's page. A
-  listener's dropped datagrams and rejected events count as errors.
-- `blocked` and `degraded` are a part's [health](../operate/health.md).
-- `2 parked` links to a subscription's parked events. They are counted for the first 10 event stores by name.
-- A frame holds seven or more nodes with the same neighbours, such as the consumer groups of one topic.
-
-Implementation:
-Turns the pipeline graph into what the map's template shows: cards, wires between them, and errors.
-"""
+"""Turns the pipeline graph into what the map's template shows: cards, the wires between them, and errors."""
 
 from __future__ import annotations
 
@@ -45,10 +30,10 @@ ANIMATED_MAX = 40  # wires; animating more of them would keep a browser busy
 
 @dataclass(frozen=True)
 class NodeCard:
-    """A node with its texts and links.
+    """A pipeline node as the map shows it, with its texts, colour and links.
 
-    `lagging`: its consumer group is behind and does not catch up. Without a Connect worker, connectors have no page.
-    `event_topics`: those whose subscriptions the user may see.
+    `lagging` means that the node's group is behind and not catching up. If `has_worker` is False, connectors have no
+    page to link to. `event_topics` are the topics whose subscriptions the user may see.
     """
 
     node: PipelineNode
@@ -60,7 +45,7 @@ class NodeCard:
 
     @cached_property
     def subscription(self) -> tuple[str, str] | None:
-        """The topic and the name, if it is the consumer group of a subscription or a process manager."""
+        """The (event topic, name) if the node is the group of a subscription or process manager, or else None."""
         topic, _, name = self.node.name.partition(group_id("", ""))
         return (topic, name) if self.node.kind is NodeKind.GROUP and name and topic in self.event_topics else None
 
@@ -76,7 +61,7 @@ class NodeCard:
 
     @property
     def tone(self) -> str:
-        """The colour: bad or warn for a problem, idle, or good."""
+        """The card's colour class: `bad`, `warn`, `idle` or `good`."""
         if self.node.shown_state in (*DOWN_STATES, Health.BLOCKED):
             return "bad"
         node = self.node
@@ -87,7 +72,7 @@ class NodeCard:
 
     @property
     def status(self) -> str:
-        """The most important thing to know about it, in a word or two; empty if it runs without problems."""
+        """The node's most important status in a word or two, or an empty string if all is well."""
         count, state = self.node.error_count, self.node.state
         if self.node.shown_state == Health.BLOCKED:
             return Health.BLOCKED
@@ -107,7 +92,7 @@ class NodeCard:
 
     @cached_property
     def address(self) -> str:
-        """The URL of its page."""
+        """The URL of the node's own page."""
         name = self.node.name
         if self.subscription:
             return self.url("topics", self.subscription[0], "subscriptions")
@@ -131,7 +116,7 @@ class NodeCard:
 
     @property
     def status_address(self) -> str:
-        """Where a click on the status leads: to the cause of the first error, which is the fatal or the newest one."""
+        """The URL behind the status label: the parked events, the record that caused an error, or the node's page."""
         if self.parked and self.subscription:
             return self.url("topics", self.subscription[0], "parked", subscription=self.subscription[1])
         error = next(iter(self.node.errors), None)
@@ -139,7 +124,7 @@ class NodeCard:
         return self.cause_address(error if explains else None)
 
     def cause_address(self, error: PipelineError | None) -> str:
-        """The URL of the record that caused an error, or of the node's page if no record did."""
+        """Return the URL of the record that caused an error, or of the node's page if no record did."""
         if error is not None and error.record is not None:
             record = error.record
             return self.url(
@@ -151,7 +136,7 @@ class NodeCard:
 
 
 class MapWire(NamedTuple):
-    """A line of a drawing. `sources` and `targets` are the numbers of the cards in that drawing."""
+    """A line between cards on the map. `sources` and `targets` list the cards' numbers in the drawing."""
 
     line: Line
     sources: str
@@ -161,7 +146,7 @@ class MapWire(NamedTuple):
 
 
 class MapPicture(NamedTuple):
-    """One independent pipeline."""
+    """The drawing of one connected pipeline, with its cards and wires."""
 
     drawing: Drawing
     cards: list[NodeCard]
@@ -169,7 +154,7 @@ class MapPicture(NamedTuple):
 
 
 class PipelineMap:
-    """A graph after filtering. `internal` has the ids of internal topics."""
+    """The filtered pipeline graph, prepared for the map's template. `internal` has the ids of internal topics."""
 
     def __init__(
         self,
@@ -181,7 +166,7 @@ class PipelineMap:
         nodes_max: int,
     ) -> None:
         self._cards = {node.id: card_of(node) for node in graph.nodes}
-        # All nodes with a problem, whatever the filter: those that are down first.
+        # All nodes with a problem, regardless of the filter. Nodes that are down or blocked come first.
         self.troubled = [card for tone in ("bad", "warn") for card in self._cards.values() if card.tone == tone]
         troubled = {card.node.id for card in self.troubled}
         self._selection = select(graph, wanted, troubled=troubled, internal=internal, nodes_max=nodes_max)
@@ -197,21 +182,22 @@ class PipelineMap:
 
     @cached_property
     def pictures(self) -> list[MapPicture]:
+        """The laid-out drawing of each connected pipeline."""
         edges = {(edge.source, edge.target): edge for edge in self._selection.edges}
         pictures = []
         for drawing in layout({card.node.id: card.label[1] for card in self.cards}, edges):
-            numbers = {each: str(number) for number, each in enumerate(drawing.boxes)}
+            numbers = {key: str(number) for number, key in enumerate(drawing.boxes)}
             wires = [
                 MapWire(
                     line,
                     " ".join(dict.fromkeys(numbers[source] for source, _ in line.edges)),
                     " ".join(dict.fromkeys(numbers[target] for _, target in line.edges)),
-                    moving=any(edges[each].rate for each in line.edges),
-                    dead_letter=all(edges[each].dead_letter for each in line.edges),
+                    moving=any(edges[key].rate for key in line.edges),
+                    dead_letter=all(edges[key].dead_letter for key in line.edges),
                 )
                 for line in drawing.lines
             ]
-            pictures.append(MapPicture(drawing, [self._cards[each] for each in drawing.boxes], wires))
+            pictures.append(MapPicture(drawing, [self._cards[key] for key in drawing.boxes], wires))
         return pictures
 
     @property
@@ -221,5 +207,5 @@ class PipelineMap:
     @cached_property
     def errors(self) -> Sequence[tuple[NodeCard, PipelineError]]:
         """The recent errors of the nodes that are shown: fatal ones first, then the newest first."""
-        found = [(card, error) for card in (*self.cards, *self.loose_topics) for error in card.node.errors]
-        return sorted(found, key=lambda each: (not each[1].fatal, -(each[1].time_ms or 0)))
+        errors = [(card, error) for card in (*self.cards, *self.loose_topics) for error in card.node.errors]
+        return sorted(errors, key=lambda pair: (not pair[1].fatal, -(pair[1].time_ms or 0)))

@@ -1,4 +1,4 @@
-"""Finds where a dead letter came from, in the headers that Kafka Connect, Kafka Streams and share groups give it."""
+"""Reads a dead letter's origin from the headers that Kafka Connect, Kafka Streams and share groups add."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _NUMBER = re.compile(r"[0-9]{1,18}")
 
 
 class DeadLetterOrigin(NamedTuple):
-    """`partition` and `offset` are empty if the record did not come directly from the topic."""
+    """Where a dead letter came from, and why. `partition` and `offset` are empty if they are unknown."""
 
     topic: str
     partition: str
@@ -31,13 +31,13 @@ class DeadLetterOrigin(NamedTuple):
 
 
 def origin_of(record: DisplayRecord) -> DeadLetterOrigin | None:
-    """None unless the record is a dead letter. After several failures, the last one's headers count."""
+    """Return a dead letter's origin, or None for an ordinary record. After several failures, the last one counts."""
     headers = {name: content.text for name, content in record.headers if content.kind != "masked"}
     for name, _ in reversed(record.headers):
         prefix = name.removesuffix("topic")
         if prefix in _KINDS and _TOPIC.fullmatch(headers.get(name, "")):
             partition, offset, connector, error = (
-                headers.get(prefix + each, "") for each in ("partition", "offset", "connector.name", _KINDS[prefix])
+                headers.get(prefix + suffix, "") for suffix in ("partition", "offset", "connector.name", _KINDS[prefix])
             )
             if not (_NUMBER.fullmatch(partition) and _NUMBER.fullmatch(offset)):
                 partition = offset = ""

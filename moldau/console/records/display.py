@@ -27,17 +27,17 @@ Decode = Callable[[bytes, Headers, bool], DecodedValue | None]
 NUMBERS_FROM = frozenset(b"{[0123456789-tfn")
 CONTROLS = bytes(set(range(0x20)) - set(b"\t\n\r"))
 CONTROLS_SHARE = 10  # data with more than one control character per this many bytes is binary
-_SCHEMA_FORMATS = {each.schema_type: each.name for each in FORMATS.values() if each.schema_type}
+_SCHEMA_FORMATS = {form.schema_type: form.name for form in FORMATS.values() if form.schema_type}
 _SPELLINGS = frozenset({"json", "text", "uuid", "bytes", "hex", "base64"})  # formats that show the bytes themselves
 BINARY_FORMATS = FORMATS.keys() - _SPELLINGS - set(_SCHEMA_FORMATS.values())
 _STORE_PREFIXES = tuple(map(str.encode, STORE_PREFIXES))
 
 
 class DisplayContent(NamedTuple):
-    """A key, value or header. `kind`: null, masked, or the name of its format.
+    """A decoded and masked key, value or header. `kind` is `null`, `masked`, or the name of its format.
 
-    `value` is what filters see: a string or a JSON value. `raw` is None if anything is masked. `is_decoded`: the
-    value was read from a binary encoding or with a schema, so the text is not just a spelling of the bytes.
+    `value` is what filters see: a string or a JSON value. `raw` has the original bytes, or None if anything is masked.
+    `is_decoded` means that the value was decoded with a schema or from a binary format.
     """
 
     kind: str
@@ -55,20 +55,20 @@ class DisplayContent(NamedTuple):
         return isinstance(self.value, dict | list)
 
     def texts(self) -> Iterable[str]:
-        """The strings that a search matches: the displayed text, and what JSON escapes or hex digits would hide."""
+        """Yield the strings that a text search examines: the displayed text, and any text hidden by escapes or hex."""
         yield self.text
         if self.kind == "bytes" and self.raw is not None:
             yield self.raw.decode(errors="replace")
         elif self.structured and "\\" in self.text:
             waiting = [self.value]
             while waiting:
-                each = waiting.pop()
-                if isinstance(each, str):
-                    yield each
-                elif isinstance(each, dict):
-                    waiting += [*each, *each.values()]
-                elif isinstance(each, list):
-                    waiting += each
+                item = waiting.pop()
+                if isinstance(item, str):
+                    yield item
+                elif isinstance(item, dict):
+                    waiting += [*item, *item.values()]
+                elif isinstance(item, list):
+                    waiting += item
 
 
 class DisplayRecord(NamedTuple):
@@ -85,7 +85,7 @@ class DisplayRecord(NamedTuple):
     masked: bool
 
     def texts(self) -> Iterable[str]:
-        """The strings that a search matches."""
+        """Yield the strings of the key, value and headers that a text search examines."""
         yield from self.key.texts()
         yield from self.value.texts()
         for name, content in self.headers:
@@ -97,9 +97,10 @@ NULL = DisplayContent("null", None, "", None)
 
 
 class DisplayDecoder:
-    """Decodes and masks the records of one topic. An empty format is detected for each record.
+    """Decodes and masks the records of one topic. If no format is given, it is detected for each record.
 
-    A key or value with masking rules ignores its format: read in another one, a masked field could lose its name.
+    A chosen format is ignored for a key or value with masking rules. In another format, a masked field could lose its
+    name and so escape its rule.
     """
 
     def __init__(
@@ -118,17 +119,20 @@ class DisplayDecoder:
         self._decode = decode
 
     def shown(self, partition: int, record: Record) -> DisplayRecord:
+        """Return a record decoded and masked for display."""
         mask = self._mask_of(record) if self._mask else self._mask
         pairs = [(name, None if value is None else bytes(value)) for name, value in record.headers]
         key = self._content(record.key, pairs, mask.key, is_key=True)
         value = self._content(record.value, pairs, mask.value, is_key=False)
         headers = [(name, self._header(mask, name, content)) for name, content in pairs]
         size = len(record.key or b"") + len(record.value or b"")
-        masked = any(each.kind != "null" and each.raw is None for each in (key, value, *(one for _, one in headers)))
+        masked = any(
+            part.kind != "null" and part.raw is None for part in (key, value, *(header for _, header in headers))
+        )
         return DisplayRecord(self._topic, partition, record.offset, record.timestamp, key, value, headers, size, masked)
 
     def _mask_of(self, record: Record) -> TopicMask:
-        """Extend the rules to the places where an event store repeats keys and fields."""
+        """Return the masking rules for one record, extended to where an event store repeats keys and fields."""
         mask = self._mask
         if bytes(record.key or b"").startswith(_STORE_PREFIXES):
             whole = [FieldMask(whole=True)]
@@ -149,6 +153,10 @@ class DisplayDecoder:
         return content._replace(string=content.text) if content.structured else content
 
     def _content(self, data: Any, headers: Headers, parts: Sequence[FieldMask], *, is_key: bool) -> DisplayContent:
+        """Decode a key or value, and apply the masking rules in `parts`.
+
+        If there are rules and the data cannot be decoded into fields, all of it is hidden.
+        """
         if data is None:
             return NULL
         data = bytes(data)
@@ -158,21 +166,22 @@ class DisplayDecoder:
         chosen = self._key_format if is_key else self._value_format
         if chosen is not None and not parts:
             return self._with_schema(chosen, data, headers, is_key) if chosen.schema_type else _as_format(chosen, data)
-        found = self._decoded(data, headers, is_key) or plain(data)
+        content = self._decoded(data, headers, is_key) or plain(data)
         if not parts:
-            return found
+            return content
         value = None
-        if found.structured and not found.problem:
+        if content.structured and not content.problem:
             names = self._names.of(data, headers, is_key=is_key) if self._names else RecordNames()
             with suppress(RecursionError):
                 if names is not None:
                     mask = partial(apply_rules, parts, names.synonyms)
-                    value = masked_by_all_paths(found.value, mask, names.type_names)
+                    value = masked_by_all_paths(content.value, mask, names.type_names)
         if not isinstance(value, dict | list):
             return DisplayContent("masked", None, UNDECODED, None)
-        return DisplayContent(found.kind, value, json_text(value), None, found.schema, warning=found.warning)
+        return DisplayContent(content.kind, value, json_text(value), None, content.schema, warning=content.warning)
 
     def _decoded(self, data: bytes, headers: Headers, is_key: bool) -> DisplayContent | None:
+        """Decode data with its registry schema. Return None if it has no schema id or there is no registry."""
         known = None if self._decode is None else self._decode(data, headers, is_key)
         if known is None:
             return None
@@ -182,14 +191,15 @@ class DisplayDecoder:
         return DisplayContent(kind, value, json_text(value), data, schema, is_decoded=True, warning=known.warning)
 
     def _with_schema(self, chosen: DataFormat, data: bytes, headers: Headers, is_key: bool) -> DisplayContent:
-        found = self._decoded(data, headers, is_key)
-        if found is None:
+        """Decode data in the schema format that the user chose. If it does not fit, return bytes with the reason."""
+        content = self._decoded(data, headers, is_key)
+        if content is None:
             why = "the console has no schema registry" if self._decode is None else "it has no schema id"
             return _as_bytes(data, f"not valid as {chosen.name}: {why}")
-        if found.kind == chosen.name and not found.problem:
-            return found
-        problem = found.problem or f"not valid as {chosen.name}: its schema is {found.kind}"
-        return _as_bytes(data, problem)._replace(schema=found.schema)
+        if content.kind == chosen.name and not content.problem:
+            return content
+        problem = content.problem or f"not valid as {chosen.name}: its schema is {content.kind}"
+        return _as_bytes(data, problem)._replace(schema=content.schema)
 
 
 def _as_format(chosen: DataFormat, data: bytes) -> DisplayContent:
@@ -231,7 +241,7 @@ def plain(data: bytes) -> DisplayContent:
 
 
 def json_text(value: Any) -> str:
-    """A value as JSON; a string unchanged."""
+    """Format a value as JSON, but return a string unchanged."""
     if isinstance(value, str):
         return value
     try:
@@ -241,7 +251,7 @@ def json_text(value: Any) -> str:
 
 
 def pretty(content: DisplayContent) -> str:
-    """The content's text, indented if it is JSON."""
+    """Return the content's text, indented if it is JSON."""
     if not content.structured:
         return content.text
     try:
@@ -251,7 +261,7 @@ def pretty(content: DisplayContent) -> str:
 
 
 def as_object(record: DisplayRecord, *, raw: bool = False) -> Mapping[str, Any]:
-    """The record in the format of `moldau consume --output ndjson`, without masked data.
+    """Return a record in the format of `moldau consume --output ndjson`, without masked data.
 
     With `raw`, keys and values keep their bytes even if a schema or a format decodes them.
     """
@@ -272,7 +282,10 @@ def as_object(record: DisplayRecord, *, raw: bool = False) -> Mapping[str, Any]:
 
 
 def _put(target: dict[str, Any], name: str, content: DisplayContent, *, raw: bool = False) -> None:
-    """Add the decoded form of masked or decoded content, otherwise the exact bytes."""
+    """Store a key or value in an export object under `name`.
+
+    Masked or decoded content is stored as displayed. Other content keeps its bytes, as text or as `NAME_base64`.
+    """
     if content.kind == "null":
         target[name] = None
     elif content.raw is None or (content.is_decoded and not raw):

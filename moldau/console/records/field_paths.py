@@ -1,6 +1,6 @@
 """Paths to the fields of a record, as the filter language writes them: `value["lines"][0]["sku"]`.
 
-They name the list's columns, and the fields in the filters that a click on a value adds.
+The record list uses them to name its columns, and to build a filter when the user clicks a value.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from moldau.worker.expressions import written_name
 from moldau.worker.python_syntax import parsing
 
 ROOTS = ("value", "key", "headers")
-LITERAL_MAX = 500  # characters of a value that can be clicked; a whole filter has 2,000
+LITERAL_MAX = 500  # the longest value that a click can add to a filter, in characters
 SEEN_MAX = 300  # fields that one search offers as columns
 VISITS_MAX = 400  # fields that are examined in one record
 DEPTH_MAX = 6
@@ -27,7 +27,7 @@ MISSING: Any = object()
 
 
 class RecordPath(NamedTuple):
-    """`root` is value, key or headers. `steps` are names and list indexes."""
+    """The path to a field of a record. `root` is value, key or headers, and `steps` are names and list indexes."""
 
     root: str
     steps: tuple[str | int, ...] = ()
@@ -44,7 +44,7 @@ class RecordPath(NamedTuple):
         return steps[1:] if is_bare else self.root + steps
 
     def of(self, record: DisplayRecord) -> Any:
-        """The field's value after masking, or MISSING. `user.id` also finds a flattened field."""
+        """Return the field's value in a masked record, or MISSING. `user.id` also finds a flattened field."""
         value = root = _root(record, self.root)
         for step in self.steps:
             if isinstance(value, list) and isinstance(step, int) and step < len(value):
@@ -67,7 +67,7 @@ def _root(record: DisplayRecord, root: str) -> Any:
 
 
 def parse_path(text: str) -> RecordPath:
-    """Parse `value["user"]["id"]`, or its short form `user.id`. Raises InvalidFilter."""
+    """Parse a field path such as `value["user"]["id"]` or `user.id`, or raise InvalidFilter."""
     steps: list[str | int] = []
     try:
         with parsing():
@@ -95,17 +95,17 @@ def subscript(step: str | int) -> str:
 
 
 def _quoted(text: str) -> str:
-    """A string literal that has only printable characters, so that it survives in a text field."""
+    """Return a string literal that has only printable characters, so that it survives in a text field."""
     quoted = json.dumps(text, ensure_ascii=False)
     return (
         quoted
         if quoted.isprintable()
-        else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in quoted)
+        else "".join(char if char.isprintable() else ascii(char)[1:-1] for char in quoted)
     )
 
 
 def literal(value: Any) -> str:
-    """A value in the filter language; empty for objects, lists, long strings and NaN."""
+    """Return a value as a filter literal, or an empty string for objects, lists, long strings and NaN."""
     if isinstance(value, str):
         text = _quoted(value[: LITERAL_MAX + 1])
     elif value is None or isinstance(value, int | float):
@@ -117,12 +117,12 @@ def literal(value: Any) -> str:
 
 
 def literal_of(content: DisplayContent) -> str:
-    """The literal of a whole key, value or header; empty if it is masked."""
+    """Return a whole key, value or header as a filter literal, or an empty string if it is masked."""
     return "" if content.kind == "masked" else literal(content.value)
 
 
 def with_condition(expression: str, condition: str) -> str:
-    """A valid filter, narrowed by one more condition."""
+    """Return a valid filter expression with `and condition` added, unless it already has that condition."""
     expression = expression.strip()
     if not expression:
         return condition
@@ -131,31 +131,32 @@ def with_condition(expression: str, condition: str) -> str:
     source = ast.get_source_segment(expression, body) or ""  # without a comment, which would hide the condition
     is_or = isinstance(body, ast.BoolOp) and isinstance(body.op, ast.Or)
     terms = body.values if isinstance(body, ast.BoolOp) and not is_or else [body]
-    if condition in (ast.get_source_segment(expression, each) for each in terms):
+    if condition in (ast.get_source_segment(expression, term) for term in terms):
         return expression
     return f"({source}) and {condition}" if is_or or "\n" in source else f"{source} and {condition}"
 
 
 class SeenFields:
-    """Collects the fields of the records that one search shows. Of a list, it looks at the first item."""
+    """Collects the field paths in a search's records, to offer them as columns. Only a list's first item counts."""
 
     def __init__(self) -> None:
         self._seen: set[RecordPath] = set()
 
     def new_in(self, records: Iterable[DisplayRecord]) -> list[RecordPath]:
-        found = []
+        """Return the field paths in `records` that were not seen before, up to a total of `SEEN_MAX`."""
+        new_paths = []
         for record in records:
             if len(self._seen) >= SEEN_MAX:
                 break
             for path in _paths(record):
                 if path not in self._seen and len(self._seen) < SEEN_MAX:
                     self._seen.add(path)
-                    found.append(path)
-        return found
+                    new_paths.append(path)
+        return new_paths
 
 
 def _paths(record: DisplayRecord) -> Iterator[RecordPath]:
-    """Breadth first, so that a large nested object does not hide the top-level fields."""
+    """Yield a record's field paths, breadth first so that a large nested object cannot crowd out top-level fields."""
     waiting = deque((RecordPath(root), _root(record, root)) for root in ROOTS)
     visits = 0
     while waiting:

@@ -1,23 +1,10 @@
-"""A record filter is an expression in Python syntax, of at most 2,000 characters.
+"""Compiles the console's record filters, which are expressions in Python syntax.
 
     value["status"] == "failed" and "eu" in headers["region"]
-    key in ["a", "b"] or value["total"] * 2 > 100
-    value.user.id is None
-    lower(value["name"]) == "ann" and partition != 3
 
-| Name | Meaning |
-|---|---|
-| `key`, `value` | parsed as JSON or decoded with the registry; otherwise a string |
-| `headers` | strings, by header name; those that are JSON are also parsed. A repeated name has its last value |
-| `partition`, `offset`, `timestamp` | numbers; the timestamp is in milliseconds since 1970 |
-| `len` `lower` `upper` `int` `float` | functions of one argument; `key.lower()` is `lower(key)` |
-
-- A missing field is `None`. Comparing it with `<` or `>` is always false.
-- `value.user.id` finds a flattened field `user.id`, or else `value["user"]["id"]`.
-- Unlike in log transforms, a field needs the prefix `value.` and keeps its type, so `"404"` is not `404`. Numbers keep
-  all their digits. A filter from a click on a value therefore finds exactly that value.
-- A header has no type. Neither has a whole key or value without a schema or format. There, `3` equals both `3` and
-  `"3"`, and `"q"` matches with and without its quotes. `!=` and `not in` exclude both readings.
+A filter does not fail on unexpected data: a missing field is None, and an impossible comparison is false. Fields keep
+their types, and numbers keep all their digits, so a filter from a click on a value finds exactly that value. Headers,
+and keys or values without a schema, have no type. There, `3` equals both `3` and `"3"` (see `Readings`).
 """
 
 from __future__ import annotations
@@ -47,7 +34,7 @@ class InvalidFilter(ValueError):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Readings:
-    """Data without a type, such as the header `3`, which is both a number and a string.
+    """Two interpretations of untyped data. For example, the header `3` is both a number and a string.
 
     Comparisons and functions try both readings. Arithmetic, fields, truth and `is` use the first.
     """
@@ -73,7 +60,7 @@ def _both(value: Any) -> tuple[Any, ...]:
 
 
 def compile_expression(text: str) -> Callable[[FilterVariables], bool]:
-    """A predicate over a record's fields. Raises InvalidFilter."""
+    """Compile a filter expression to a predicate over a record's fields, or raise InvalidFilter."""
     if len(text) > LENGTH_MAX:
         raise InvalidFilter(f"a filter may have at most {LENGTH_MAX} characters")
     compiler = _FilterCompiler(text.strip(), InvalidFilter)
@@ -85,7 +72,7 @@ def compile_expression(text: str) -> Callable[[FilterVariables], bool]:
 
 
 def _guarded(function: Callable[..., Any], default: Any = None) -> Callable[..., Any]:
-    """`function`, with a default for operands to which it does not apply, such as a string and a number."""
+    """Wrap `function` so that it returns `default` for unsuitable operands instead of raising."""
 
     def guarded(*operands: Any) -> Any:
         try:
@@ -97,6 +84,8 @@ def _guarded(function: Callable[..., Any], default: Any = None) -> Callable[...,
 
 
 def _on_readings(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Wrap a filter function so that it is applied to both interpretations of an untyped value."""
+
     def call(value: Any) -> Any:
         if type(value) is Readings and (second := function(value.second)) is not None:
             first = function(value.first)
@@ -107,6 +96,8 @@ def _on_readings(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
 
 def _arithmetic(calculate: Binary) -> Binary:
+    """Wrap an arithmetic operator so that it keeps exact decimals exact, and returns None for non-numbers."""
+
     def calculated(one: Any, other: Any) -> Any:
         if not (isinstance(one, int | float) and isinstance(other, int | float)):
             return None
@@ -129,7 +120,7 @@ def _whole(value: Any) -> int:
 
 
 def _exact(value: Any) -> Any:
-    """Numbers compare by their decimal digits, not by the nearest doubles."""
+    """Convert the floats in a value to Decimals, so that numbers compare by their decimal digits."""
     if isinstance(value, list):
         return [_exact(item) for item in value]
     if isinstance(value, dict):
@@ -137,13 +128,16 @@ def _exact(value: Any) -> Any:
     return Decimal(str(value)) if isinstance(value, float) else value
 
 
-def _within(one: Any, other: Any) -> bool:
-    """`in`: a substring of a string, a key of an object, or an item of a list."""
-    return isinstance(other, (str | dict | list) if isinstance(one, str) else (dict | list)) and one in other
+def _within(item: Any, container: Any) -> bool:
+    """Implement a filter's `in`: test for a substring, a key of an object, or an item of a list."""
+    return isinstance(container, (str | dict | list) if isinstance(item, str) else (dict | list)) and item in container
 
 
 def _dotted(whole: Any, name: str) -> Any:
-    """The field `user.id`: flattened, as parsers write it, or else nested. A flattened object has its parts."""
+    """Look up a dotted name such as `user.id` in an object, first as a flattened key and then as nested fields.
+
+    If the name is only a prefix of flattened keys, return those keys as an object. Return None if nothing matches.
+    """
     if not isinstance(whole := _first(whole), dict):
         return None
     if name in whole:
@@ -190,6 +184,7 @@ class _FilterCompiler(ExpressionCompiler):
     functions, operators = {name: (1, _on_readings(_guarded(call))) for name, call in _FUNCTIONS.items()}, _OPERATORS
 
     def _value(self, node: ast.expr) -> Expression:
+        """Compile one syntax node of a filter, handling record fields, subscripts and exact numbers."""
         match node:
             case ast.Name(id=name) if name in NAMES:
                 return lambda _, names: names[name]
@@ -212,6 +207,10 @@ class _FilterCompiler(ExpressionCompiler):
         return super()._value(node)
 
     def _comparison(self, _left: ast.expr, sign: ast.cmpop, _right: ast.expr) -> Binary:
+        """Return the function for a comparison operator.
+
+        For untyped data, one matching interpretation is enough. `!=` and `not in` must hold for both interpretations.
+        """
         compare = _COMPARISONS[type(sign)]
 
         def compared(one: Any, other: Any) -> Any:

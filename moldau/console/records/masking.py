@@ -1,32 +1,17 @@
-"""Masking rules hide parts of records in the console. They apply before any search, filter, column, export or download.
+"""Loads and applies the masking rules that hide parts of records in the console.
 
     [[mask]]
     topics = ["customers", "payments.*"]  # with the wildcards * and ?
     value = ["email", "address.street", "cards.*.number", "**.iban"]
     key = true                            # or a list of fields
     headers = ["token"]
-    text = "hidden"                       # the replacement; ••• by default
+    text = "hidden"                       # the replacement
 
-A field is a dotted path. `*` matches any name or item, and `**` any depth. List items need no path element. `true`
-hides the whole key or value. Masking is not access control: any other client with READ on the topic sees everything.
+A field is a dotted path. `*` matches any name or item, and `**` any depth. List items need no path element, and a
+flattened field such as `bank.iban` is masked like a nested one. Data that cannot be decoded is hidden completely.
 
-- Fields that match no rule are shown. Names are case-sensitive, and JSON inside a string is not inspected.
-- A flattened field such as `bank.iban` is masked like a nested one.
-- A path may omit what wraps a row: JsonConverter's `payload`, a change event's `before` and `after`, and the names of
-  Protobuf messages and Avro union branches. So `address.street` covers `after.address.Home.street`.
-- A rule also hides a field's other names: its Avro aliases, and the names of its Protobuf number, in all versions of
-  the schema that you may read.
-- A record with masked fields cannot be resent.
-- In a topic with masked fields, data that cannot be decoded is hidden completely. That includes MessagePack, because
-  you cannot choose the format of a key or value with a rule.
-- A rule for values also hides the headers in which change capture repeats the values of columns.
-- Connectors that use such a topic show only the type of an error.
-- Write rules for the names in the topic. A connector that infers a schema can rename `user.email` to `user_email`, or
-  move it into `other_fields`.
-- Copies in other topics, such as dead letter and changelog topics, need their own rules.
-- `orders` covers that topic in every tenant, and `red.orders` only in the tenant red. Both apply to operators too. A
-  shared topic also needs a rule for its reader's name, such as `blue.red-orders`, because the cluster does not tell the
-  reader where the topic comes from.
+Rules must be applied before any search, filter, column, export or download. Masking is not access control: any other
+client with READ on the topic sees everything.
 """
 
 from __future__ import annotations
@@ -64,7 +49,7 @@ class FieldMask:
         return self.whole or bool(self.fields)
 
     def paths(self, synonyms: Mapping[str, frozenset[str]]) -> tuple[FieldPath, ...]:
-        """Return its fields under all their names."""
+        """Return the masked field paths, expanded with every other name that each field has in `synonyms`."""
         return tuple(path for field in self.fields for path in product(*(synonyms.get(name, [name]) for name in field)))
 
 
@@ -80,7 +65,10 @@ class TopicMask:
         return bool(self.key or self.value or self.headers)
 
     def header_text(self, name: str) -> str | None:
-        """What replaces a header's value; None if it is shown."""
+        """Return the text that replaces a header's value, or None if the header is shown.
+
+        A rule for values also hides the headers in which change data capture repeats column values.
+        """
         if name.lower() in self.headers:
             return self.headers[name.lower()]
         return self.value[0].text if self.value and name in (VALUES_HEADER, TEXTS_HEADER) else None
@@ -96,33 +84,33 @@ class _Rule:
 
 
 class MaskingRules:
-    """All rules of a file."""
+    """The masking rules from one file, which can be looked up by topic."""
 
     def __init__(self, rules: Sequence[_Rule] = (), other_name: Callable[[str], str] = str) -> None:
         self._rules = rules
         self._other_name = other_name
 
     def also_by(self, other_name: Callable[[str], str]) -> MaskingRules:
-        """The same rules, which also match a second name of each topic. It is asked for only if there are rules."""
+        """Return the same rules, extended to match each topic under the second name that `other_name` returns."""
         return MaskingRules(self._rules, other_name)
 
     def touches(self, topics: Sequence[str]) -> bool:
-        """Whether records of these topics have masked parts; `topics` is empty where they are not known."""
+        """Return whether any of the topics has masking rules. For an empty list, return whether any rule exists."""
         return any(self.of(topic) for topic in topics) if topics else bool(self._rules)
 
     def of(self, topic: str) -> TopicMask:
-        """The combined rules for a topic."""
+        """Return the combined masking rules for a topic."""
         names = {topic, self._other_name(topic)} if self._rules else ()
-        found = [rule for rule in self._rules if any(fnmatchcase(name, each) for name in names for each in rule.topics)]
+        rules = [rule for rule in self._rules if any(fnmatchcase(name, glob) for name in names for glob in rule.topics)]
         return TopicMask(
-            [rule.key for rule in found if rule.key],
-            [rule.value for rule in found if rule.value],
-            {name.lower(): rule.text for rule in found for name in rule.headers},
+            [rule.key for rule in rules if rule.key],
+            [rule.value for rule in rules if rule.value],
+            {name.lower(): rule.text for rule in rules for name in rule.headers},
         )
 
 
 def read(path: str) -> MaskingRules:
-    """Load a rules file. Raises ConfigError: ignoring an invalid rule would expose data."""
+    """Load a file of masking rules. Raise ConfigError for any invalid rule, since ignoring it would expose data."""
     try:
         content = load_toml(decode_text(Path(path).read_bytes(), path))
     except OSError as error:
@@ -132,10 +120,11 @@ def read(path: str) -> MaskingRules:
     rules = content.pop("mask", None)
     if content or not isinstance(rules, list) or not rules:
         raise ConfigError(f"{path}: expected only [[mask]] tables")
-    return MaskingRules([_rule(f"{path}: mask {number}", each) for number, each in enumerate(rules, 1)])
+    return MaskingRules([_rule(f"{path}: mask {number}", table) for number, table in enumerate(rules, 1)])
 
 
 def _rule(where: str, table: Any) -> _Rule:
+    """Validate and parse one `[[mask]]` table, or raise ConfigError."""
     if not isinstance(table, dict) or table.keys() - _KEYS:
         raise ConfigError(f"{where}: the allowed keys are {', '.join(sorted(_KEYS))}")
     topics, headers, text = table.get("topics"), table.get("headers", []), table.get("text", HIDDEN)
@@ -149,20 +138,22 @@ def _rule(where: str, table: Any) -> _Rule:
     return _Rule(tuple(topics), key, value, tuple(headers), text)
 
 
-def _part(where: str, given: Any, text: str) -> FieldMask:
-    if isinstance(given, bool):
-        return FieldMask(whole=given, text=text)
-    if not _names(given):
+def _part(where: str, setting: Any, text: str) -> FieldMask:
+    """Parse a rule's `key` or `value` setting, which is a boolean or a list of dotted field names."""
+    if isinstance(setting, bool):
+        return FieldMask(whole=setting, text=text)
+    if not _names(setting):
         raise ConfigError(f"{where} must be true, or a list of fields such as ['email', 'address.street']")
-    return FieldMask(fields=tuple(tuple(each.split(".")) for each in given), text=text)
+    return FieldMask(fields=tuple(tuple(name.split(".")) for name in setting), text=text)
 
 
-def _names(given: Any) -> bool:
-    return isinstance(given, list) and all(isinstance(each, str) and each for each in given)
+def _names(value: Any) -> bool:
+    """Return whether a value is a list of non-empty strings."""
+    return isinstance(value, list) and all(isinstance(name, str) and name for name in value)
 
 
 def apply_rules(rules: Sequence[FieldMask], synonyms: Mapping[str, frozenset[str]], value: Any) -> Any:
-    """Return a decoded key or value without what the rules hide. `synonyms` has all names of each renamed field."""
+    """Return a decoded key or value with the masking rules applied. `synonyms` has all names of each renamed field."""
     if value is None or not rules:
         return value
     for rule in rules:
@@ -179,20 +170,21 @@ def apply_rules(rules: Sequence[FieldMask], synonyms: Mapping[str, frozenset[str
 
 
 def mask_fields(value: Any, fields: Sequence[FieldPath], text: str) -> Any:
-    """A copy of `value` in which each field is replaced by `text`."""
+    """Return a copy of `value` in which each of the `fields` is replaced by `text`."""
     for field in fields:
         value = _without(value, field, text)
     return value
 
 
 def _without(value: Any, path: FieldPath, text: str) -> Any:
+    """Return a copy of `value` in which everything that matches one field path is replaced by `text`."""
     if not path:
         return text
     name, rest = path[0], path[1:]
     if isinstance(value, list):
         inner = rest if name == "*" or name.isdigit() else path
         chosen = int(name) if name.isdigit() else None
-        return [_without(each, inner, text) if chosen in (None, index) else each for index, each in enumerate(value)]
+        return [_without(item, inner, text) if chosen in (None, index) else item for index, item in enumerate(value)]
     if not isinstance(value, dict):
         return value
     if path == ("**",):
@@ -201,7 +193,10 @@ def _without(value: Any, path: FieldPath, text: str) -> Any:
 
 
 def _paths_below(key: str, path: FieldPath) -> list[FieldPath]:
-    """What remains of `path` inside a field. A flattened name such as `bank.iban` counts as nested fields."""
+    """Return the remainders of a masked `path` that apply inside the field `key`.
+
+    A flattened name such as `bank.iban` counts as nested fields.
+    """
     remaining = set(_after(key, path))
     if "." in key:
         flattened = {path}
@@ -213,6 +208,7 @@ def _paths_below(key: str, path: FieldPath) -> list[FieldPath]:
 
 
 def _after(name: str, path: FieldPath) -> list[FieldPath]:
+    """Return the possible remainders of a masked path after it matches the field `name`. `()` is a full match."""
     if not path or path == ("**",):
         return [()]
     if path[0] == "**":

@@ -23,7 +23,10 @@ SECONDS_MAX = 10.0
 
 
 class FoundRecord(NamedTuple):
-    """`notice` says why the list does not show the record. `offsets` are those that its partition has."""
+    """A record that was read by its offset.
+
+    `offsets` is its partition's offset range. `notice` says why record lists omit it, if they do.
+    """
 
     record: DisplayRecord
     offsets: range
@@ -31,7 +34,7 @@ class FoundRecord(NamedTuple):
 
 
 class MissingRecord(NotFound):
-    """The message says why. `nearest` are the offsets to try instead."""
+    """There is no record at the requested offset. `nearest` has the offsets to try instead."""
 
     def __init__(self, message: str, nearest: Sequence[int] = ()) -> None:
         super().__init__(message)
@@ -39,13 +42,13 @@ class MissingRecord(NotFound):
 
 
 def requested_place(context: PageContext) -> tuple[int, int]:
-    """The partition and offset in a request. Raises PageError."""
+    """Return the partition and offset that a request names. Raise PageError if they are invalid."""
     fields = {**context.query, **context.form}
     return int_field(fields, "partition", 0, 1 << 31), int_field(fields, "offset", 0, 1 << 63)
 
 
 def read_record(context: PageContext, topic: str, partition: int, offset: int) -> FoundRecord:
-    """The record at an offset, committed or not. Raises MissingRecord."""
+    """Read the record at an offset, even if it is aborted or uncommitted. Raise MissingRecord if there is none."""
     key = (topic, partition)
     with bulk_reader(context) as reader:
         count = reader.partitions(topic)
@@ -58,13 +61,13 @@ def read_record(context: PageContext, topic: str, partition: int, offset: int) -
     if committed is not None and committed.offset == offset:
         return FoundRecord(committed, offsets)
     with bulk_reader(context, read_committed=False) as reader:
-        found = _first_from(context, reader, key, offset)
-    if found is not None and found.offset == offset:
-        return FoundRecord(found, offsets, ABORTED if offset < stable else UNCOMMITTED)
+        record = _first_from(context, reader, key, offset)
+    if record is not None and record.offset == offset:
+        return FoundRecord(record, offsets, ABORTED if offset < stable else UNCOMMITTED)
     raise MissingRecord(
         f"Partition {partition} has no record at offset {offset}. Either compaction removed it, because its key was "
         "written again or deleted, or the offset marks the end of a transaction.",
-        [*([offset - 1] if offset > offsets.start else []), *([found.offset] if found else [])],
+        [*([offset - 1] if offset > offsets.start else []), *([record.offset] if record else [])],
     )
 
 
@@ -84,10 +87,11 @@ def _check_range(partition: int, offset: int, offsets: range) -> None:
 
 
 def _first_from(context: PageContext, reader: BulkReader, key: tuple[str, int], offset: int) -> DisplayRecord | None:
+    """Return the first record at or after an offset, or None. Raise Unreachable on a timeout."""
     asked = SearchRequest(key[0], record_search.OFFSET, offset, key[1:], limit=1, seconds_max=SECONDS_MAX)
-    for each in search(context, asked, reader).run():
-        if isinstance(each, SearchRows):
-            return each.rows[0]
-        if isinstance(each, SearchEnd) and not each.complete:
+    for event in search(context, asked, reader).run():
+        if isinstance(event, SearchRows):
+            return event.rows[0]
+        if isinstance(event, SearchEnd) and not event.complete:
             raise Unreachable(f"The record could not be read in {SECONDS_MAX:.0f} s. {reader.problem}".strip())
     return None

@@ -25,7 +25,7 @@ STARTS = (record_search.NEWEST, record_search.OLDEST, record_search.OFFSET, reco
 
 
 def parse_search(topic: str, query: Mapping[str, str], limit_max: int = LIMIT_MAX) -> SearchRequest:
-    """The search that a query string describes. Raises PageError."""
+    """Build a record search from the parameters of a query string. Raise PageError if they are invalid."""
     start = query.get("from", record_search.NEWEST)
     if start not in STARTS:
         raise PageError(f"from={start[:40]} is not one of {', '.join(STARTS)}")
@@ -53,17 +53,17 @@ def parse_search(topic: str, query: Mapping[str, str], limit_max: int = LIMIT_MA
 
 
 def _after(text: str) -> dict[int, int] | None:
-    """Parse the offsets at which an earlier search ended: PARTITION:OFFSET,... Raises PageError."""
+    """Parse the PARTITION:OFFSET,... list at which an earlier search ended, or raise PageError."""
     if not text:
         return None
-    pairs = [each.partition(":")[::2] for each in text.split(",")]
+    pairs = [entry.partition(":")[::2] for entry in text.split(",")]
     if not all(part.isascii() and part.isdigit() and len(part) < 20 for pair in pairs for part in pair):
         raise PageError(f"after: {text[:40]!r} is not a list of PARTITION:OFFSET")
     return {int(partition): int(offset) for partition, offset in pairs}
 
 
 def int_field(query: Mapping[str, str], name: str, default: int, most: int) -> int:
-    """An integer field of a query or form. Raises PageError."""
+    """Return an integer from 0 to `most` from a query or form, or `default` if empty. Raise PageError otherwise."""
     text = query.get(name, "").strip()
     if not text:
         return default
@@ -73,7 +73,7 @@ def int_field(query: Mapping[str, str], name: str, default: int, most: int) -> i
 
 
 def _time(text: str) -> int:
-    """Milliseconds or an ISO-8601 time; without a zone it is UTC, as all times on the pages."""
+    """Parse epoch milliseconds or an ISO-8601 time, or raise PageError. A time without a zone is UTC."""
     try:
         if not text.isdigit() and datetime.fromisoformat(text).tzinfo is None:
             text = f"{text}+00:00" if len(text) > len("2026-01-01") else f"{text}T00:00+00:00"
@@ -83,7 +83,7 @@ def _time(text: str) -> int:
 
 
 def bulk_reader(context: PageContext, *, live: bool = False, read_committed: bool = True) -> BulkReader:
-    """A reader with its own connection and the user's credentials."""
+    """Return a new BulkReader with the user's credentials. `live` selects the smaller fetches of a live tail."""
     most = record_search.TAIL_BYTES if live else 1 << 20
     return BulkReader(
         context.login.connection,
@@ -95,7 +95,7 @@ def bulk_reader(context: PageContext, *, live: bool = False, read_committed: boo
 
 
 def search(context: PageContext, asked: SearchRequest, reader: BulkReader) -> RecordSearch:
-    """It decodes with the registry, if there is one, the topic's masking rules and the request's formats."""
+    """Create a record search that uses the schema registry, the masking rules and the request's formats."""
     topic, view = asked.topic, parse_view(context.lists)
     mask = context.options.masking.of(topic)
     decode = _decode(context, topic, reader)
@@ -105,6 +105,7 @@ def search(context: PageContext, asked: SearchRequest, reader: BulkReader) -> Re
 
 
 def _decode(context: PageContext, topic: str, reader: BulkReader) -> Decode | None:
+    """Return a function that decodes a topic's data with the login's cached schemas, or None without a registry."""
     if not context.registry:
         return None
     if "decoder" not in context.login.store:
@@ -115,9 +116,9 @@ def _decode(context: PageContext, topic: str, reader: BulkReader) -> Decode | No
     decoder: SchemaDecoder = context.login.store["decoder"]
     topic_ids: dict[str, bytes] = context.login.store.setdefault("decoded topic ids", {})
 
-    @cache  # at the first record: only then does the reader know the id
+    @cache  # runs once, at the first record, when the reader knows the topic's id
     def forget_replaced_topic() -> None:
-        """A login's schemas outlast its pages, but a share's name may have moved to another tenant's topic since."""
+        """Drop the topic's cached schemas if its id changed. A shared name may now refer to another tenant's topic."""
         if topic_ids.get(topic) != (topic_id := reader.topic_id(topic)):
             decoder.forget(topic)
             topic_ids[topic] = topic_id

@@ -1,11 +1,8 @@
-"""A search starts with the newest records, or goes forward in timestamp order from the beginning, an offset or a time.
+"""Searches a topic's records backwards or forwards, or follows them live.
 
-It ends at the requested number of records, at the end of the topic, after a million records, or after 60 seconds. A
-live view shows up to 50 records per second, and counts the rest without decoding them. It pauses while its browser tab
-is hidden. Each login can run four searches or live views at a time.
-
-Implementation:
-Searches and live tails are blocking generators of events that run in a thread. A live tail runs until it is closed.
+A search is a blocking generator of events, which the caller runs in a thread. It ends at the requested number of
+records, at the end of the topic, or at a limit on time or records read. A live tail runs until it is closed. It shows
+at most `ROWS_PER_S` records per second, and only counts the rest.
 """
 
 from __future__ import annotations
@@ -63,7 +60,10 @@ class SearchRequest:
 
 
 class SearchProgress(NamedTuple):
-    """`skipped` counts the records that a tail did not examine. `problem` says why none arrive at the moment."""
+    """The progress of a search.
+
+    `skipped` counts the records that a live tail left out. `problem` says why no records are arriving.
+    """
 
     scanned: int
     matched: int
@@ -80,7 +80,7 @@ class SearchRows(NamedTuple):
 
 
 class SearchEnd(NamedTuple):
-    """The last event. `after` has the offset in each partition at which the next search can continue."""
+    """The last event of a search. `after` has the offset in each partition at which a new search can continue."""
 
     reason: str
     complete: bool  # the whole requested range was read
@@ -110,7 +110,7 @@ class RecordSearch:
         self._began_s = self.now_s()
 
     def run(self) -> Iterator[SearchEvent]:
-        """Yield the events in order."""
+        """Run the search, and yield its rows and progress, followed by a SearchEnd."""
         count = self.reader.partitions(self.wanted.topic)
         chosen = self.wanted.partitions or range(count)
         keys = [(self.wanted.topic, partition) for partition in chosen if partition < count]
@@ -126,14 +126,15 @@ class RecordSearch:
     # -- oldest first
 
     def _forwards(self, keys: list[Key]) -> Iterator[SearchEvent]:
+        """Search from the start offsets towards the ends of the partitions, and yield the oldest matches first."""
         ends = self.reader.offsets(keys, LATEST)
         starts = self._starts(keys, ends)
         total = sum(max(0, ends[key] - starts[key]) for key in keys)
         sent = 0
-        for found, finished in self._scan(starts, ends, self.wanted.limit):
-            found.sort(key=_age)
+        for matches, finished in self._scan(starts, ends, self.wanted.limit):
+            matches.sort(key=_age)
             room = self.wanted.limit - sent
-            rows, left = found[:room], found[room:]
+            rows, left = matches[:room], matches[room:]
             sent += len(rows)
             if rows:
                 yield SearchRows(rows)
@@ -146,27 +147,33 @@ class RecordSearch:
                 return
 
     def _after(self, left: list[DisplayRecord]) -> dict[int, int]:
-        """The offsets to continue at: after what was read, but before matches that were not shown."""
+        """Return the offsets at which a forward search continues, so that the unshown matches in `left` are
+        read again.
+        """
         after = {partition: at for (_, partition), at in self._reached.items()}
         for record in left:
             after[record.partition] = min(after[record.partition], record.offset)
         return after
 
     def _starts(self, keys: list[Key], ends: Mapping[Key, int]) -> dict[Key, int]:
+        """Return the offset in each partition at which a forward search begins."""
         first = self.reader.offsets(keys, EARLIEST)
         if self.wanted.after is not None:
             return {key: min(max(first[key], self.wanted.after.get(key[1], ends[key])), ends[key]) for key in keys}
         if self.wanted.start == OFFSET:
             return {key: min(max(first[key], self.wanted.at), ends[key]) for key in keys}
         if self.wanted.start == TIME:
-            found = self.reader.offsets(keys, max(0, self.wanted.at))
-            return {key: at if (at := found[key]) >= 0 else ends[key] for key in keys}
+            offsets = self.reader.offsets(keys, max(0, self.wanted.at))
+            return {key: at if (at := offsets[key]) >= 0 else ends[key] for key in keys}
         return first
 
     # -- newest first
 
     def _backwards(self, keys: list[Key]) -> Iterator[SearchEvent]:
-        """Read ranges backwards from the partition ends. A record is shown once no unread one can be newer."""
+        """Search backwards from the ends of the partitions, and yield the newest matches first.
+
+        Offset ranges of growing size are read. A match is yielded once no unread record can be newer.
+        """
         first, ends = self.reader.offsets(keys, EARLIEST), self.reader.offsets(keys, LATEST)
         if self.wanted.after is not None:
             ends = {key: min(end, self.wanted.after.get(key[1], 0)) for key, end in ends.items()}
@@ -174,13 +181,13 @@ class RecordSearch:
         tops = {key: end for key, end in ends.items() if end > first[key]}  # offsets below these are still unread
         parts = dict.fromkeys(tops, max(2 * self.wanted.limit // max(len(tops), 2), 1))  # records to read at once
         times: dict[Key, float] = dict.fromkeys(tops, math.inf)  # of the oldest record that was read
-        found: list[DisplayRecord] = []
+        matches: list[DisplayRecord] = []
         left: dict[int, int] = {}  # per partition, the offset after the newest match that is not shown
         room = self.wanted.limit
         while True:
             unread_s = max((times[key] for key in tops), default=-math.inf)
-            sure = [record for record in found if record.timestamp >= unread_s]
-            found, room = found[len(sure) :], room - len(sure)
+            sure = [record for record in matches if record.timestamp >= unread_s]
+            matches, room = matches[len(sure) :], room - len(sure)
             if sure:
                 yield SearchRows(sure)
             if room <= 0 and (tops or left):
@@ -189,21 +196,21 @@ class RecordSearch:
             if not tops:
                 yield SearchEnd(_ALL, True)
                 return
-            chosen = _newest(times, [key for key in tops if len(found) < room or times[key] > found[-1].timestamp])
+            chosen = _newest(times, [key for key in tops if len(matches) < room or times[key] > matches[-1].timestamp])
             starts = {key: max(first[key], tops[key] - parts[key]) for key in chosen}
             reason = ""
-            for some, reason in self._scan(starts, {key: tops[key] for key in chosen}, None):
-                found = sorted(found + some, key=_age, reverse=True)
-                for record in found[room:]:
+            for batch, reason in self._scan(starts, {key: tops[key] for key in chosen}, None):
+                matches = sorted(matches + batch, key=_age, reverse=True)
+                for record in matches[room:]:
                     left[record.partition] = max(left.get(record.partition, 0), record.offset + 1)
-                found = found[:room]
-                if sum(record.size for record in found) > 4 * HELD_BYTES:
+                matches = matches[:room]
+                if sum(record.size for record in matches) > 4 * HELD_BYTES:
                     reason = "these records are large: request fewer"
                     break
                 yield self._progress(total)
             if reason != _ALL:  # the next search reads these ranges again; the page drops duplicates
-                if found:
-                    yield SearchRows(found)
+                if matches:
+                    yield SearchRows(matches)
                 yield SearchEnd(reason, False, self._below(tops, left))
                 return
             times.update(self._oldest)
@@ -211,16 +218,21 @@ class RecordSearch:
             parts.update({key: min(parts[key] * 4, WINDOW_MAX) for key in chosen})
 
     def _below(self, tops: Mapping[Key, int], left: Mapping[int, int]) -> dict[int, int]:
+        """Return the offsets below which a backward search continues. Unshown matches (`left`) are read again."""
         return {partition: top for (_, partition), top in tops.items()} | dict(left)
 
     def _scan(
         self, starts: Mapping[Key, int], ends: Mapping[Key, int], each_max: int | None
     ) -> Iterator[tuple[list[DisplayRecord], str]]:
-        """Yield the matches between two offsets of each partition in batches; the last has the reason for ending."""
+        """Read each partition from `starts` to `ends`, and yield (matches, reason) at intervals.
+
+        The reason is empty until the last batch, where it says why the scan ended. `each_max` limits the matches per
+        partition.
+        """
         left = {key for key, start in starts.items() if start < ends[key]}
         self.reader.forget(list(self.reader.positions))
         self.reader.seek({key: starts[key] for key in left})
-        found: list[DisplayRecord] = []
+        matches: list[DisplayRecord] = []
         held = 0
         of_key = dict.fromkeys(left, 0)
         self._reached, self._oldest = dict(starts), {}
@@ -238,7 +250,7 @@ class RecordSearch:
                     self._oldest.setdefault(key, record.timestamp)
                     shown = self._match(part.partition, record)
                     if shown is not None:
-                        found.append(shown)
+                        matches.append(shown)
                         held += shown.size
                         of_key[key] += 1
                         if of_key[key] == each_max:
@@ -249,12 +261,12 @@ class RecordSearch:
                     self.reader.forget([key])
             reason = self._limit_reached()
             if reason:
-                yield found, reason
+                yield matches, reason
                 return
             if left and (held > HELD_BYTES or self.now_s() >= due_s):
-                yield found, ""
-                found, held, due_s = [], 0, self.now_s() + STEP_S
-        yield found, _ALL
+                yield matches, ""
+                matches, held, due_s = [], 0, self.now_s() + STEP_S
+        yield matches, _ALL
 
     def _read(self, wait_s: float) -> list[FetchedPartition]:
         try:
@@ -273,7 +285,7 @@ class RecordSearch:
         return ""
 
     def _match(self, partition: int, record: object) -> DisplayRecord | None:
-        """The displayable record, if it matches. Masking applies before matching."""
+        """Return the decoded and masked record if it matches the search, or None. Masked data never matches."""
         shown = self.records.shown(partition, record)  # type: ignore[arg-type]
         wanted = self.wanted
         if wanted.text and not any(wanted.text in text.lower() for text in shown.texts()):
@@ -286,6 +298,7 @@ class RecordSearch:
     # -- live
 
     def _tail(self, keys: list[Key]) -> Iterator[SearchEvent]:
+        """Follow the partitions from their ends, and yield new matches at a limited rate until the session ends."""
         self.reader.seek(self.reader.offsets(keys, LATEST))
         recent: deque[tuple[float, int]] = deque()  # rows of the last second
         flooded = False
@@ -305,11 +318,11 @@ class RecordSearch:
         yield SearchEnd("the session has ended", True)
 
     def _newest_of(self, parts: list[FetchedPartition], room: int) -> list[DisplayRecord]:
-        """The newest `room` matching records. Without a filter, the others are not decoded."""
+        """Return up to `room` of the newest matching records for a live tail, and count the rest as skipped."""
         rows: list[DisplayRecord] = []
         looked = 0
         # Quiet partitions first, so that the busy ones share the remaining rows.
-        for index, part in enumerate(sorted(parts, key=lambda each: sum(batch.count for batch in each.batches))):
+        for index, part in enumerate(sorted(parts, key=lambda fetched: sum(batch.count for batch in fetched.batches))):
             key, shares = (part.topic, part.partition), len(parts) - index
             most = len(rows) + -(-(room - len(rows)) // shares)
             looks = looked + -(-(TAIL_READ_MAX - looked) // shares)
@@ -324,7 +337,7 @@ class RecordSearch:
                     self._skipped += max(0, len(records) - left)
                     records = records[-left:]
                 self._scanned += len(records)
-                passing = [shown for each in records if (shown := self._match(part.partition, each)) is not None]
+                passing = [shown for record in records if (shown := self._match(part.partition, record)) is not None]
                 dropped = max(0, len(passing) - left)
                 self._skipped += dropped
                 self._matched -= dropped
@@ -341,7 +354,10 @@ class RecordSearch:
 
 
 def _newest(times: Mapping[Key, float], keys: list[Key]) -> list[Key]:
-    """The partitions to read next, so that all reach about the same time: all at first, then the newer half."""
+    """Choose the partitions that a backward search reads next, so that all go back in time at a similar pace.
+
+    Unread partitions come first. After that, the half that has reached the least far back is chosen.
+    """
     unread = [key for key in keys if times[key] == math.inf]
     return unread or sorted(keys, key=lambda key: -times[key])[: (len(keys) + 1) // 2]
 

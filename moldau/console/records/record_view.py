@@ -1,14 +1,7 @@
-"""Formats and columns are part of the URL. They apply to searches, filters, live views, exports and links to records.
+"""Parses the formats and extra columns with which the user views records.
 
-By default, a key or value with a schema id is decoded with its schema. Other data is shown as JSON, text or hex. The
-parameters `key_format` and `value_format` choose a format, such as `msgpack` or `long`. A record that does not fit the
-format is marked "not decoded" and shown as bytes, with the reason.
-
-Up to 20 `column` parameters each name a field, such as `user.id`, `lines[0].sku`, `key.id`, `headers.region` or
-`value["unit price"]`. **Columns** offers up to 300 fields of the records shown, and you can type others.
-
-Click a key, a cell or a value of at most 500 characters to filter by it, exclude it, or make its field a column. The
-arrow keys move along a row and through JSON, and Enter opens the same menu.
+They are URL parameters (`key_format`, `value_format` and `column`), so that they apply to searches, live tails, exports
+and links to records alike.
 """
 
 from __future__ import annotations
@@ -28,7 +21,7 @@ _TITLES = {"json": "JSON", "uuid": "UUID", "msgpack": "MessagePack", "json-schem
 
 
 class RecordView(NamedTuple):
-    """An empty format is the automatic one."""
+    """The formats and extra columns for showing records. An empty format is detected automatically."""
 
     key_format: str = ""
     value_format: str = ""
@@ -41,19 +34,19 @@ class RecordView(NamedTuple):
 
     @property
     def query(self) -> dict[str, Any]:
-        """The query parameters for a list."""
-        return {**self.formats, "column": [each.expression for each in self.columns] or None}
+        """The query parameters for a link to a record list with this view."""
+        return {**self.formats, "column": [column.expression for column in self.columns] or None}
 
     def without(self, column: RecordPath) -> RecordView:
-        return self._replace(columns=tuple(each for each in self.columns if each != column))
+        return self._replace(columns=tuple(other for other in self.columns if other != column))
 
 
 def parse_view(query: Mapping[str, Sequence[str]]) -> RecordView:
-    """Raises PageError."""
+    """Parse the record formats and columns from a query string. Raise PageError if they are invalid."""
     names = (query.get(f"{part}_format", [""])[-1] for part in ("key", "value"))
     try:
         key_format, value_format = (name and format_named(name).name for name in names)
-        columns = tuple(dict.fromkeys(parse_path(each) for each in query.get("column", ()) if each.strip()))
+        columns = tuple(dict.fromkeys(parse_path(text) for text in query.get("column", ()) if text.strip()))
     except ConfigError as error:
         raise PageError(f"The format cannot be used: {error}") from None
     except InvalidFilter as error:
@@ -64,15 +57,15 @@ def parse_view(query: Mapping[str, Sequence[str]]) -> RecordView:
 
 
 def format_titles(*, with_schemas: bool) -> dict[str, str]:
-    """The formats to offer, by name. Raw bytes cannot be read or typed: hex and base64 stand for them."""
+    """Return the titles of the formats to offer, by name. `bytes` is left out in favour of hex and base64."""
     return {
         name: _TITLES.get(name, name.capitalize())
-        for name, each in FORMATS.items()
-        if name != "bytes" and (with_schemas or not each.schema_type)
+        for name, form in FORMATS.items()
+        if name != "bytes" and (with_schemas or not form.schema_type)
     }
 
 
 def cell_of(column: RecordPath, record: DisplayRecord) -> tuple[Any, str]:
-    """A column's value, and its text. A missing field has no text."""
+    """Return a record's value for a column, and its text. The text of a missing field is empty."""
     value = column.of(record)
     return value, "" if value is MISSING else json_text(value)

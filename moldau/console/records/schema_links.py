@@ -1,4 +1,4 @@
-"""The subjects and versions of the schemas that records were written with."""
+"""Looks up the subjects and versions of the schemas that records were written with."""
 
 from __future__ import annotations
 
@@ -13,24 +13,25 @@ from moldau.console.services import registry
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.registry_client import RegistryRejected
 
-SCHEMAS_MAX = 20  # that one page looks up
+SCHEMAS_MAX = 20  # schemas that one page looks up
 USES_MAX = 5  # subjects that are shown for one schema
 
 
 def versions_of(
     context: PageContext, topic: str, contents: Iterable[DisplayContent]
 ) -> dict[str, list[tuple[str, int]]]:
-    """Subject and version by schema id. Topics may share a schema: if this one has subjects with it, only those count.
+    """Return the (subject, version) pairs of each schema id in `contents`.
 
-    What the registry does not tell is left out, because the records can be shown without it.
+    Several topics may share a schema, so the subjects of `topic` are preferred. Failed lookups are skipped, because the
+    records can be shown without these links.
     """
-    ids = list(dict.fromkeys(each.schema for each in contents if each.schema.isdigit()))[:SCHEMAS_MAX]
-    found: dict[str, list[tuple[str, int]]] = {}
+    ids = list(dict.fromkeys(content.schema for content in contents if content.schema.isdigit()))[:SCHEMAS_MAX]
+    versions: dict[str, list[tuple[str, int]]] = {}
     if ids:
         with suppress(MoldauError, PageError), registry(context) as client:
             for schema_id in ids:
                 with suppress(RegistryRejected):
                     uses = client.uses(int(schema_id), topic=topic)
-                    own = [use for use in uses if (named := topic_of(use[0])) and named.topic == topic]
-                    found[schema_id] = (own or uses)[:USES_MAX]
-    return found
+                    preferred = [use for use in uses if (named := topic_of(use[0])) and named.topic == topic]
+                    versions[schema_id] = (preferred or uses)[:USES_MAX]
+    return versions

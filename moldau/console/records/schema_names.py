@@ -1,4 +1,4 @@
-"""Looks up the other names by which a masking rule may mean the fields of a record with a schema."""
+"""Looks up the alternative field names in a record's schema, so that masking rules also cover renamed fields."""
 
 from __future__ import annotations
 
@@ -15,14 +15,17 @@ from moldau.serialization.wire_format import Headers, frame, schema_topics
 
 
 class RecordNames(NamedTuple):
-    """The names of renamed fields, and the names of types that a path may omit."""
+    """The names of a schema's renamed fields, and the type names that a masking path may omit."""
 
     synonyms: Mapping[str, frozenset[str]] = {}
     type_names: Collection[str] = ()
 
 
 class SchemaNames:
-    """For one search. It does not last as long as a login's schemas, because a new version can rename old fields."""
+    """Caches the alternative field names in a topic's schemas for one search.
+
+    The cache is not kept longer, because a new schema version can rename old fields.
+    """
 
     def __init__(self, registry: RegistryClient, topic: str) -> None:
         self._registry = registry
@@ -32,7 +35,10 @@ class SchemaNames:
         self._retry_at_s = 0.0
 
     def of(self, data: bytes, headers: Headers, *, is_key: bool) -> RecordNames | None:
-        """Return None if the names cannot be looked up. `data` must fit its schema."""
+        """Return the alternative field names for a key or value, or None if they cannot be looked up.
+
+        `data` must be valid for its schema.
+        """
         paths = self._key_paths if is_key else self._value_paths
         if (framed := frame(data, headers, is_key=is_key)) is None:
             return RecordNames(paths.synonyms)
@@ -50,6 +56,7 @@ class SchemaNames:
         return RecordNames(paths.synonyms, type_names)
 
     def _load(self, name: int | str, topics: str, paths: FieldPaths) -> ParsedSchema:
+        """Fetch and parse a schema, and add the field names of all its versions to `paths`."""
         registry = self._registry
         registered = fetch_schema(registry, name, topics)
         schema = parse_registered(registry, registered)

@@ -11,20 +11,20 @@ CONTEXT = 3
 
 
 class DiffLine(NamedTuple):
-    """`kind` is added, removed, place (a gap between hunks), or empty for an unchanged line."""
+    """One line of a diff. `kind` is `added`, `removed`, `place` (a gap between hunks), or empty if unchanged."""
 
     kind: str
     text: str
 
 
 def differences(before: str, after: str) -> list[DiffLine]:
-    """The changed lines with their context; empty if the texts are equal."""
+    """Return the changed lines between two texts, with some context. Equal texts give an empty list."""
     old, new = before.splitlines()[:LINES_MAX], after.splitlines()[:LINES_MAX]
-    found = []
+    lines = []
     for line in list(difflib.unified_diff(old, new, n=CONTEXT, lineterm=""))[2:]:
         kind = {"+": "added", "-": "removed", "@": "place"}.get(line[:1], "")
-        found.append(DiffLine(kind, "⋯" if kind == "place" else line))
-    return found[1:] if found and found[0].kind == "place" else found
+        lines.append(DiffLine(kind, "⋯" if kind == "place" else line))
+    return lines[1:] if lines and lines[0].kind == "place" else lines
 
 
 def pretty(text: str) -> str:

@@ -13,24 +13,24 @@ _ORDINARY = frozenset("\u00a0\u202f\u3000\u200c\u200d") | {chr(code) for code in
 
 
 def number(value: float | None, is_exact: bool = True) -> str:
-    """1234567 -> 1 234 567, with thin spaces; NONE for None. An upper bound is marked."""
+    """Format a number with thin spaces, as in 1 234 567. An upper bound gets `≤`, and None becomes a dash."""
     return NONE if value is None else f"{'' if is_exact else '≤ '}{value:,}".replace(",", "\u202f")
 
 
 def records(count: tuple[int, bool] | None) -> str:
-    """A count of records and whether it is exact, as `number` writes them."""
+    """Format a (record count, is exact) pair. None becomes a dash."""
     return NONE if count is None else number(*count)
 
 
 def size(value: float | None) -> str:
-    """Bytes: 1536 -> 1.5 KiB."""
+    """Format a number of bytes, such as 1536 as `1.5 KiB`. An unknown size becomes a dash."""
     if value is None or value < 0:
         return NONE
     return size_text(value)
 
 
 def duration(seconds: float | None) -> str:
-    """The two largest units: 3700 -> 1 h 1 min."""
+    """Format seconds in the two largest units, such as 3700 as `1 h 1 min`."""
     if seconds is None:
         return NONE
     if seconds < 1:
@@ -45,7 +45,7 @@ def duration(seconds: float | None) -> str:
 
 
 def moment(ms: int | None) -> str:
-    """A record's time, UTC: 2026-11-24 12:00:00.123."""
+    """Format epoch milliseconds as a UTC time, such as `2026-11-24 12:00:00.123`."""
     if ms is None or ms < 0:
         return NONE
     try:
@@ -55,18 +55,19 @@ def moment(ms: int | None) -> str:
 
 
 def plain(text: str) -> str:
-    """Untrusted text for one line: control and bidirectional formatting characters are made visible."""
+    """Make the control and bidirectional formatting characters in untrusted text visible, for display on one line."""
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() or each in _ORDINARY else _shown(each) for each in text)
+    return "".join(char if char.isprintable() or char in _ORDINARY else _shown(char) for char in text)
 
 
 def block(text: str) -> str:
-    """Like `plain`, but keeps newlines and tabs."""
-    return "".join(each if each in "\n\t" else plain(each) for each in text)
+    """Make the control characters in untrusted text visible, but keep newlines and tabs."""
+    return "".join(char if char in "\n\t" else plain(char) for char in text)
 
 
 def _shown(character: str) -> str:
+    """Return a visible symbol or escape for an unprintable character."""
     code = ord(character)
     if code < 0x20:
         return chr(0x2400 + code)  # Unicode's Control Pictures block

@@ -26,12 +26,13 @@ _WORDS = {"true": "True", "false": "False", "null": "None"}
 
 
 def highlighted(text: str) -> Markup:
-    """The beginning of a JSON text, on one line."""
+    """Return JSON text, which may be truncated, as one line of highlighted HTML."""
 
-    def coloured(found: re.Match[str]) -> str:
-        return f'<span class="json-{"name" if found["colon"] else found.lastgroup}">{found[0]}</span>'
+    def coloured(match: re.Match[str]) -> str:
+        return f'<span class="json-{"name" if match["colon"] else match.lastgroup}">{match[0]}</span>'
 
-    # Entities have no digits or JSON words in them as long as quotes are not escaped, which is safe outside of tags.
+    # Quotes are not escaped, which is safe outside of tags. The remaining HTML entities contain no digits or JSON
+    # words, so the pattern cannot match inside them.
     line = plain(text if text.isprintable() else re.sub(r"[\r\n\t]\s*", " ", text))
     return Markup(_PREVIEW_TOKEN.sub(coloured, escape(line, quote=False)))
 
@@ -40,16 +41,17 @@ def highlighted(text: str) -> Markup:
 class _OpenContainer:
     """An object or list whose end has not been reached."""
 
-    place: int  # of its opening markup in the output
+    place: int  # the index of its opening markup in the output
     start: str  # that markup, up to the bracket
     is_object: bool
     members: int = 0
 
 
 def tree(text: str) -> Markup | None:
-    """A valid JSON object or list as nested <details>, one line per value; None if it is too large or too deep.
+    """Render a valid JSON object or list as foldable HTML. Return None if it is too large or too deep.
 
-    `data-step` of the elements around a value gives its path, and `data-literal` the value, in the filter language.
+    The `data-step` attributes of the elements around a value give its path in the filter language, and `data-literal`
+    gives the value.
     """
     tokens = [(token.lastgroup, token[0]) for token in islice(_TOKEN.finditer(text), TOKENS_MAX + 1)]
     if len(tokens) > TOKENS_MAX:
@@ -82,7 +84,7 @@ def tree(text: str) -> Markup | None:
 
 
 def _lines(tokens: list[tuple[str | None, str]]) -> Iterator[tuple[str, str | None, str, str]]:
-    """For each line: the name or nothing, the kind of token, the token, and the comma after it or nothing."""
+    """Group JSON tokens into display lines, and yield (name, kind, token, comma). Name and comma may be empty."""
     texts = [token for _, token in tokens] + ["", ""]
     index = 0
     while index < len(tokens):
@@ -99,6 +101,7 @@ def _lines(tokens: list[tuple[str | None, str]]) -> Iterator[tuple[str, str | No
 
 
 def _value(kind: str | None, token: str) -> str:
+    """Return the HTML for one JSON value. It is clickable if it is short enough to be used in a filter."""
     if kind == "mark":
         return token
     value = literal(json.loads(token)) if kind == "string" else _WORDS.get(token, token)

@@ -1,4 +1,4 @@
-"""The cells of a record's row in the list. Their cost does not grow with the size of the record."""
+"""Builds a record's row for the record list. Texts are truncated, so large records cost no more to render."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ CELL_SHOWN = 100
 
 
 class RecordRow(NamedTuple):
-    """Texts are plain strings or markup. `cells` has each column's path, text and literal."""
+    """A record's row in the record list. `cells` has each extra column's path, text or HTML, and filter literal."""
 
     record: DisplayRecord
     key: str

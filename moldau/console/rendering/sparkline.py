@@ -10,7 +10,10 @@ POINTS = 48
 
 
 def polyline(points: Sequence[tuple[float, float]], since: float, until: float) -> str:
-    """`points` are (time, value); the line fills WIDTH x HEIGHT, from 0 to the largest value. Empty without a line."""
+    """Return the SVG polyline points for a series of (time, value), or an empty string if there are too few.
+
+    The line fills WIDTH x HEIGHT, and its vertical axis runs from 0 to the largest value.
+    """
     known = [(time, value) for time, value in points if time >= since and not math.isnan(value)]
     if len(known) < 2 or until <= since:
         return ""

@@ -28,7 +28,11 @@ class TablePage:
 def paginate(
     rows: Iterable[Mapping[str, Any]], query: Mapping[str, str], default: str, columns: Sequence[str], size: int = ROWS
 ) -> TablePage:
-    """`query` may hold `sort` (one of `columns`; -COLUMN is descending) and `page`. Invalid values are ignored."""
+    """Sort table rows and return the page that the query asks for.
+
+    `query` may hold `page`, and `sort` with one of `columns`. A leading minus sorts in descending order. Invalid values
+    are ignored.
+    """
     order = query.get("sort", default)
     column = order.removeprefix("-")
     if column not in columns:

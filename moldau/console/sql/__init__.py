@@ -1,1 +1,1 @@
-"""The queries of the SQL page. Only the child process imports DuckDB, so the console runs without it."""
+"""Runs the SQL page's queries in child processes. Only they import DuckDB, so the console works without it."""

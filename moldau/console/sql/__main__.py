@@ -1,4 +1,4 @@
-"""The entry point of a query's process."""
+"""The entry point of the child process that runs one SQL query."""
 
 from moldau.sql.startup import import_quickly
 

@@ -1,4 +1,4 @@
-"""Decides whether a result is a time series, and arranges its values as lines. Pure."""
+"""Decides whether a SQL result is a time series, and arranges its values as the lines of a chart."""
 
 from __future__ import annotations
 
@@ -12,13 +12,14 @@ from moldau.console.sql.messages import Chart, ResultColumn
 LINES_MAX = 8  # as many as there are colours
 LABELS_MAX = 2  # a result with more text columns is a list of records
 _LABEL_CHARACTERS_MAX = 80
-_POSITIONS = ("_partition", "_offset")  # numbers that measure nothing
+_POSITIONS = ("_partition", "_offset")  # numeric columns that are not worth plotting
 
 
 def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None]]) -> Chart | None:
-    """The first time column is the axis. Each number column has a line for each value of the other columns.
+    """Return a line chart of a SQL result, or None if the result is not a time series.
 
-    Return None if a line would have two values at one time, because only the query can say how to combine them.
+    The first time column is the axis. Each number column gets a line for each value of the other columns. There is no
+    chart if a line would have two values at one time, because only the query can say how to combine them.
     """
     times = [at for at, column in enumerate(columns) if _is_time(column.type)]
     numbers = [at for at, column in enumerate(columns) if column.is_number and column.name not in _POSITIONS]
@@ -50,7 +51,7 @@ def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None
 
 
 def _with_gaps(times: list[float]) -> list[float]:
-    """If the times are regular buckets, add the first of each run of missing ones, so that no line crosses it."""
+    """Add a time at the start of each gap in evenly spaced times, so that the chart breaks its lines there."""
     distances = [round(later - time, 3) for time, later in pairwise(times)]
     step = min(distances)
     if step < 1 or any(distance % step for distance in distances):
@@ -63,7 +64,10 @@ def _is_time(sql_type: str) -> bool:
 
 
 def _seconds(text: str | None) -> float | None:
-    """Return None for NULL, infinity, and years that Python lacks."""
+    """Parse a SQL timestamp into epoch seconds.
+
+    Return None for NULL, infinity, and years that Python cannot represent.
+    """
     try:
         time = datetime.fromisoformat(text or "")
     except ValueError:

@@ -1,6 +1,7 @@
-"""Starts and ends the processes of queries. No process serves a second query, or has a login before its first.
+"""Starts and ends the child processes that run SQL queries.
 
-Imports take longer than most queries. So after a query, the next process starts at once, and waits for a while.
+A process runs only one query, and gets the user's login only with that query. Imports take longer than most queries, so
+a spare process is started after each query, and is kept for a while.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ SPARE_S = 300.0
 
 
 class _Child:
-    """It has a temporary directory of its own, because it cannot clean up when it is killed."""
+    """A query process and its temporary directory. The parent removes the directory, since a killed child cannot."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self._directory = TemporaryDirectory(prefix="moldau-sql-")
@@ -37,7 +38,7 @@ class _Child:
 
 
 class ChildProcesses:
-    """Thread-safe."""
+    """Hands out a fresh process for each SQL query, and keeps one spare ready. It is thread-safe."""
 
     def __init__(self, command: Sequence[str] = COMMAND) -> None:
         self._command = command

@@ -1,4 +1,4 @@
-"""What the console and a query's process exchange.
+"""The messages that the console and the child process of a SQL query exchange.
 
 The job is pickled to the child's standard input, so that no password is on a command line. The child responds with one
 JSON event on each line of its standard output: progress, and then a result or a failure. The browser gets the same.
@@ -18,7 +18,7 @@ from moldau.console.records.masking import MaskingRules, TopicMask
 
 @dataclass(frozen=True, slots=True)
 class SqlLimits:
-    """`memory_bytes` is for a query's whole process. `queries_max` can run at a time; 0 disables SQL."""
+    """The limits on SQL queries. `memory_bytes` is per process, and a `queries_max` of 0 disables SQL."""
 
     timeout_s: float = 60.0
     memory_bytes: int = 1024 << 20
@@ -43,7 +43,7 @@ class ReadableTable(NamedTuple):
 
 
 class QueryJob(NamedTuple):
-    """`settings` contain the login of `user`."""
+    """Everything that a child process needs to run one SQL query. `settings` contain the login of `user`."""
 
     text: str
     user: str
@@ -63,7 +63,10 @@ class ResultColumn(msgspec.Struct):
 
 
 class Chart(msgspec.Struct):
-    """`times` are ascending epoch seconds, and each line has a value for each. `omitted` counts further lines."""
+    """A line chart of a SQL result.
+
+    `times` are ascending epoch seconds, and every line has one value per time. `omitted` counts the lines left out.
+    """
 
     times: list[float]
     lines: list[tuple[str, list[float | None]]]
@@ -76,7 +79,7 @@ class QueryProgress(msgspec.Struct, tag="progress"):
 
 
 class QueryResult(msgspec.Struct, tag="result"):
-    """Cells are text, because JavaScript's numbers would lose digits."""
+    """The result of a SQL query. Cells are text, because JavaScript's numbers would lose digits."""
 
     columns: list[ResultColumn]
     rows: list[list[str | None]]

@@ -1,4 +1,4 @@
-"""The process of one query. It has the user's login, and SQL sees records only after they are masked."""
+"""Runs one SQL query inside the child process, with the user's login. SQL sees only masked records."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ _TABLES_HINT = "the console needs --program for it, and you need the permissions
 
 @contextmanager
 def open_database(job: QueryJob, executor: Executor) -> Iterator[Database]:
-    """Yield a locked database. DuckDB gets half of the memory; the rest is for Python and for decoding records."""
+    """Yield a locked-down database with the job's login, masking rules and program tables.
+
+    DuckDB gets half of the memory limit. The rest is for Python and for decoding records.
+    """
     connection = Connection(job.bootstrap, job.settings, job.request_timeout_s)
     login = ClusterLogin(ConsoleCluster("", connection), connection, job.user, executor)
     masking = job.masking.also_by(login.other_name)
@@ -70,6 +73,7 @@ def outcome_of(database: Database, job: QueryJob) -> QueryEvent:
 
 
 def main() -> None:
+    """Read a query job from standard input, run it, and write its progress and outcome to standard output."""
     if not signal_when_orphaned(int(sys.argv[1]), signal.SIGKILL):
         return
     job: QueryJob = pickle.load(sys.stdin.buffer)

@@ -1,7 +1,7 @@
 """Runs each query in a child process, and ends the process at its limits.
 
-The limits are enforced from outside: DuckDB neither counts all its memory, nor can it interrupt every function.
-A thread watches each process, so they also hold while a browser does not read its response.
+The limits are enforced from outside, because DuckDB does not count all its memory and cannot interrupt every function.
+A thread watches each process, so the limits also hold while a browser is not reading its response.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _decode = msgspec.json.Decoder(QueryEvent).decode
 
 
 class QuerySlots:
-    """Limits the queries that run at a time. One user or tenant gets half of the slots, so that others can work."""
+    """Limits the number of concurrent SQL queries. One user or tenant can take only half of the slots."""
 
     def __init__(self, queries_max: int, wait_s: float = 2.0) -> None:
         self._wait_s = wait_s  # a query often replaces one whose process is still ending
@@ -43,7 +43,10 @@ class QuerySlots:
 
     @contextmanager
     def take(self, owner: str) -> Iterator[None]:
-        """`owner` is empty on a cluster without logins. Raises PageError if no slot is free."""
+        """Hold a query slot for the block, or raise PageError if none becomes free.
+
+        `owner` is empty on a cluster without logins.
+        """
         with self._changed:
             if not self._changed.wait_for(lambda: self._is_free(owner), self._wait_s):
                 raise PageError("Too many queries are running (--sql-max-queries). Try again in a moment.")
@@ -61,7 +64,7 @@ class QuerySlots:
 
 
 class QueryProcess:
-    """One query. `latest` is its progress, and its result or failure once the process has ended."""
+    """Runs and supervises one SQL query. `latest` has its progress, and finally its result or failure."""
 
     def __init__(self, job: QueryJob, children: ChildProcesses, is_logged_out: Callable[[], bool]) -> None:
         self.latest: QueryEvent = QueryProgress()
@@ -77,6 +80,7 @@ class QueryProcess:
         self._cancelled.set()
 
     def run(self, slots: QuerySlots, owner: str) -> None:
+        """Run the query in a child process once a slot is free, and store its outcome in `latest`."""
         outcome: QueryEvent
         try:
             with slots.take(owner), self._children.take() as process:
@@ -92,6 +96,7 @@ class QueryProcess:
         self.latest = outcome
 
     def _watch(self, process: subprocess.Popen[bytes]) -> QueryEvent:
+        """Read the child's events until it sends a result or failure. Raise PageError at the time or memory limit."""
         assert process.stdout is not None
         began_s, pending = time.monotonic(), bytearray()
         with selectors.DefaultSelector() as selector:

@@ -7,7 +7,7 @@ from moldau.sql.topics.decoding import DecodedRecord, RecordMask
 
 
 def record_mask(mask: TopicMask) -> RecordMask | None:
-    """Return None if nothing in the topic is masked."""
+    """Return a function that masks a topic's records for SQL, or None if nothing in the topic is masked."""
 
     def header(name: str, value: bytes | None) -> bytes | None:
         text = mask.header_text(name)

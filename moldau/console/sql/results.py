@@ -19,7 +19,7 @@ _NUMBER = re.compile(r"U?(TINYINT|SMALLINT|INTEGER|BIGINT|HUGEINT)|FLOAT|DOUBLE|
 
 
 def displayed(result: Result) -> QueryResult:
-    """Return the rows that fit, with a notice for whatever is left out."""
+    """Convert a SQL result to the text rows and chart that the page shows, with notices about any truncation."""
     columns = [
         ResultColumn(plain(name), plain(sql_type), bool(_NUMBER.fullmatch(sql_type)))
         for name, sql_type in zip(result.columns, result.types, strict=True)
@@ -41,6 +41,7 @@ def displayed(result: Result) -> QueryResult:
 
 
 def _texts(result: Result) -> Iterator[tuple[str | None, ...]]:
+    """Yield the result's rows with every value cast to text by DuckDB, and cut just above the cell limit."""
     table = result.to_arrow().rename_columns([f"c{index}" for index in range(len(result.columns))])
     with duckdb.connect(config={"threads": 1}) as engine:
         engine.execute("SET TimeZone = 'UTC'").register("result", table)
