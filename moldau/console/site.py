@@ -91,8 +91,9 @@ class Site:
         self._templates.globals.update(site=self, version=__version__)
 
     def options_of(self, login: ClusterLogin) -> ConsoleOptions:
-        """Return the options for a login: its tenant's services, and masking rules that match topics with or without a
-        tenant prefix.
+        """Return the console's options as they apply to a login.
+
+        They have only its tenant's services, and their masking rules match topics with or without a tenant prefix.
         """
         options = self.options.for_tenant(login.tenant)
         return replace(options, masking=options.masking.also_by(login.other_name))

@@ -34,8 +34,9 @@ class ConsoleCluster:
         return self._mechanisms
 
     def with_password(self, user: str, password: str) -> list[Connection]:
-        """Return a connection for each accepted password mechanism, since the user may have credentials for
-        only one.
+        """Return a connection for each accepted password mechanism.
+
+        The user may have credentials for only one of them.
         """
         accepted = [name for name in PASSWORD_MECHANISMS if name in self.mechanisms()] or [PASSWORD_MECHANISMS[0]]
         return [

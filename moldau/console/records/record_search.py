@@ -147,9 +147,7 @@ class RecordSearch:
                 return
 
     def _after(self, left: list[DisplayRecord]) -> dict[int, int]:
-        """Return the offsets at which a forward search continues, so that the unshown matches in `left` are
-        read again.
-        """
+        """Return the offsets at which a forward search continues. Unshown matches (`left`) are read again."""
         after = {partition: at for (_, partition), at in self._reached.items()}
         for record in left:
             after[record.partition] = min(after[record.partition], record.offset)
