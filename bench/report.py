@@ -1,12 +1,14 @@
 """Writes the figures of bench/results.json into the docs: `python -m bench.report`.
 
-All figures go to docs/internals/benchmarks.md and a few to the README, each between two marker lines.
+The figures that have a target go to docs/internals/benchmarks.md and a few to the README, each between two marker
+lines. With `--all`, the command prints every figure instead.
 """
 
 from __future__ import annotations
 
+import argparse
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -35,29 +37,6 @@ HEADLINES = {
     ("events-append-32", "events appended one at a time, 32 clients"): "Event store: appends, 32 writers",
 }
 
-# The same for the table at the top of the page: at most 20.
-MAIN = {
-    ("small-1-page-cache", "rate"): "Single records, 1 connection",
-    ("small-10-page-cache", "rate"): "Single records, 10 connections",
-    ("small-100-page-cache", "rate"): "Single records, 100 connections",
-    ("small-10-synced", "rate"): "Single records, synced, 10 connections",
-    ("bulk-produce-1024-page-cache", "rate"): "Bulk produce",
-    ("bulk-produce-1024-page-cache-ssl", "rate"): "Bulk produce over TLS",
-    ("bulk-consume-python", "rate"): "Bulk consume in Python",
-    ("tenant-flood", "a tenant's produce p99 while another floods"): "A tenant's p99 while another floods",
-    ("tenant-fetch", "rate"): "A tenant's Fetch",
-    ("streams-nexmark", "geometric mean"): "Five Nexmark queries",
-    ("streams-scaling", "geometric mean"): "Nexmark with two processes",
-    ("streams-count", "rate"): "Windowed count",
-    ("streams-latency", "p99"): "Input to committed count, p99",
-    ("streams-process", "bids"): "A Python function with state",
-    ("events-append-1", "events appended one at a time, 1 client"): "Events, 1 writer",
-    ("projection-postgresql-event", "projection into PostgreSQL, a statement per event"): "Projection",
-    ("connect-sql", "rate"): "SQL sink",
-    ("connect-nginx", "rate per CPU second"): "Parsing nginx logs, per core",
-    ("capture-postgresql", "rate"): "PostgreSQL capture",
-}
-
 
 def key_of(result: Result) -> tuple[str, str]:
     return result["row"], result["name"].rpartition(": ")[2]
@@ -83,24 +62,26 @@ def ratio_chart(results: Sequence[Result]) -> str:
 
 
 def page_figures(results: Sequence[Result]) -> str:
-    """The chart, the main rows, and then all figures."""
-    by_key = {key_of(result): result for result in results}
-    chosen = [(label, by_key[key]) for key, label in MAIN.items() if key in by_key]
-    rows = [(label, section(each), value(each, "moldau"), *verdict(each), ceiling(each)) for label, each in chosen]
-    parts = [
-        f"![All ratios, by peer. The tables below have the same figures.](../images/{CHART.name})",
-        table(("", "peer", "Moldau", "ratio", "target", "met", "limit"), rows),
-    ]
-    return "\n\n".join([*parts, "## All figures", all_figures(results)])
+    """Return the chart of all ratios, and compact tables of the figures that have a target."""
+    targeted = [result for result in results if result["target"] is not None or result["limit"] is not None]
+    head = ("figure", "Moldau", "peer", "ratio", "target", "spread")
+    image = f"![All ratios, by peer, including figures without a target.](../images/{CHART.name})"
+    return "\n\n".join([image, "## Targets", tables_by_peer(targeted, head, compact_cells)])
 
 
 def all_figures(results: Sequence[Result]) -> str:
-    """A count of the targets that were met, then one table for each peer."""
+    """Return tables of all figures, with the conditions under which they were measured."""
+    head = ("row", "figure", "Moldau", "peer", "ratio", "target", "met", "spread", "JIT", "rounds", "commit", "limit")
+    return tables_by_peer(results, head, cells)
+
+
+def tables_by_peer(results: Sequence[Result], head: Sequence[str], cells_of: Callable[[Result], Sequence[str]]) -> str:
+    """Return a count of the targets that were met, then one table for each peer."""
     verdicts = [result["met"] for result in results if result["met"] is not None]
     parts = [f"{sum(verdicts)} of {len(verdicts)} targets are met."]
-    head = ("row", "figure", "Moldau", "peer", "ratio", "target", "met", "spread", "JIT", "rounds", "commit", "limit")
     for title in dict.fromkeys(map(section, results)):
-        parts += [f"### Peer: {title}", table(head, [cells(each) for each in results if section(each) == title])]
+        rows = [cells_of(result) for result in results if section(result) == title]
+        parts += [f"### Peer: {title}", table(head, rows)]
     return "\n\n".join(parts)
 
 
@@ -132,6 +113,19 @@ def cells(result: Result) -> tuple[str, ...]:
         str(result["rounds"]),
         result["commit"],
         ceiling(result),
+    )
+
+
+def compact_cells(result: Result) -> tuple[str, ...]:
+    row, figure = key_of(result)
+    ratio, target, _ = verdict(result)
+    return (
+        f"`{row}`: {figure}",
+        value(result, "moldau"),
+        value(result, "peer"),
+        ratio,
+        f"{target} **missed**" if result["met"] is False else target,
+        f"{result['spread']:.0%}",
     )
 
 
@@ -194,5 +188,14 @@ def save(measured: Sequence[Result]) -> None:
         path.write_text(text)
 
 
+def main(arguments: Sequence[str] | None = None) -> None:
+    parser = argparse.ArgumentParser(description="Write the stored benchmark figures into the docs.")
+    parser.add_argument("--all", action="store_true", help="print every stored figure, and change no file")
+    if parser.parse_args(arguments).all:
+        print(all_figures(json.loads(RESULTS.read_text())))
+    else:
+        save([])
+
+
 if __name__ == "__main__":
-    save([])
+    main()

@@ -1,5 +1,6 @@
 """The figures in the docs are those of bench/results.json, with their targets."""
 
+import json
 from xml.etree import ElementTree
 
 import pytest
@@ -18,6 +19,18 @@ def test_a_missed_target_is_shown_and_counted():
     assert text.startswith("1 of 2 targets are met.")
     assert "| `a` | rate | 1,230 MB/s | 1,000 MB/s | 1.23 | ≥ 1.5 | **no** | 0% | 2% | 1 |" in text
     assert "| `c` | rate | 1 MB/s | 1 MB/s | 1.00 |  |  |" in text
+
+
+def test_the_page_shows_only_figures_with_a_target_and_marks_misses():
+    text = report.page_figures([result("a", 1, 2, target=1.5), result("b", 3, 1, limit=4), result("c", 1, 1)])
+    assert "| `a`: rate | 1 MB/s | 2 MB/s | 0.50 | ≥ 1.5 **missed** | 0% |" in text
+    assert "| `b`: rate | 3 MB/s | 1 MB/s | 3.00 | Moldau < 4 MB/s | 0% |" in text
+    assert "`c`" not in text
+
+
+def test_the_command_prints_every_stored_figure(capsys):
+    report.main(["--all"])
+    assert capsys.readouterr().out.count("\n| `") == len(json.loads(report.RESULTS.read_text()))
 
 
 def test_each_peer_has_its_table():
