@@ -115,7 +115,7 @@ class PageContext:
         tenant, separator, _ = name.partition(NAME_SEPARATOR)
         if self.login.tenant or not separator:
             return ""
-        tenants = self.login.cached_with_brokers("tenant names", lambda brokers: visible_tenants(brokers) or []).value
+        tenants = self.login.cached_with_brokers("tenant names", visible_tenants).value or []
         return tenant + separator if tenant in tenants else ""
 
     @property
