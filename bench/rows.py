@@ -505,7 +505,7 @@ def on_nodes(nodes: int, what: str, name: str) -> tuple[str, str]:
 
 
 def all_rows() -> list[Row]:
-    """Every row, in the order it runs. docs/internals/benchmarks.md describes them."""
+    """Every row, in the order it runs. docs/internals/benchmarks.md describes the main ones."""
     return [
         Start(),
         SmallProduce(1, "page-cache", rate_target=1.5, p50_target=1.3),
