@@ -1,1 +1,1 @@
-"""The DSL that programs are written in, and the plan built from it. Does not import polars."""
+"""Holds the DSL in which stream programs are written, and their execution plan. Does not import polars."""

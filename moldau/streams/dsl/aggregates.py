@@ -1,12 +1,7 @@
-"""The aggregate functions ignore nulls, and no result depends on how records are batched.
+"""Defines the aggregate functions of the DSL, such as `count`, `sum` and `top`, and checks their types.
 
-The quantiles and `by=` also ignore NaN. `min` and `max` are NaN only if all values are. `sum` and `mean` add floats
-exactly and round once, so the order does not matter. Only sessions and sliding windows round at each addition. A record
-of a stream fails if it makes a sum exceed 64 bits, or 38 decimal digits. The options `nan_is_largest` and
-`null_if_empty` select the rules of SQL.
-
-The state of an accumulator is stored as JSON. If `add` raises an exception, the record fails. If `result` raises one,
-the group fails, and a program that continues emits the row with null in that column.
+Each function returns an `Aggregate`, which only describes the computation; the engine carries it out. All aggregates
+ignore nulls, and no result may depend on how the records are batched.
 """
 
 from __future__ import annotations
@@ -23,7 +18,7 @@ from moldau.streams.dsl.values.field_types import PRESENCE
 from moldau.streams.dsl.values.schema import FieldType, FieldTypes, ValueType, type_of
 from moldau.worker.user_code import require_sync
 
-_PICKING = ("first", "last", "top", "bottom", "collect")  # their results are values of the input
+_PICKING = ("first", "last", "top", "bottom", "collect")  # these aggregates return values of their input
 _NUMBERS = ("int", "float", "decimal")
 
 
@@ -88,13 +83,13 @@ class Aggregate:
     def __repr__(self) -> str:
         if self.function is not None:
             return f"{self.kind}({getattr(self.function, '__name__', '')})"
-        given = [] if self.accumulator is None else [type(self.accumulator).__name__]
-        given += [] if self.of is None else [repr(self.of)]
+        arguments = [] if self.accumulator is None else [type(self.accumulator).__name__]
+        arguments += [] if self.of is None else [repr(self.of)]
         for name in ("n", "by", "ties", "distinct", "q", "error", "where", "null_if_empty", "nan_is_largest"):
             option = list(self.by) or None if name == "by" else getattr(self, name)
             if option is not None and option is not False:
-                given.append(f"{name}={option!r}")
-        return f"{self.kind}({', '.join(given)})"
+                arguments.append(f"{name}={option!r}")
+        return f"{self.kind}({', '.join(arguments)})"
 
     @property
     def grows(self) -> bool:
@@ -106,7 +101,7 @@ class Aggregate:
 
     @property
     def passes_values(self) -> bool:
-        """Whether the aggregate takes values of any type: those of `of`, or else whole records.
+        """Whether the aggregate accepts values of any type, including whole records if `of` is None.
 
         For internal use.
         """
@@ -131,7 +126,7 @@ class Aggregate:
             self,
             of=None if self.of is None else inferred(self.of, schema, wanted),
             where=None if self.where is None else inferred(self.where, schema, "bool"),
-            by=tuple(inferred(each, schema) for each in self.by),
+            by=tuple(inferred(expr, schema) for expr in self.by),
         )
 
     def needs_rows(self, value: ValueType) -> bool:
@@ -157,7 +152,7 @@ class Aggregate:
             value: The type of the input values.
         """
         needs_rows = self.needs_rows(value)
-        exprs = [each for each in (None if needs_rows else self.of, self.where, *self.by) if each is not None]
+        exprs = [expr for expr in (None if needs_rows else self.of, self.where, *self.by) if expr is not None]
         is_whole = self.passes_values and self.of is None and not needs_rows
         return [*(name for expr in exprs for name in fields_of(expr)), *(value.schema if is_whole else ())]
 
@@ -193,10 +188,10 @@ class Aggregate:
             _require_ordered(self, expr, value.schema)
         if not self.passes_values:
             return self.result(value.schema).python
-        each = self.value_annotation(value)
+        item = self.value_annotation(value)
         if self.accumulator is not None:
             return return_type(self.accumulator, "result")
-        return each if self.n is None and self.kind != "collect" else list[each]  # type: ignore[valid-type]
+        return item if self.n is None and self.kind != "collect" else list[item]  # type: ignore[valid-type]
 
     def result(self, schema: FieldTypes) -> FieldType:
         """Return the field type of a computed result.
@@ -531,13 +526,15 @@ def accumulate(accumulator: Accumulator, of: str | Expr | None = None, *, where:
 
 
 def return_type(accumulator: Accumulator, method: str) -> Any:
-    found = typing.get_type_hints(getattr(accumulator, method)).get("return")
-    if found is None:
+    """Return the return annotation of an accumulator's method. Raise TypeError if it has none."""
+    annotation = typing.get_type_hints(getattr(accumulator, method)).get("return")
+    if annotation is None:
         raise TypeError(f"{type(accumulator).__name__}.{method} needs a return annotation")
-    return found
+    return annotation
 
 
 def _aggregate(kind: str, of: str | Expr | None, where: Expr | None, **options: Any) -> Aggregate:
+    """Check the arguments that all aggregate functions share, and return the `Aggregate`."""
     if where is not None and not isinstance(where, Expr):
         raise TypeError(f'where= takes an expression, such as col("price") > 100, not {where!r}')
     if of is not None and not isinstance(of, str | Expr):
@@ -546,25 +543,29 @@ def _aggregate(kind: str, of: str | Expr | None, where: Expr | None, **options: 
 
 
 def _size(n: int) -> int:
+    """Return `n`, the length of a list result. Raise ValueError unless it is a positive integer."""
     if not isinstance(n, int) or n < 1:
         raise ValueError(f"n must be a number of values, at least 1, not {n!r}")
     return n
 
 
 def _fraction(q: float) -> float:
+    """Return the quantile `q` as a float. Raise ValueError unless it is between 0 and 1."""
     if not isinstance(q, int | float) or not 0 <= q <= 1:
         raise ValueError(f"q must be between 0 and 1, such as 0.99, not {q!r}")
     return float(q)
 
 
 def _order(kind: str, of: str | Expr | None, by: Order) -> tuple[Expr, ...]:
+    """Return the expressions by which an aggregate sorts its values. `by` defaults to `of`."""
     by = of if by is None else by
-    found = () if by is None else tuple(map(as_expr, [by] if isinstance(by, str | Expr) else by))
-    if not found:
+    order = () if by is None else tuple(map(as_expr, [by] if isinstance(by, str | Expr) else by))
+    if not order:
         raise ValueError(f'{kind} needs an order, as in {kind}(3, "price") or {kind}(3, by="price")')
-    return found
+    return order
 
 
 def _require_ordered(aggregate: Aggregate, expr: Expr, schema: FieldTypes) -> None:
+    """Raise TypeError if the values of `expr` have a type that cannot be sorted."""
     if (kind := type_of(expr, schema)).family in ("list", "struct", "other"):
         raise TypeError(f"{aggregate!r} cannot compare values of type {kind.value}")

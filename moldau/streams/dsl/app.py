@@ -1,4 +1,4 @@
-"""`App`: a stream program and its inputs."""
+"""Defines `App`, which declares the inputs of a stream program and runs the program."""
 
 from __future__ import annotations
 
@@ -158,28 +158,28 @@ class App:
             >>> driver.dropped
             {'broken': 1}
         """
-        found = value_type(value)
+        declared = value_type(value)
         if timestamp is not None:
-            check_timestamp(timestamp, found)
+            check_timestamp(timestamp, declared)
         _check_errors(errors, dead_letters)
         check_key_format(key_format)
-        check_changes(changes, found, renames)
+        check_changes(changes, declared, renames)
         times = None if idle is None else milliseconds(idle, "idle"), milliseconds(ahead, "ahead")
         source = SourceNode(
             checked_name(topic, "a topic"),
             timestamp,
             errors,
             dead_letters,
-            partitioned_by_key and not (key_format or key_type or changes),  # a decoded key has another partition
+            partitioned_by_key and not (key_format or key_type or changes),  # decoding changes a key's partition
             *times,
-            checked_format(format, found),
+            checked_format(format, declared),
             repeated_rows,
             key_format,
             changes,
             checked_renames(renames),
             checked_key_types(key_type),
         )
-        root = Step(source, found, has_source_keys=True)
+        root = Step(source, declared, has_source_keys=True)
         self._roots.append(root)
         return Stream(root, self._register)
 
@@ -247,7 +247,7 @@ class App:
         _check_errors(errors, dead_letters)
         source = replace(
             source,
-            # A decoded key has another partition than its producer has chosen.
+            # A decoded key hashes to a different partition than the key that the producer wrote.
             partitioned_by_key=partitioned_by_key and not (key_format or key_type or changes),
             errors="skip" if dead_letters else errors,
             snapshot_wait_ms=milliseconds(snapshot_wait, "snapshot_wait"),
@@ -260,6 +260,7 @@ class App:
         return SourceTable(source, read, self._register)
 
     def _stored_table(self, table: TableSource, name: str, errors: str, dead_letters: str | None) -> Step:
+        """Add the steps that read a topic into a stored table, and return the table's step."""
         node = SourceNode(table.topic, None, errors, dead_letters, format=table.format, repeated_rows=True)
         node = replace(
             node, key_format=table.key_format, changes=table.changes, renames=table.renames, key_types=table.key_types
@@ -460,8 +461,8 @@ class App:
             http: The HOST:PORT on which to serve queries, status and metrics, or "" for no HTTP server. The default is
                 127.0.0.1:8084, or a free port if that one is in use.
             once: Whether to return after the available input has been processed. Open windows stay open.
-            rebuild: Whether to first compute the state and the table outputs again that an edit has affected.
-            keep_state: Whether to keep the stored state after an edit. The error without it says what that loses.
+            rebuild: Whether to first recompute the state and the table outputs that an edit has affected.
+            keep_state: Whether to keep the stored state after an edit. `StateMismatch` explains what this loses.
 
         Raises:
             TaskFailed: A record cannot be processed, and its stream has neither `errors="skip"` nor `dead_letters`.
@@ -533,6 +534,7 @@ class App:
         self._engine, self._peers = engine, peers
 
     def _register(self, table: str) -> None:
+        """Reserve the name of a table or stateful step. Raise ValueError if the name is taken."""
         if table in self._tables:
             raise ValueError(f"{self.name} has two tables named {table!r}; table names must be unique")
         self._tables.add(table)
@@ -545,7 +547,7 @@ def _with_decoding(
     changes: str | None,
     renames: Sequence[DeclaredRename],
 ) -> TableSource:
-    """Check how keys and change events are decoded, and return the table with these options."""
+    """Validate the options for decoding keys and change events, and return the table with them set."""
     key_types = checked_key_types(key_type)
     check_key_format(key_format)
     check_changes(changes, table.value, renames)
@@ -554,6 +556,7 @@ def _with_decoding(
 
 
 def _check_errors(errors: str, dead_letters: str | None) -> None:
+    """Raise ValueError if the `errors` or `dead_letters` argument of an input is not valid."""
     if errors not in ERRORS:
         raise ValueError(f"errors must be {' or '.join(map(repr, ERRORS))}, not {errors!r}")
     if dead_letters is not None:

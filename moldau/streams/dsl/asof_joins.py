@@ -1,25 +1,13 @@
-"""`join_asof` pairs each left record with the nearest right record that has the same join key.
+"""Adds an as-of join to the topology. Does not import polars.
 
-Of right records with the same value of `right_by`, the one that arrived last counts. A result has the join key and the
-headers of its left record.
+The join pairs each left record with the nearest right record that has the same join key.
 
-Without `grace`, both sides are stored until they are retracted. A result is emitted at once, with the clock's
-timestamp, and is replaced whenever its nearest record changes. Call `materialize` before you write such results, or a
-rebuild may write them all again.
+Without `grace`, both sides are stored until they are retracted. A result is emitted at once, and is replaced whenever
+its nearest record changes. Such results have no event time.
 
-With `grace`, the state is bounded, and a result has the timestamp of its left record:
-
-- A record fails if its computed `by` or `right_by` is not its timestamp, or has another unit than the other side.
-- A left record waits until both sides have passed its time plus `grace`, or are idle. If `grace` is zero, the end of
-  the input with `--once` releases it too. After idleness or that end, its result can be corrected for 24 hours, for up
-  to `revise_bytes` in each partition.
-- A right record is counted as `late` if it arrives after a later result became final. Other results still use it.
-- Each key's latest right record stays, and a replaced one stays for `history`. A left record is dropped as `expired` if
-  its partner may have been deleted.
-
-Implementation:
-
-The as-of join in the topology. Does not import polars.
+With `grace`, the state is bounded: a left record waits until both sides have passed its time plus `grace`. This works
+only if the compared values are the records' timestamps. The join checks this when it is declared, if possible, and
+otherwise for each record.
 """
 
 from __future__ import annotations
@@ -59,7 +47,10 @@ _ROUNDING_MS = 1.01  # a timestamp has whole milliseconds, and a float is not ex
 
 @dataclass(frozen=True, eq=False)
 class AsofJoinNode(OperatorNode):
-    """`order` has the compared value of each side. `grace_ms` is None if no result becomes final."""
+    """Describes an as-of join, which pairs each left record with the nearest right record.
+
+    `order` holds the expression to compare for each side. `grace_ms` is None if results never become final.
+    """
 
     sides: tuple[JoinSide, JoinSide]
     how: str
@@ -100,7 +91,11 @@ def add_asof_join(
     revise_bytes: int = REVISE_BYTES,
     has_proven_times: bool = False,
 ) -> Step:
-    """`has_proven_times`: the caller knows that `by` is at the same distance from the timestamp on both sides."""
+    """Check the arguments of an as-of join, add the join to the topology and return its step.
+
+    `has_proven_times` skips the check that `by` is the event time. Set it only if `by` is known to differ from the
+    timestamp by the same amount on both sides.
+    """
     left, right = steps
     if how not in ("inner", "left"):
         raise ValueError(f"how must be 'inner' or 'left' in an as-of join, not {how!r}")
@@ -138,6 +133,7 @@ def add_asof_join(
 
 
 def _order(by: str | Expr | None, step: Step) -> Expr:
+    """Return the expression that an as-of join compares on one side. The default is the timestamp."""
     order = record_timestamp() if by is None else inferred(as_expr(by), step.value.schema, "int")
     if not step.has_event_time and any(name.startswith(RECORD_MARK) for name in fields_of(order)):
         raise ValueError(f"{TIMELESS} have no event time: name the fields to compare in by= and right_by=")
@@ -145,7 +141,11 @@ def _order(by: str | Expr | None, step: Step) -> Expr:
 
 
 def _is_event_time(field: str, step: Step) -> bool:
-    """Reject a topic's field that is not its event time. Return False for a computed field or timestamp."""
+    """Return whether `field` is known to hold the event time of the step's records.
+
+    Return False if the field or the timestamp is computed. Raise ValueError if the field comes unchanged from a topic
+    that takes its event time from elsewhere.
+    """
     what = step.what
     if isinstance(what, SourceNode) and not callable(what.timestamp):
         if what.timestamp != field:
@@ -162,12 +162,15 @@ def _is_event_time(field: str, step: Step) -> bool:
 
 
 def time_units(compared: float, time_ms: int) -> set[float]:
-    """Return the units, in milliseconds, in which a number equals a timestamp."""
+    """Return each time unit in which `compared` equals `time_ms`. A unit is given in milliseconds."""
     return {unit_ms for unit_ms in _UNITS_MS if abs(compared * unit_ms - time_ms) < _ROUNDING_MS}
 
 
 def check_event_time(compared: object, time_ms: int) -> None:
-    """Raise ValueError unless a value is its record's timestamp. A number may be in seconds, or down to nanoseconds."""
+    """Raise ValueError unless `compared` is the same time as the record timestamp `time_ms`.
+
+    A number may be in seconds, milliseconds, microseconds or nanoseconds.
+    """
     if isinstance(compared, int | float | Decimal):
         is_same = bool(time_units(float(compared), time_ms))
     else:

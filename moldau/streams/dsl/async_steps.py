@@ -1,19 +1,11 @@
-"""`map`, `flat_map` and `filter` take an `async def` function, and `flat_map` also takes one that yields.
+"""Adds a `map`, `flat_map` or `filter` step with an `async def` function to the topology.
 
-An attempt is cancelled after `timeout`. Retries wait from 0.1 to 10 seconds, and the record fails after the last one.
-The step's default name is `INPUT-async`.
+Such a step is stateful: records wait in its state until their calls finish. Commits, rebalances and SIGTERM therefore
+do not wait for a call, and `timeout` may exceed the transaction timeout. A call whose result was not committed is
+repeated after a restart or a rebalance.
 
-Calls for one record key never overlap, so if all records share a key, spread them with `with_key`. The results of a
-key, and of a partition of the repartition topic, keep the order of their records.
-
-Records wait in the step's state. So commits, rebalances and SIGTERM do not wait for a call, and `timeout` may exceed
-the transaction timeout. A call whose result was not committed is repeated after a restart or a rebalance.
-
-After a table or other updated results, the step stores each row's result, and retracts it without another call. A row
-whose call fails is deleted.
-
-All async functions and lifespans of a process share one event loop, in a thread of its own. A lifespan gets 5 seconds
-to finish. `TestDriver` waits for the calls, retries without a delay, and also works in an async test.
+If the input can be updated, the step also stores each row's result, so that it can retract the result without another
+call.
 """
 
 from __future__ import annotations
@@ -38,9 +30,11 @@ StepKind = Literal["map", "flat_map", "filter"]
 
 
 class AsyncOptions(TypedDict, total=False):
-    """`concurrency`: the most calls at a time in one process. `timeout`: of one attempt. `retries`: further attempts.
+    """The keyword arguments of a step that calls an async function.
 
-    `name` names the step's internal topics; by default "INPUT-async", after the topic or named step before it.
+    `concurrency` is the maximum number of concurrent calls in one process. `timeout` limits each attempt, and `retries`
+    is the number of attempts after the first. `name` names the step's internal topics. It defaults to "INPUT-async",
+    where INPUT is the preceding topic or named step.
     """
 
     concurrency: int
@@ -51,6 +45,8 @@ class AsyncOptions(TypedDict, total=False):
 
 @dataclass(frozen=True, eq=False)
 class AsyncNode(OperatorNode):
+    """Describes a `map`, `flat_map` or `filter` step that calls an async function."""
+
     kind: StepKind
     function: Callable[[Any], Any]
     concurrency: int
@@ -65,11 +61,14 @@ class AsyncNode(OperatorNode):
 
 
 def is_async(function: object, options: AsyncOptions) -> bool:
-    """Whether `function` is an `async def`. Raises TypeError for options that do not apply to it."""
+    """Return whether `function` is an `async def`.
+
+    Raise TypeError if an option is unknown, or if options are given for a synchronous function.
+    """
     if unknown := set(options) - set(AsyncOptions.__annotations__):
         raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
     callables = function, type(function).__call__
-    if any(inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each) for each in callables):
+    if any(inspect.iscoroutinefunction(call) or inspect.isasyncgenfunction(call) for call in callables):
         return True
     if options:
         raise TypeError(f"{min(options)}= needs an `async def` function, which {function_name(function)} is not")
@@ -84,6 +83,7 @@ def add_async_step(
     options: AsyncOptions,
     register: Callable[[str], None],
 ) -> Step:
+    """Check the options, add a step that calls an async function after `step`, and return the new step."""
     if kind != "flat_map" and inspect.isasyncgenfunction(function):
         raise TypeError(f"the function of {kind} must return its result; flat_map takes one that yields")
     concurrency, retries = options.get("concurrency", CONCURRENCY), options.get("retries", 0)

@@ -1,23 +1,8 @@
-"""`changes="debezium"` reads envelopes, and events that `ExtractNewRecordState` has flattened.
+"""Builds the steps of a table that is read from Debezium change events. Does not import polars.
 
-| Event | Table | Stream |
-|---|---|---|
-| insert, update, row of a snapshot | Replaces the row. | A record with the new row. |
-| delete, tombstone, `"__deleted": "true"` | Removes the row. | A tombstone. |
-| truncate | Removes the earlier rows. | Dropped. |
-| a table that capture reads again | Removes the rows that were not found. | Dropped and counted as `repeated`. |
-| update without an unchanged large value | The row keeps its value. | Rejected, if the class has that field. |
-
-JSON may have schemas or not. Only the declared columns are converted and stored. `value=dict` gets all columns, and so
-does a pydantic model with `extra="allow"` or with a validator of its whole input. Stored rows keep the last values of a
-dropped column, with a warning, until capture reads the table again.
-
-If a rejected event is skipped, the table keeps the earlier row. Results do not inherit the headers that start with
-`moldau.` or `__debezium.`. Without `changes=`, keys stay as they are, and a table only warns about a truncate.
-
-Implementation:
-
-Builds the steps of a table that is read from change events. Does not import polars.
+The events may be envelopes, or flattened by `ExtractNewRecordState`. Such a table is always stored, because some events
+depend on earlier rows. A truncate removes the earlier rows, a repeated snapshot removes the rows that it did not find,
+and an update may omit an unchanged large value.
 """
 
 from __future__ import annotations
@@ -56,7 +41,7 @@ class CapturedRowsNode(OperatorNode):
 
 
 def check_changes(changes: str | None, value: ValueType, renames: Sequence[DeclaredRename]) -> None:
-    """Raises ValueError and TypeError."""
+    """Raise ValueError or TypeError if `changes` is unknown, or conflicts with `value` or `renames`."""
     if changes not in (None, DEBEZIUM):
         raise ValueError(f"changes must be {DEBEZIUM!r} or None, not {changes!r}")
     if renames and not changes:
@@ -68,7 +53,10 @@ def check_changes(changes: str | None, value: ValueType, renames: Sequence[Decla
 def read_captured_table(
     source: SourceNode, table: TableSource, name: str, register: Callable[[str], None]
 ) -> tuple[Step, Step]:
-    """The source, whose values are the messages of `captured_format`, and the table."""
+    """Build the steps that read change events into a table. Return the source step and the table step.
+
+    The values of the source step are bytes, encoded as `captured_format` describes.
+    """
     root = Step(source, value_type(bytes), is_table=True)
     name = registered_name(name, f"{source.topic[:_NAME_MAX]}-table", register)
     node = CapturedRowsNode(
@@ -79,6 +67,6 @@ def read_captured_table(
 
 
 def captured_row(root: Step) -> ValueType | None:
-    """The type of the rows, if `root` is the source of such a table."""
+    """Return the row type of the table that `root` feeds with change events, or None if there is none."""
     nodes = (operator.what for sending in root.next for operator in sending.next)
     return next((node.row for node in nodes if isinstance(node, CapturedRowsNode)), None)

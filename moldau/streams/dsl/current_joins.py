@@ -1,18 +1,8 @@
-"""`join_current` pairs the current rows of any two streams or tables, whatever their times and record keys.
+"""Adds a join of the current rows of two streams or tables to the topology. Does not import polars.
 
-A row is current from its record until its retraction, so a stream's records are stored forever. Equal rows count
-separately. When a row changes, its results are retracted and the new ones follow. If its join key changes, the new
-results may come first, from another partition.
-
-A change takes time in proportion to the other side's rows with the same join key. Results have the join key, the
-clock's timestamp and no headers. A pair whose `where` fails is reported by the `errors` of its newer row, and does not
-match.
-
-Call `materialize` before you write the results. Otherwise a rebuild may write them all again.
-
-Implementation:
-
-The join of current rows in the topology. Does not import polars.
+A row is current until it is retracted, so the records of a stream are stored forever. When a row changes, the join
+retracts the row's results and emits new ones. The join ignores the times of its inputs, so its results have no event
+time.
 """
 
 from __future__ import annotations
@@ -30,6 +20,8 @@ from moldau.streams.dsl.values.expressions import Expr
 
 @dataclass(frozen=True, eq=False)
 class CurrentJoinNode(OperatorNode):
+    """Describes a join of all rows of two inputs that have not been retracted, whatever their times."""
+
     sides: tuple[JoinSide, JoinSide]
     how: str
     where: PairCondition | None
@@ -55,6 +47,7 @@ def add_current_join(
     prefix: str,
     name: str,
 ) -> Step:
+    """Add the step for `Stream.join_current` to the topology, and return it."""
     left, right = steps
     value, combine = result_type(left.value, right.value, how, prefix)
     condition = pair_condition(where, left.value, right.value, prefix)

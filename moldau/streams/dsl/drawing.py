@@ -1,4 +1,4 @@
-"""A program's topology as a graph, and its drawings: text, Mermaid and Graphviz."""
+"""Draws a program's topology as text, as a Mermaid flowchart or as a Graphviz graph."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from moldau.streams.dsl.topology import InputNode, JoinNode, OperatorNode, SinkN
 
 
 class GraphNode(NamedTuple):
-    """`inputs`: the indexes of the nodes whose records it gets, in the order of its inputs."""
+    """A step in the drawn graph. `inputs` holds the index of the node that feeds each of its inputs."""
 
     step: Step
     inputs: list[int]
 
 
 def graph(plan: ExecutionPlan) -> list[GraphNode]:
-    """All steps. One with a single input comes after it."""
-    found = plan.steps
-    places = {id(step): at for at, step in enumerate(found)}
-    before = {id(following): places[id(step)] for step in found for following in step.next}
+    """Return a graph node for each step. A step with a single input is listed after that input."""
+    steps = plan.steps
+    places = {id(step): at for at, step in enumerate(steps)}
+    before = {id(following): places[id(step)] for step in steps for following in step.next}
     nodes = []
-    for step in found:
+    for step in steps:
         if isinstance(step.what, OperatorNode):
             inputs = plan.operators[step.what.name].inputs
             nodes.append(GraphNode(step, [places[id(inputs[index].step)] for index in sorted(inputs)]))
@@ -32,32 +32,36 @@ def graph(plan: ExecutionPlan) -> list[GraphNode]:
 
 
 def as_text(plan: ExecutionPlan) -> str:
-    """Each source, and each operator with several inputs, starts a tree. Numbers connect the trees."""
+    """Draw the topology as trees of text.
+
+    Each source starts a tree, as does each operator with several inputs. Numbers in brackets connect the trees.
+    """
     nodes = graph(plan)
-    roots = sorted((at for at, each in enumerate(nodes) if len(each.inputs) != 1), key=lambda at: nodes[at].step.number)
+    roots = sorted((at for at, node in enumerate(nodes) if len(node.inputs) != 1), key=lambda at: nodes[at].step.number)
     merging = [at for at in roots if nodes[at].inputs]
     targets = {sender: f"[{number}]" for number, at in enumerate(merging, 1) for sender in nodes[at].inputs}
 
     def tree(at: int, first: str, indent: str) -> Iterator[str]:
+        """Yield the lines for node `at` and its descendants. `first` is the prefix of the first line."""
         step = nodes[at].step
-        following = [each for each, node in enumerate(nodes) if node.inputs == [at]]
+        following = [child for child, node in enumerate(nodes) if node.inputs == [at]]
         yield f"{first}{step.what}{f' ──> {targets[at]}' if at in targets else ''}"
-        notes = [f"input {number}: {nodes[each].step.label}" for number, each in enumerate(nodes[at].inputs, 1)]
+        notes = [f"input {number}: {nodes[sender].step.label}" for number, sender in enumerate(nodes[at].inputs, 1)]
         for note in [*(notes if len(notes) > 1 else ()), *plan.topic_notes(step)]:
             yield f"{indent}{'│' if following else ' '} ({note})"
-        for each in following:
-            branch, below = ("└─ ", "   ") if each == following[-1] else ("├─ ", "│  ")
-            yield from tree(each, indent + branch, indent + below)
+        for child in following:
+            branch, below = ("└─ ", "   ") if child == following[-1] else ("├─ ", "│  ")
+            yield from tree(child, indent + branch, indent + below)
 
     trees = [tree(at, f"[{merging.index(at) + 1}] " if at in merging else "", "") for at in roots]
-    return "\n\n".join([f"{plan.app}:", *("\n".join(each) for each in trees)])
+    return "\n\n".join([f"{plan.app}:", *("\n".join(lines) for lines in trees)])
 
 
 def as_mermaid(plan: ExecutionPlan) -> str:
     labels, edges = _shapes(plan)
     lines = ["flowchart TD"]
     for at, (label, is_topic) in enumerate(labels):
-        text = "".join(f"#{ord(each)};" if each in '"#&<>`\n' else each for each in label)
+        text = "".join(f"#{ord(char)};" if char in '"#&<>`\n' else char for char in label)
         lines.append(f'  n{at}(["{text}"])' if is_topic else f'  n{at}["{text}"]')
     return "\n".join([*lines, *(f"  n{source} --> n{target}" for source, target in edges)])
 
@@ -75,7 +79,10 @@ DRAWINGS = {"text": as_text, "list": ExecutionPlan.describe, "mermaid": as_merma
 
 
 def _shapes(plan: ExecutionPlan) -> tuple[list[tuple[str, bool]], list[tuple[int, int]]]:
-    """Labels, with whether each is a topic, and edges. A table that a stream looks up is a node too."""
+    """Return the nodes to draw as (label, is_topic), and the edges as pairs of node indexes.
+
+    A table that a stream looks up gets a node too.
+    """
     nodes = graph(plan)
     labels = [(_label(node.step), isinstance(node.step.what, SourceNode | SinkNode)) for node in nodes]
     edges = [(source, at) for at, node in enumerate(nodes) for source in node.inputs]
@@ -87,5 +94,6 @@ def _shapes(plan: ExecutionPlan) -> tuple[list[tuple[str, bool]], list[tuple[int
 
 
 def _label(step: Step) -> str:
+    """Return the text that a drawing shows for a step."""
     text = str(step.what)
     return text.rpartition(" for ")[0] if isinstance(step.what, InputNode) else text

@@ -1,17 +1,12 @@
-"""Some steps cannot take a record back, so they get only the final results of a window or an outer join.
+"""Inserts a step that holds results back until they are final. Does not import polars.
 
-These are `process`, `deduplicate`, `reduce`, accumulators without `retract`, sessions, sliding windows and windows of
-processing time. The results wait in a step named `NAME-final` until their window has closed. An outer join needs
-`within` or `window`. A table without windows has no final results, so these steps reject it.
+Some steps cannot handle retractions: `process`, `deduplicate`, `reduce`, accumulators without `retract`, sessions,
+sliding windows and processing-time windows. If such a step follows a window or an outer join, its input waits in a step
+named `NAME-final` until the window has closed. A table without windows has no final results, so it is rejected as an
+input.
 
-If idleness has closed a window and its result is revised later, the program stops with `ResultRevised`. With
-`dead_letters=` or `errors="skip"`, the step keeps the first result instead. The outdated and the corrected result are
-then counted as `broken`, and go to the dead letter topic if there is one. A correction with another key, or the pair of
-an outer join, is processed as a new record. With `idle=None`, no result is revised.
-
-Implementation:
-
-Gives a step that cannot take a record back the final results of windows and joins. Does not import polars.
+A result can still be revised if its window closed because the input was idle. The waiting step reports such a revision
+as `ResultRevised`.
 """
 
 from __future__ import annotations
@@ -36,7 +31,10 @@ class FinalResultsNode(OperatorNode):
 
 
 def final_results(step: Step, reader: str, register: Callable[[str], None], index: int = 0) -> Step:
-    """The records of `step` without retractions, for input `index` of `reader`. Raises ValueError if none is final."""
+    """Return a step that emits only the final results of `step`, and therefore no retractions.
+
+    The results are for input number `index` of the step named `reader`. Raise ValueError if they never become final.
+    """
     if not step.is_updating:
         return step
     if not step.becomes_final:
@@ -51,9 +49,13 @@ def final_results(step: Step, reader: str, register: Callable[[str], None], inde
 
 
 def aggregation_input(step: Step, what: AggregationNode, register: Callable[[str], None]) -> Step:
-    """`step`, or its final results if it has such and `what` cannot take a retraction."""
+    """Return the step that the aggregation `what` should read.
+
+    Normally this is `step`. An aggregation that cannot handle retractions gets only the final results of `step`,
+    provided that the results become final.
+    """
     window = what.group.window
-    accumulators = [each.accumulator for each in what.aggregates.values() if each.accumulator is not None]
+    accumulators = [column.accumulator for column in what.aggregates.values() if column.accumulator is not None]
     only_adds = (
         what.reduces
         or isinstance(window, DynamicWindow)
@@ -64,6 +66,6 @@ def aggregation_input(step: Step, what: AggregationNode, register: Callable[[str
 
 
 def feeds_final_results(step: Step) -> bool:
-    """Whether a retraction by `step` can reach a step that needs final results."""
+    """Return whether a retraction by `step` can reach a step that needs final results."""
     following = [step.what.operator] if isinstance(step.what, InputNode) else step.next
     return isinstance(step.what, FinalResultsNode) or any(map(feeds_final_results, following))

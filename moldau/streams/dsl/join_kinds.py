@@ -1,11 +1,10 @@
 """Chooses the kind of a join from its two sides and its arguments. Does not import polars.
 
-left      right                       kind
-table     table or global table       `tables`: follows the changes of both
-other     topic's or global table     `table_lookups`: the row as of each record's time
-other     computed table              the same
-stream    window results              the same
-any       any, with a time bound      `stream_joins`
+left      right                    module
+table     table or global table    `tables`, which follows the changes of both sides
+stream    any table                `table_lookups`, which finds the row as of each record's time
+stream    window results           `table_lookups`
+any       any, with a time bound   `stream_joins`
 """
 
 from __future__ import annotations
@@ -25,7 +24,10 @@ from moldau.streams.dsl.windowing import DynamicWindowNode
 def join_topic(
     left: Step, source: TableSource, read: Callable[[], Step], options: JoinOptions, register: Register
 ) -> Step:
-    """Join with a topic's table. `read` adds it as a stored table, which a lookup does not need."""
+    """Join `left` with a table that is read from a topic, and return the join's step.
+
+    `read` adds the topic to the topology as a stored table. It is called only if a plain lookup is not enough.
+    """
     if options.as_of is not None:
         return join_steps(left, read(), options, register)
     options.check_for_table()
@@ -36,7 +38,7 @@ def join_topic(
 
 
 def join_steps(left: Step, right: Step, options: JoinOptions, register: Register) -> Step:
-    """Join with a stream, or with results that the program computes."""
+    """Join `left` with a stream or a computed table, and return the join's step."""
     if options.is_bounded or not _is_table_for(left, right):
         options.reject_lookup_options()
         return join_streams(left, right, options, register)
@@ -48,6 +50,7 @@ def join_steps(left: Step, right: Step, options: JoinOptions, register: Register
 
 
 def _is_table_for(left: Step, right: Step) -> bool:
+    """Return whether a join with `left` treats `right` as a table instead of a stream."""
     if _has_table_rows(right):
         return True
     if _has_table_rows(left):  # for compatibility, a filtered or mapped table joins each key's last window result
@@ -72,11 +75,12 @@ def _has_table_rows(step: Step) -> bool:
 
 
 def _aggregates(step: Step) -> bool:
+    """Return whether the step is an aggregation."""
     return isinstance(step.what, AggregationNode | StoredAggregationNode | DynamicWindowNode)
 
 
 def _origin(step: Step) -> tuple[Step, bool]:
-    """Return the nearest source or stateful step, and whether one of its records may have become several."""
+    """Return the nearest source or stateful step up to `step`, and whether a `flat_map` lies in between."""
     many = False
     while isinstance(what := step.what, FilterNode | MapNode | StatelessNode | AsyncNode) and step.previous:
         many |= (isinstance(what, MapNode) and what.many) or (isinstance(what, AsyncNode) and what.kind == "flat_map")

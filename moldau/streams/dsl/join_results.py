@@ -1,4 +1,4 @@
-"""What a join's `how` and `where` mean for its results. Does not import polars."""
+"""Checks a join's `how` and `where`, and derives the type of its results. Does not import polars."""
 
 from __future__ import annotations
 
@@ -13,14 +13,17 @@ from moldau.streams.dsl.values.schema import CombinedType, FieldType, ValueType,
 
 LEFT, RIGHT = 0, 1
 
-# The sides whose rows are results when they have no partner.
+# For each kind of join, the sides whose rows are emitted even if they have no match.
 OUTER_SIDES = {"inner": (), "left": (LEFT,), "right": (RIGHT,), "outer": (LEFT, RIGHT), "semi": (), "anti": (LEFT,)}
 LEFT_ONLY = ("semi", "anti")
 
 
 @dataclass(frozen=True, eq=False)
 class PairCondition:
-    """`combine` makes a value of the type `pair`, which `predicate` reads, from a left and a right value."""
+    """A join condition that reads fields of both sides.
+
+    `combine` merges a left and a right value into a value of the type `pair`. `predicate` is evaluated on that value.
+    """
 
     predicate: Expr
     pair: ValueType
@@ -32,6 +35,7 @@ class PairCondition:
 
 
 def pair_condition(predicate: Expr | None, left: ValueType, right: ValueType, prefix: str) -> PairCondition | None:
+    """Type-check a join's `where` against the fields of both sides, and return it as a `PairCondition`."""
     if predicate is None:
         return None
     if not isinstance(predicate, Expr):
@@ -55,7 +59,10 @@ def check_how(how: str) -> None:
 
 
 def result_type(left: ValueType, right: ValueType, how: str, prefix: str) -> CombinedType:
-    """Raises ValueError if `how` is unknown, or if the fields of the sides collide."""
+    """Return the type of a join's results, with the function that builds a result from two values.
+
+    Raise ValueError if `how` is unknown, or if the field names of the sides collide.
+    """
     check_how(how)
     if how in LEFT_ONLY:
         return CombinedType(left, lambda value, _: value)

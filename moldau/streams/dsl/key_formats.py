@@ -1,4 +1,4 @@
-"""The formats of record keys. Does not import polars."""
+"""Lists the formats of record keys, and checks `key_format` and `key_type`. Does not import polars."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from uuid import UUID
 
 from moldau.streams.dsl.topology import FORMATS
 
-# As the serializers of Kafka's Java client write them.
+# The binary layouts that the serializers of Kafka's Java client write.
 JAVA_NUMBERS = {
     "long": Struct(">q"),
     "int": Struct(">i"),
@@ -24,7 +24,7 @@ KeyType = type | tuple[type, ...]
 
 
 def check_key_format(key_format: str | None, key_type: Any = str) -> None:
-    """Raises ValueError and TypeError."""
+    """Raise ValueError or TypeError if `key_format` is unknown or cannot be used with `key_type`."""
     if key_format is not None and key_format not in KEY_FORMATS:
         raise ValueError(f"key_format must be one of {', '.join(map(repr, KEY_FORMATS))}, not {key_format!r}")
     if not isinstance(key_type, type) or key_type in (dict, list, tuple):
@@ -34,7 +34,7 @@ def check_key_format(key_format: str | None, key_type: Any = str) -> None:
 
 
 def checked_key_types(key_type: KeyType) -> tuple[type, ...]:
-    """Return the type of each part of an input's keys. Raises TypeError."""
+    """Return the type of each part of an input's keys. Raise TypeError if a type is not supported."""
     kinds = key_type if isinstance(key_type, tuple) else (key_type,)
     if any(kind not in (str, int, Decimal, datetime, date, UUID) for kind in kinds):
         raise TypeError(

@@ -1,4 +1,4 @@
-"""Rejects a join with a table if the types of its keys show that they can never match. Does not import polars."""
+"""Infers the types of record keys, and rejects joins whose keys cannot match. Does not import polars."""
 
 from __future__ import annotations
 
@@ -16,13 +16,16 @@ from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.dsl.values.value_classes import fields_of_class
 
-# A string may spell any of these, but no two of the classes have a text in common.
+# Keys are compared as text. Values of two different classes never have the same text, but a string can match any class.
 _CLASSES = {"int": "number", "decimal": "number", "bool": "bool", "date": "date", "datetime": "time", "uuid": "uuid"}
-_UNQUOTED = (FieldType.INT, FieldType.BOOL)  # in the JSON array of a key with several fields
+_UNQUOTED = (FieldType.INT, FieldType.BOOL)  # written without quotes in the JSON array of a compound key
 
 
 def key_types(step: Step, of_source: Callable[[SourceNode], list[FieldType]] = lambda _: []) -> list[FieldType]:
-    """The types of the fields that the keys of a step's records are made of. Empty if they are unknown."""
+    """Return the type of each part of a step's record keys, or an empty list if they are unknown.
+
+    `of_source` supplies the types for keys that come unchanged from a source topic.
+    """
     what, source = step.what, step.previous
     if isinstance(what, SourceNode):
         return of_source(what)
@@ -42,7 +45,7 @@ def key_types(step: Step, of_source: Callable[[SourceNode], list[FieldType]] = l
 
 
 def has_number_keys(step: Step) -> bool:
-    """Whether the program declares that the keys of a step's records are numbers, or have a part that is one."""
+    """Return whether any part of a step's record keys is declared as a number."""
 
     def numbers(source: SourceNode) -> list[FieldType]:
         return [FieldType.INT] if source.key_format in JAVA_NUMBERS or {int, Decimal} & {*source.key_types} else []
@@ -51,32 +54,39 @@ def has_number_keys(step: Step) -> bool:
 
 
 def check_key_types(left: Step, on: Sequence[FieldType], table: Step) -> None:
-    """`on`: the types of the join key; empty for the left side's record key. Raises ValueError and TypeError."""
-    given, wanted = list(on) or key_types(left), key_types(table)
-    if not (given and wanted):
+    """Raise ValueError or TypeError if the join key of `left` can never match the key of `table`.
+
+    `on` holds the types of the join key. It is empty if the join uses the record key of `left`.
+    """
+    parts, wanted = list(on) or key_types(left), key_types(table)
+    if not (parts and wanted):
         return
     side = "on=" if on else f"the key of {left.label}"
-    if len(given) != len(wanted):
-        if [FieldType.STR] in (given, wanted) and not (on and isinstance(table.what, AggregationNode)):
+    if len(parts) != len(wanted):
+        if [FieldType.STR] in (parts, wanted) and not (on and isinstance(table.what, AggregationNode)):
             return  # the string may hold the JSON array; `KeyForms` warns if it does not
-        raise ValueError(f"the key of {table.label} has {len(wanted)} fields, but {side} has {len(given)}")
-    for pair in zip(given, wanted, strict=True):
+        raise ValueError(f"the key of {table.label} has {len(wanted)} fields, but {side} has {len(parts)}")
+    for pair in zip(parts, wanted, strict=True):
         classes = {_CLASSES.get(kind.family.lower()) for kind in pair} - {None}
-        if len(classes) > 1 or (len(given) > 1 and FieldType.STR in pair and any(kind in _UNQUOTED for kind in pair)):
+        if len(classes) > 1 or (len(parts) > 1 and FieldType.STR in pair and any(kind in _UNQUOTED for kind in pair)):
             raise TypeError(
-                f"the keys can never match: {side} is {_text(given)}, but the key of {table.label} is {_text(wanted)}. "
+                f"the keys can never match: {side} is {_text(parts)}, but the key of {table.label} is {_text(wanted)}. "
                 "Use fields of the same types, in the same order"
             )
 
 
 def check_key_order(step: Step, key_type: type) -> None:
-    """The parts of a key fill the fields of `key_type` in order. Raises ValueError if their names contradict that."""
+    """Raise ValueError if the fields of `key_type` are in a different order than the key's parts.
+
+    The parts fill the fields by position, so a different order would silently swap their values.
+    """
     names, parts = [field.name for field in fields_of_class(key_type) or ()], _key_names(step)
     if any(name != part and name in parts for name, part in zip(names, parts, strict=False)):
         raise ValueError(f"the fields of {key_type.__name__} must have the order of the key: {', '.join(parts)}")
 
 
 def _key_names(step: Step) -> list[str]:
+    """Return the names of the group fields that form a step's keys, or an empty list if unknown."""
     what = getattr(step.what, "aggregation", step.what)
     if isinstance(what, AggregationNode) and what.group.by:
         return list(what.group.by)

@@ -1,20 +1,8 @@
-"""When `with_key` or `map_record` changes a row's key, the old key is deleted, unless another row has taken it.
+"""Builds the step that stores a table's rows under their current keys. Does not import polars.
 
-The next step decides what happens if rows share a key, or if a key is null:
-
-- `group_by` sees all rows, and needs no further state.
-- `to` writes each new value. When a row leaves a shared key, a remaining row is written again. The state is named
-  `TOPIC-keys`, or `TABLE-route-keys`.
-- `join` and `as_table` see the row with the greatest original key, compared as bytes. The others are logged and counted
-  as `duplicate-key`, which can also happen briefly while a key moves between rows. A null key is counted as `null-key`.
-  A join's state is named `TABLE-rekeyed`. Call `as_table` first if several joins should share one copy.
-
-Implementation:
-
-Builds the step that stores a table's rows under their current keys. Does not import polars.
-
-`with_key` and `map_record` are stateless, so a grouping after them sees all rows. Whatever needs one row for each key
-reads this step instead.
+`with_key` and `map_record` are stateless, so several rows may share a key afterwards. A grouping can handle this, but
+`join` and `as_table` need one row for each key and read this step instead. Among rows that share a key, the step shows
+the row with the greatest original key, compared as bytes.
 """
 
 from __future__ import annotations
@@ -29,7 +17,10 @@ from moldau.streams.dsl.values.schema import ValueType
 
 @dataclass(frozen=True, eq=False)
 class KeyedRowsNode(OperatorNode):
-    """`is_windowed`: the input consists of window results, so a key has a row for each timestamp."""
+    """Describes a step that stores one row for each record key.
+
+    If `is_windowed` is set, the input consists of window results, and a key has one row for each timestamp.
+    """
 
     row: ValueType
     is_windowed: bool = False
@@ -48,7 +39,7 @@ class KeyedRowsNode(OperatorNode):
 
 
 def add_keyed_rows(source: Step, name: str, register: Callable[[str], None]) -> Step:
-    """`source` has a table's rows or window results."""
+    """Add a step that stores the table rows or window results of `source` by key, and return it."""
     is_windowed = not (source.is_table or source.follows_table)
     node = KeyedRowsNode(registered_name(name, default_name(source, "rekeyed"), register), source.value, is_windowed)
     step = add_operator(node, source.value, [OperatorInput(source, is_timed=False)], is_updating=True)

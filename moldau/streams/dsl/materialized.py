@@ -1,4 +1,4 @@
-"""Builds the steps that store updated results: as a table, or for queries of recent windows. Does not import polars."""
+"""Builds the steps of `Stream.materialize` and `Stream.keep_recent`. Does not import polars."""
 
 from __future__ import annotations
 
@@ -20,7 +20,11 @@ from moldau.streams.dsl.values.schema import ValueType
 
 @dataclass(frozen=True, eq=False)
 class MaterializedNode(OperatorNode):
-    """`is_keyed`: the record key identifies a row. `key_fields`: the fields that it consists of, if rows have them."""
+    """Describes a table that stores results until they are retracted.
+
+    If `is_keyed` is set, the record key identifies a row; otherwise the row's content does. `key_fields` names the
+    fields that form the key, if the rows contain them.
+    """
 
     is_keyed: bool
     key_fields: tuple[str, ...]
@@ -38,9 +42,10 @@ class MaterializedNode(OperatorNode):
 
 @dataclass(frozen=True, eq=False)
 class RecentResultsNode(OperatorNode):
-    """`window_ms`: a result's timestamp is the last millisecond of a window of this size, if it is not None.
+    """Describes a step that keeps the results of the last `keep_ms` milliseconds for queries.
 
-    `key_fields` identify a row, within such a window. Without them, its content does.
+    If `window_ms` is set, each result's timestamp is the last millisecond of a window of that size. `key_fields`
+    identify a row within its window. Without key fields, the row's content identifies it.
     """
 
     row: ValueType
@@ -57,6 +62,7 @@ class RecentResultsNode(OperatorNode):
 
 
 def add_materialized(source: Step, node: MaterializedNode, register: Callable[[str], None]) -> Step:
+    """Add a table that stores the current results of `source`, and return its step."""
     by = [] if node.is_keyed else list(map(FieldExpr, _all_columns(source.value, "materialize without a key")))
     register(checked_name(node.name, "a table"))
     rows = OperatorInput(source, by, is_timed=False, groups_nulls=bool(by))
@@ -66,9 +72,12 @@ def add_materialized(source: Step, node: MaterializedNode, register: Callable[[s
 def add_recent_results(
     source: Step, node: RecentResultsNode, register: Callable[[str], None], *, is_keyed: bool = False
 ) -> None:
-    """A partition expires results by its own newest one. Queries can hide that only for whole windows.
+    """Add a step that keeps the recent results of `source` for queries.
 
-    `is_keyed`: the record key identifies a row, so no other key has to be computed to spread a window.
+    Each partition expires results relative to its own newest result, so partitions can disagree. Queries can hide this
+    only for whole windows. Results without windows therefore all go to one partition.
+
+    `is_keyed` means that the record key already identifies a row, so the results can be partitioned by that key.
     """
     fields = _all_columns(source.value, "keep_recent")
     if unknown := [name for name in node.key_fields if name not in fields]:
@@ -81,6 +90,7 @@ def add_recent_results(
 
 
 def _all_columns(value: ValueType, call: str) -> Sequence[str]:
+    """Return the names of all fields. Raise TypeError unless every field can be read as a column."""
     if value.schema.is_open or value.union or not all(kind.has_column for kind in value.schema.values()):
         raise TypeError(f"{call} needs values of one class, whose fields expressions can use: select() them first")
     return list(value.schema)

@@ -1,11 +1,4 @@
-"""`merge` and `deduplicate` pass records on unchanged, in timestamp order.
-
-`merge` also passes retractions on. A merge of tables has the rows of all of them, and a grouping counts each row. A
-topic gets every update, and a tombstone only when no input has the key any more. If several inputs have a key, a join
-sees the row of the last input.
-
-`deduplicate` deletes an id when all partitions have passed its time, or 24 hours later if one is idle.
-"""
+"""Builds the steps of `merge` and `deduplicate`, and chooses default names for stateful steps."""
 
 from __future__ import annotations
 
@@ -50,6 +43,7 @@ class DeduplicationNode(OperatorNode):
 
 
 def add_merge(steps: Sequence[Step], name: str, register: Callable[[str], None], *, is_ordered: bool = True) -> Step:
+    """Add a step that merges the records and retractions of `steps` into one stream, and return it."""
     if len(steps) < 2:
         raise ValueError("merge needs another stream")
     value = reduce(_common_type, (step.value for step in steps))
@@ -57,22 +51,26 @@ def add_merge(steps: Sequence[Step], name: str, register: Callable[[str], None],
     node = MergeNode(registered_name(name, default_name(steps[0], "merge"), register), is_ordered)
     merged = add_operator(node, value, inputs, is_updating=any(step.is_updating for step in steps))
     merged.becomes_final = merged.is_updating and all(step.becomes_final or not step.is_updating for step in steps)
-    # As after `with_key`, rows may share a key, and one that leaves must not delete the others.
+    # Rows of different inputs may share a key. Treat them as re-keyed, so that deleting one row keeps the others.
     merged.follows_table = merged.is_rekeyed = all(step.is_table or step.follows_table for step in steps)
     return merged
 
 
 def _common_type(first: ValueType, second: ValueType) -> ValueType:
-    """Users' classes stay distinct. The Structs of `select`, joins and aggregations only need the same fields."""
+    """Return the value type of two merged streams. Raise TypeError if their types are incompatible.
+
+    User-defined classes must be identical. The Structs that `select`, joins and aggregations generate only need the
+    same fields.
+    """
     if first.type == second.type:
         return first
-    if all(hasattr(each.type, shapes.SCHEMA_DEFAULTS) for each in (first, second)):
-        ours, theirs = ({(*each[:2], without_none(each.type)) for each in value.fields} for value in (first, second))
+    if all(hasattr(value.type, shapes.SCHEMA_DEFAULTS) for value in (first, second)):
+        ours, theirs = ({(*field[:2], without_none(field.type)) for field in value.fields} for value in (first, second))
         if ours == theirs:
-            types = {each.name: each.type for each in second.fields}
+            types = {field.name: field.type for field in second.fields}
             fields = [
-                each if each.type == types[each.name] else each._replace(type=each.type | None, default=None)
-                for each in first.fields
+                field if field.type == types[field.name] else field._replace(type=field.type | None, default=None)
+                for field in first.fields
             ]
             return struct_type(first.type.__name__, fields)
     raise TypeError(
@@ -84,7 +82,8 @@ def _common_type(first: ValueType, second: ValueType) -> ValueType:
 def add_deduplication(
     step: Step, by: Sequence[str | Expr], within: timedelta, name: str, register: Callable[[str], None]
 ) -> Step:
-    exprs = [inferred(as_expr(each), step.value.schema) for each in by]
+    """Add a step that drops records whose id was recently seen, and return it. `by` forms the id."""
+    exprs = [inferred(as_expr(part), step.value.schema) for part in by]
     for expr in exprs:
         type_of(expr, step.value.schema)
     within_ms = milliseconds(within, "within")
@@ -95,11 +94,15 @@ def add_deduplication(
 
 
 def default_name(before: Step, operation: str) -> str:
+    """Return the default name of a step: the label of the preceding step, followed by the operation."""
     return f"{before.label}-{operation}"[-140:]
 
 
 def registered_name(name: str, default: str, register: Callable[[str], None]) -> str:
-    """Register `name`; without one, the first free name of `default`, `default-2`, ..."""
+    """Register a step's name and return it.
+
+    If `name` is empty, use the first free name among `default`, `default-2`, `default-3` and so on.
+    """
     if name:
         register(checked_name(name, "a step"))
         return name

@@ -1,4 +1,7 @@
-"""The execution plan of a program: its input topics and internal topics, named as in Kafka Streams."""
+"""Builds a program's execution plan, which lists its stateful steps and their topics.
+
+Internal topics are named as in Kafka Streams.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ from moldau.streams.faust_apps.changelog import FaustChangelog
 
 @dataclass(eq=False, slots=True)
 class TablePlan:
-    """One aggregation. `repartition` is empty if the input is already partitioned by group."""
+    """The topics of one aggregation. `repartition` is empty if the input is partitioned by group."""
 
     root: Step  # the source, join, table or operator before it
     step: Step
@@ -45,7 +48,7 @@ class TablePlan:
 
 @dataclass(frozen=True, slots=True)
 class JoinPlan:
-    """One join. Each side is repartitioned by key unless it is known to be partitioned that way.
+    """The topics of one stream-table join. A side is repartitioned unless it is already partitioned by key.
 
     `repartition` is the stream's repartition topic, or empty. `table` is the topic used for lookups: an internal copy
     if `copied`, else the source topic.
@@ -69,7 +72,8 @@ class JoinPlan:
 class InputPlan:
     """One input of an operator. Its records come from `root` through the topic `source`.
 
-    `tracked_topics`: the sources whose offsets it reports, because a lookup waits for them. True marks a table's.
+    `tracked_topics` holds the source topics whose offsets this input reports, because a lookup waits for them. A
+    topic's value is True if the topic is read as a table.
     """
 
     root: Step
@@ -87,7 +91,7 @@ class InputPlan:
 
 @dataclass(eq=False, slots=True)
 class OperatorPlan:
-    """One operator. All its inputs share `repartition`, so they are co-partitioned whatever their sources are."""
+    """The topics and inputs of one operator. The inputs share `repartition`, so they are co-partitioned."""
 
     step: Step
     what: OperatorNode
@@ -98,20 +102,22 @@ class OperatorPlan:
 
     @property
     def awaited_topics(self) -> list[str]:
-        """The sources whose end offsets it waits for."""
+        """The source topics whose end offsets the operator waits for."""
         if isinstance(self.what, TableLookupNode):
             return list(self.inputs[1].tracked_topics)
         return self.inputs[0].table_topics if isinstance(self.what, GroupVersionsNode | CapturedRowsNode) else []
 
 
 class ExecutionPlan:
+    """The steps of a stream program, with the topics that they read, write and store their state in."""
+
     def __init__(self, app: str, roots: Sequence[Step]) -> None:
         self.app = app
         self.lifespans: Sequence[Lifespan] = ()
-        self.sql_stages: set[str] = set()  # the names of those that belong to a query
-        self.sql_texts: dict[str, list[str]] = {}  # for those that a query names, its `Translation.texts`
-        # Outputs in which each task has a partition of its own, if the counts are equal. Tasks work through a backlog
-        # at different speeds, so a shared partition would not be ordered by time.
+        self.sql_stages: set[str] = set()  # names of the stages that SQL queries added
+        self.sql_texts: dict[str, list[str]] = {}  # `Translation.texts`, for the stages that a query names
+        # Output topics in which each task writes its own partition, if there are as many partitions as tasks. Tasks
+        # work through a backlog at different speeds, so a shared partition would not be ordered by time.
         self.ordered_outputs: list[str] = []
         self.faust_changelogs: dict[str, FaustChangelog] = {}  # by topic
         self.stored_names: Mapping[str, str] = {}  # by the names of steps; see `use_stored_names`
@@ -133,7 +139,7 @@ class ExecutionPlan:
         self._add_stages()
 
     def use_stored_names(self, names: Mapping[str, str]) -> None:
-        """Name the topics of some steps after other names, so that a renamed step keeps its state."""
+        """Make renamed steps keep their internal topics. `names` maps current names to stored names."""
         if names != self.stored_names:
             self.stored_names, self.tables, self.joins, self.operators = names, {}, {}, {}
             self._add_stages()
@@ -146,6 +152,7 @@ class ExecutionPlan:
         return f"{self.app}-{self.stored_name(name)}-{kind}"
 
     def _add_stages(self) -> None:
+        """Plan the topics of all aggregations, joins and operators, and check that the steps fit together."""
         for root in self._roots:
             assert isinstance(root.what, SourceNode)
             self._add(root, root, root.what.topic, by_key=root.what.partitioned_by_key)
@@ -163,10 +170,10 @@ class ExecutionPlan:
     @property
     def table_sources(self) -> dict[str, list[JoinPlan]]:
         """The source topics that are copied for joins, with one join for each copy."""
-        found: dict[str, list[JoinPlan]] = {}
+        copies: dict[str, list[JoinPlan]] = {}
         for join in {join.table: join for join in self.joins.values() if join.copied}.values():
-            found.setdefault(join.what.table.topic, []).append(join)
-        return found
+            copies.setdefault(join.what.table.topic, []).append(join)
+        return copies
 
     @property
     def global_topics(self) -> list[str]:
@@ -184,13 +191,16 @@ class ExecutionPlan:
 
     @property
     def stages(self) -> list[TablePlan | JoinPlan | OperatorPlan]:
-        """The steps that have topics, each after those that it reads from."""
-        found: list[TablePlan | JoinPlan | OperatorPlan]
-        found = [*self.tables.values(), *self.joins.values(), *self.operators.values()]
-        return sorted(found, key=lambda stage: stage.step.number)
+        """The steps that have internal topics, ordered so that each step follows its inputs."""
+        stages: list[TablePlan | JoinPlan | OperatorPlan]
+        stages = [*self.tables.values(), *self.joins.values(), *self.operators.values()]
+        return sorted(stages, key=lambda stage: stage.step.number)
 
     def _sent_plans(self) -> dict[str, SentPlan]:
-        """Return the changelogs of sent results, by topic. The topics of sender and receiver decide a name."""
+        """Return the plans for storing results that may have to be retracted, by changelog topic.
+
+        A changelog's name is derived from the topics of the sending step and the receiving step.
+        """
         plans: dict[str, SentPlan] = {}
         for stage in (stage for stage in self.stages if not isinstance(stage, JoinPlan)):
             receivers = []
@@ -201,6 +211,7 @@ class ExecutionPlan:
         return plans
 
     def _receiver_name(self, step: Step) -> str:
+        """Return a text that identifies the receiver of stored results, even after the step is renamed."""
         if isinstance(what := step.what, InputNode):
             return f"{self.operators[what.operator.label].changelog} {what.index}"
         if isinstance(what, JoinNode):
@@ -213,11 +224,13 @@ class ExecutionPlan:
 
     @property
     def internal_topics(self) -> list[str]:
-        """The internal topics."""
-        own = [topic for table in self.tables.values() for topic in (table.repartition, table.changelog)]
-        own += [each for join in self.joins.values() for each in (join.repartition, join.table if join.copied else "")]
-        own += [topic for each in self.operators.values() for topic in (each.repartition, each.changelog)]
-        return list(dict.fromkeys(topic for topic in (*own, *self.sent) if topic))
+        """The repartition topics, changelogs and table copies that the program creates for itself."""
+        topics = [topic for table in self.tables.values() for topic in (table.repartition, table.changelog)]
+        topics += [
+            topic for join in self.joins.values() for topic in (join.repartition, join.table if join.copied else "")
+        ]
+        topics += [topic for stage in self.operators.values() for topic in (stage.repartition, stage.changelog)]
+        return list(dict.fromkeys(topic for topic in (*topics, *self.sent) if topic))
 
     @property
     def steps(self) -> list[Step]:
@@ -225,7 +238,7 @@ class ExecutionPlan:
 
     @property
     def outputs(self) -> list[str]:
-        """The output topics, without dead letter topics. Those of a route are known only if it declares them."""
+        """The output topics, without dead letter topics. A route contributes only its declared topics."""
         return list(dict.fromkeys(step.what.topic for step in self.steps if isinstance(step.what, SinkNode)))
 
     @property
@@ -236,16 +249,16 @@ class ExecutionPlan:
 
     @property
     def dead_letters(self) -> list[str]:
-        found = (self.stream_of(root).dead_letters for roots in self.sources.values() for root in roots)
-        return list(dict.fromkeys(filter(None, found)))
+        topics = (self.stream_of(root).dead_letters for roots in self.sources.values() for root in roots)
+        return list(dict.fromkeys(filter(None, topics)))
 
     @property
     def formats(self) -> list[tuple[str, str, ValueType]]:
-        """Topic, format and value type of each joined table, stream and output."""
+        """The topic, format and value type of each joined table, input stream and output."""
         tables = (join.what.table for join in self.joins.values())
         ends = [(step.what, step.value) for step in self.steps if isinstance(step.what, SourceNode | SinkNode)]
-        return [(each.topic, each.format, each.value) for each in tables] + [
-            (each.topic, each.format, value) for each, value in ends
+        return [(table.topic, table.format, table.value) for table in tables] + [
+            (node.topic, node.format, value) for node, value in ends
         ]
 
     @property
@@ -256,14 +269,14 @@ class ExecutionPlan:
         return any(form in REGISTRY_FORMATS for form in formats)
 
     def use_layouts(self, layouts: Mapping[str, ColumnLayout]) -> None:
-        """Set where the aggregations store their columns, by their names. Call it before an engine is created."""
+        """Set each stateful step's column layout, given by step name. Call this before creating an engine."""
         for name, table in self.tables.items():
             table.layout = layouts[name]
         for name, operator in self.operators.items():
             operator.layout = operator.inputs[0].layout = layouts[name]
 
     def stream_of(self, root: Step) -> SourceNode:
-        """The stream whose error policy applies after a source, a join, a table or an operator: its first input's."""
+        """Return the source whose error policy applies after `root`, by following each step's first input."""
         while not isinstance(what := root.what, SourceNode):
             if isinstance(what, OperatorNode):
                 root = self.operators[what.name].inputs[0].root
@@ -275,7 +288,7 @@ class ExecutionPlan:
     def _add(self, step: Step, root: Step, source: str, *, by_key: bool) -> None:
         """Plan the steps after `step`, whose records come from `root` through the topic `source`.
 
-        `by_key`: the records are partitioned by their key.
+        `by_key` says whether the records are already partitioned by their key.
         """
         for following in step.next:
             what = following.what
@@ -299,7 +312,10 @@ class ExecutionPlan:
             self._add(following, root, source, by_key=by_key and following.is_keyed)
 
     def _track_sources(self, input: InputPlan) -> None:
-        """Only operators pass offsets on. For the sources before any other stage, a lookup has the event time."""
+        """Fill `input.tracked_topics` with the source topics whose offsets reach this input.
+
+        Only operators pass offsets on. If another kind of stage lies in between, a lookup relies on event time instead.
+        """
         what, tracked = input.root.what, input.tracked_topics
         if isinstance(what, SourceNode):
             tracked[what.topic] = input.root.is_table
@@ -310,20 +326,23 @@ class ExecutionPlan:
                     tracked[topic] = is_table or tracked.get(topic, False)
 
     def _operator(self, step: Step) -> OperatorPlan:
+        """Return the plan of an operator, creating it on first use."""
         what = step.what
         assert isinstance(what, OperatorNode)
         topics = self._topic(what.name, "repartition"), self._topic(what.name, "changelog")
         return self.operators.setdefault(what.name, OperatorPlan(step, what, *topics, {}))
 
     def _join(self, step: Step, what: JoinNode, root: Step, source: str, *, by_key: bool) -> JoinPlan:
+        """Plan a stream-table join: whether to repartition the stream, and whether to copy the table."""
         topic = what.table.topic
         if what.table.is_global:
             return JoinPlan(root, step, what, source, "", topic, copied=False)
         # If a topic is also read as a stream, the table is read from a copy.
         copied = topic in self._copied or topic in self.sources
-        # A join without repartitioning waits for the table, so the task that copies the table must not be one.
+        # Without repartitioning, the stream's task waits for the table. That task must not also be the one that copies
+        # it.
         stays = not what.on and by_key and not (copied and topic in self.sources)
-        # A join that is added to a program shares the first one's copy, which has the rows that were read already.
+        # A later join shares the first join's copy of the table, because that copy has the rows that were already read.
         first = self._join_nodes.get(f"{topic}-join", what)
         owner = first if copied and not what.is_named and first.table.has_same_rows(what.table) else what
         repartition = "" if stays and owner is what else self._topic(what.name, "repartition")
@@ -331,7 +350,7 @@ class ExecutionPlan:
         return JoinPlan(root, step, what, source, repartition, table, copied)
 
     def describe(self) -> str:
-        """The program as an indented list of steps."""
+        """Return the program as an indented list of steps."""
         lines = [f"{self.app}:"]
         for depth, step in steps([root for roots in self.sources.values() for root in roots]):
             lines.append(f"{'  ' * (depth + 1)}{step.what}")
@@ -339,7 +358,7 @@ class ExecutionPlan:
         return "\n".join(lines)
 
     def topic_notes(self, step: Step) -> Sequence[str]:
-        """A text that names the internal topics of a stateful step; none for other steps."""
+        """Return a note that names a step's internal topics, or an empty list for a stateless step."""
         what = step.what
         if isinstance(what, AggregationNode | OperatorNode):
             stage = self.tables[what.name] if isinstance(what, AggregationNode) else self.operators[what.name]

@@ -1,11 +1,7 @@
-"""A processor reads its input through `APP-NAME-repartition`, and stores its state in `APP-NAME-changelog`.
+"""Builds the step of `Grouped.process`, which calls a user's function with per-key state and timers.
 
-If only `col` filters lie between a JSON topic and the processor, values may be repartitioned as they were read. Both
-topics can then hold fields that the value type does not declare.
-
-Implementation:
-
-`process`: a user's function with state and timers for each key, and the `Context` that it is given.
+It also defines the `Context` that the function receives. A processor reads its input through `APP-NAME-repartition`,
+and stores its state in `APP-NAME-changelog`.
 """
 
 from __future__ import annotations
@@ -36,7 +32,7 @@ from moldau.worker.user_code import require_sync
 
 S = TypeVar("S")
 Migrations = Mapping[str, Callable[[Any], Any]]
-STATE_COLLECTIONS = (OrderedDict, Counter, defaultdict, deque)  # msgspec leaves these to hooks
+STATE_COLLECTIONS = (OrderedDict, Counter, defaultdict, deque)  # msgspec needs custom hooks for these
 NewHeaders = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
 
 
@@ -115,11 +111,13 @@ class Context(Protocol[S]):
 
 @dataclass(frozen=True, eq=False)
 class ProcessNode(OperatorNode):
+    """Describes a step that calls a user's functions with state and timers for each key."""
+
     by: str
     kinds: Sequence[FieldType]
     on_record: Callable[[Any, Any], object]
     on_timer: Callable[[Any], object] | None
-    state: Any  # the type
+    state: Any  # the type of the state
     ttl_ms: int | None
     emits: bool
     migrate: Migrations | None = None
@@ -129,7 +127,7 @@ class ProcessNode(OperatorNode):
         return f"the state of a processor by {self.by}"
 
     def __str__(self) -> str:
-        functions = [function_name(each) for each in (self.on_record, self.on_timer) if each is not None]
+        functions = [function_name(function) for function in (self.on_record, self.on_timer) if function is not None]
         return f"process {self.name}: {', '.join(functions)} by {self.by}"
 
 
@@ -144,6 +142,7 @@ def add_processor(
     ttl: timedelta | None,
     migrate: Migrations | None,
 ) -> Step:
+    """Check the arguments of `Grouped.process`, add a processor that reads `groups`, and return its step."""
     checked_name(name, "a processor")
     _check_function(on_record, "on_record", "(value, ctx)")
     if on_timer is not None:
@@ -154,8 +153,8 @@ def add_processor(
     for path, function in (migrate or {}).items():
         _check_function(function, f"migrate[{path!r}]", "(state)")
     if len({tuple(group.kinds.values()) for _, group in groups}) > 1:
-        found = " and ".join(_key_types(group.kinds) for _, group in groups)
-        raise TypeError(f"{name}: cogroup needs keys of the same type, not {found}")
+        types = " and ".join(_key_types(group.kinds) for _, group in groups)
+        raise TypeError(f"{name}: cogroup needs keys of the same type, not {types}")
     if any(group.has_nulls for _, group in groups):
         raise ValueError(f"{name}: a processor cannot take with_nulls(); group by col(...).fill_null(...) instead")
     if any(group.window is not None for _, group in groups):
@@ -180,6 +179,7 @@ def _key_types(kinds: Mapping[str, FieldType]) -> str:
 
 
 def _check_function(function: Any, role: str, parameters: str) -> None:
+    """Raise TypeError unless `function` is a plain synchronous function that accepts `parameters`."""
     if not callable(function):
         raise TypeError(f"{role} must be a function of {parameters}, not {function!r}")
     require_sync(function, role)
@@ -196,6 +196,8 @@ def _check_function(function: Any, role: str, parameters: str) -> None:
 
 
 def _check_state_type(state: Any) -> None:
+    """Raise TypeError if a processor's state of this type cannot be stored as JSON."""
+
     def custom(kind: type) -> dict[str, Any]:
         is_collection = (get_origin(kind) or kind) in STATE_COLLECTIONS
         if not (is_collection or hasattr(kind, "model_validate") or isinstance(kind, ModelUnion)):

@@ -1,23 +1,8 @@
-"""When a row of a grouped table changes, its old value is first retracted from its old group.
+"""Builds the aggregations that cannot be computed by merging partial aggregates.
 
-A group without rows is deleted. Its topic gets a tombstone, or with windows the old result with the header
-`moldau.retraction`. A result that stays the same is not emitted again. With such updated input:
-
-- A retracted float leaves no rounding error, and a sum of integers may exceed 64 bits.
-- Ties in `top` and `collect` are decided by the timestamp, if there is one, and then by the value's JSON.
-- `first`, `last` and windows need event time. The results of windows and of stream joins have it, but a table without
-  windows does not.
-- `ttl=` needs input that becomes final: the results of windows, or of a join with `within` or `window`. A row does not
-  expire while its input can still be corrected. If the input is a table without windows, set `ttl=` on that table.
-
-`group_by("window_start")` over the results of a window may emit a row several times while the partitions report. To
-emit it once, use `group_by(start="window_start")` with a window of the same size.
-
-Implementation:
-
-Builds the aggregations that partial aggregates cannot compute.
-
-They take updated results, keep an entry for each value, or emit a result for every record.
+Such an aggregation reads results that can be updated, keeps an entry for each value, or emits a result for every
+record. When an input row changes, its old value is first retracted from its old group, so every aggregate must support
+retractions.
 """
 
 from __future__ import annotations
@@ -35,7 +20,10 @@ from moldau.streams.dsl.values.schema import ValueType, value_type
 
 @dataclass(frozen=True, eq=False)
 class StoredAggregationNode(OperatorNode):
-    """`row` is the type of its results. The other fields describe its input, as those of `Step` do."""
+    """Describes an aggregation that receives single records instead of partial aggregates.
+
+    `row` is the type of its results. The three flags describe its input; see `Step`.
+    """
 
     aggregation: AggregationNode
     row: ValueType
@@ -52,7 +40,7 @@ class StoredAggregationNode(OperatorNode):
         kinds = {
             name: kind.value if kind.is_exact or kind.scale else kind.family for name, kind in self.row.schema.items()
         }
-        described = (f"{name}={each!r}: {kinds[name]}" for name, each in what.aggregates.items())
+        described = (f"{name}={call!r}: {kinds[name]}" for name, call in what.aggregates.items())
         columns = f"a reduced {what.of.type.__name__}" if what.reduces else ", ".join(described)
         window = "" if what.group.window is None else f" in {what.group.window!r}"
         early = " with early results" if what.group.early_ms == 0 else ""
@@ -61,7 +49,7 @@ class StoredAggregationNode(OperatorNode):
 
     @property
     def is_total(self) -> bool:
-        """Whether it is `group_all` without windows. As in SQL, its row stays when the input is empty."""
+        """Whether this is a `group_all` without windows, whose row stays when the input becomes empty."""
         group = self.aggregation.group
         value = group.by.get("group")
         return group.window is None and len(group.by) == 1 and isinstance(value, LiteralExpr) and value.value == TOTAL
@@ -78,8 +66,11 @@ class StoredAggregationNode(OperatorNode):
 
 
 def needs_store(source: Step, what: AggregationNode) -> bool:
-    """Return whether an aggregation with fixed windows, or without any, cannot use partial aggregates."""
-    return source.is_updating or what.group.emits_each or any(each.grows for each in what.aggregates.values())
+    """Return whether an aggregation needs single records, because partial aggregates cannot compute it.
+
+    The aggregation must have fixed windows or no windows.
+    """
+    return source.is_updating or what.group.emits_each or any(call.grows for call in what.aggregates.values())
 
 
 def stored_aggregation(source: Step, what: AggregationNode, row: ValueType) -> StoredAggregationNode:
@@ -90,6 +81,7 @@ def stored_aggregation(source: Step, what: AggregationNode, row: ValueType) -> S
 
 
 def _check_retractable(source: Step, what: AggregationNode) -> None:
+    """Raise ValueError if the aggregation cannot handle the retractions that `source` emits."""
     name, window = what.name, what.group.window
     if what.reduces:
         raise ValueError(f"{name} cannot reduce updated results: use accumulate() with an accumulator that can retract")
@@ -97,29 +89,30 @@ def _check_retractable(source: Step, what: AggregationNode) -> None:
         raise ValueError(f"{name} cannot put updated results into windows of processing time")
     if window is not None and not source.has_event_time:
         raise ValueError(f"{name} cannot have windows: {TIMELESS} have no event time")
-    for column, each in what.aggregates.items():
-        if each.accumulator is not None and not hasattr(each.accumulator, "retract"):
-            raise ValueError(f"{name} aggregates updated results, so {column}={each!r} needs a method retract")
-        if each.kind in ("first", "last") and not source.has_event_time:
+    for column, call in what.aggregates.items():
+        if call.accumulator is not None and not hasattr(call.accumulator, "retract"):
+            raise ValueError(f"{name} aggregates updated results, so {column}={call!r} needs a method retract")
+        if call.kind in ("first", "last") and not source.has_event_time:
             raise ValueError(
-                f"{column}={each!r} needs event time, which the input of {name} lacks: use top or bottom with by="
+                f"{column}={call!r} needs event time, which the input of {name} lacks: use top or bottom with by="
             )
 
 
 def exploder(value: ValueType, field: str) -> tuple[Callable[[Any], Any], ValueType]:
-    """A function that returns the items of a list field, and their type."""
+    """Return a function that extracts the non-null items of a list field, and the type of the items."""
     annotation = annotation_of(value, field)
     if value.schema[field].family != "list":
         raise TypeError(f"explode needs a list, but {field!r} is {value.schema[field].value}")
 
-    def items(each: Any) -> Any:
-        return [item for item in value.field_values(field, [each])[0] or () if item is not None]
+    def items(row: Any) -> Any:
+        return [item for item in value.field_values(field, [row])[0] or () if item is not None]
 
     items.__name__ = field
     return items, value_type(_item_annotation(annotation))
 
 
 def _item_annotation(annotation: Any) -> Any:
+    """Return the item type of a list annotation, without None."""
     while typing.get_origin(annotation) is typing.Annotated:
         annotation = typing.get_args(annotation)[0]
     return without_none(typing.get_args(annotation)[0])

@@ -1,17 +1,10 @@
-"""A row of a topic's table has the timestamp and headers of its record.
+"""Finds the steps that read the timestamp or the headers of a table's rows. Does not import polars.
 
-The table stores those that later steps read, and all of them for `map_record`. A record that changes only its timestamp
-or headers is an update for those steps alone. A tombstone has the timestamp of the change that causes it.
+To retract a row, these steps must see the row's original metadata, not the metadata of the change that replaces it. A
+table therefore stores with each row the metadata that later steps read; see `state/formats/metadata_format.py`.
 
-The rows of aggregations and joins have no headers, and their timestamp is the clock's. You can write it into a result.
-To filter, route, group or re-key by it, first store it with `as_table`. Otherwise such an expression is rejected.
-
-Implementation:
-
-Finds the steps that read the timestamp or the headers of a table's rows. Does not import polars.
-
-To retract a row, these steps must see the metadata that it had, and not that of the change that replaces it. So a table
-stores with each row the parts that are read after it; see `state/formats/metadata_format.py`.
+The rows of aggregations and joins have a wall-clock timestamp that is not stored. A step that filters, routes, groups
+or re-keys by that timestamp is rejected.
 """
 
 from __future__ import annotations
@@ -48,24 +41,28 @@ _PASSING = (AsyncNode, MergeNode)
 
 
 def reads_source_columns(source: Step) -> bool:
+    """Return whether a step right after `source` reads a record's partition, offset or Kafka timestamp."""
     columns = _columns_of([SOURCE_PARTITION, SOURCE_OFFSET, SOURCE_TIMESTAMP])
     return any(_columns_read(step) & columns for step in source.next)
 
 
 def stored_metadata(table: Step) -> set[str]:
-    """The parts that a stateful step stores with each row."""
+    """Return the metadata columns (timestamp and headers) that a table must store with each row."""
     return metadata_read_after(table) if table.is_table and isinstance(table.what, _STORING) else set()
 
 
 def metadata_read(step: Step) -> set[str]:
-    """The parts that this step reads itself."""
+    """Return the metadata columns (timestamp and headers) that this step itself reads."""
     if isinstance(step.what, RecordMapNode):
         return {EVERYTHING}
     return {name for name in _columns_read(step) if name.startswith((TIMESTAMP, HEADER))}
 
 
 def metadata_read_after(step: Step) -> set[str]:
-    """The parts that later steps read, up to those that give their results new metadata."""
+    """Return the metadata columns (timestamp and headers) that the steps after `step` read.
+
+    The search stops at operators that give their results new metadata.
+    """
     if isinstance(step.what, InputNode):
         operator = step.what.operator
         return metadata_read_after(operator) if isinstance(operator.what, _STORING + _PASSING) else set()
@@ -73,7 +70,10 @@ def metadata_read_after(step: Step) -> set[str]:
 
 
 def check_clock_timestamps(table: Step) -> None:
-    """Raises ValueError if retracting a row would need the clock's time at which the table has emitted it."""
+    """Raise ValueError if a later step depends on the wall-clock timestamps of a computed table's rows.
+
+    These timestamps are not stored, so that step could not retract a row.
+    """
     if table.is_table and isinstance(
         table.what, AggregationNode | StoredAggregationNode | TableJoinNode | OverNode | MaterializedNode
     ):
@@ -82,7 +82,10 @@ def check_clock_timestamps(table: Step) -> None:
 
 
 def _check_clock_columns(table: Step, step: Step, columns: set[str]) -> None:
-    """`columns`: those of the step's input that are computed from the timestamp."""
+    """Raise ValueError if `step` or a later step depends on the wall-clock timestamps of `table`.
+
+    `columns` names the input columns of `step` that are derived from the timestamp.
+    """
     what = step.what
     if isinstance(what, SelectNode):
         kept = columns.difference(what.passed, what.computed) if what.extends else {TIMESTAMP}
@@ -104,7 +107,7 @@ def _check_clock_columns(table: Step, step: Step, columns: set[str]) -> None:
 
 
 def selectors_of(step: Step) -> Iterable[object]:
-    """Return the conditions, keys, topics and columns that a stateless step computes: expressions or functions."""
+    """Return the expressions or functions that give a stateless step's conditions, key, topic or columns."""
     match step.what:
         case (
             FilterNode(predicate=selector)
@@ -121,7 +124,7 @@ def selectors_of(step: Step) -> Iterable[object]:
 
 
 def _columns_read(step: Step) -> set[str]:
-    """The columns in the step's expressions."""
+    """Return the names of the columns that the step's expressions read."""
     match step.what:
         case InputNode(operator=operator, index=index, by=by):
             node = operator.what.stored if isinstance(operator.what, GroupVersionsNode) else operator.what
@@ -137,4 +140,5 @@ def _columns_of(selectors: Iterable[object]) -> set[str]:
 
 
 def _untyped(column: str) -> str:
+    """Return a column name without its type suffix."""
     return column.rsplit(TYPE_MARK, 1)[0]

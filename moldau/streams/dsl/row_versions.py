@@ -1,29 +1,19 @@
-"""A lookup computes the versions of a computed table with its own copy of the table's steps.
+"""Builds the steps that compute every version of a derived table's rows. Does not import polars.
 
-So functions are called twice, and a filter or map costs less after the join. `peek` is not copied, and only the table
-itself reports failed rows. The table's results and queries do not wait for the join. The copied steps are named
-`NAME-versions`, `NAME-versions-2` and so on.
+A lookup needs the row that was valid at a record's time. The table itself cannot supply it: a table applies a whole
+commit's records at once, in order of arrival, so its results skip versions. The lookup therefore reads a copy of the
+steps that lead to the table. In this copy, each stateful step is replaced by a step that keeps the times:
 
-A version that arrives out of order is retracted by calling the functions again, so they must then give the same result.
+    an aggregation of a stream       `RowVersionsNode`, which takes its records in timestamp order
+    a topic's table                  `TopicVersionsNode`
+    a join of tables                 `JoinVersionsNode`
+    a re-keyed table                 `KeyedVersionsNode`
+    an aggregation of such a table   `GroupVersionsNode`
 
-`history` and `history_rows` of the join default to the largest values of the tables that it is derived from. The copied
-steps keep at least 24 hours and 1,000,000 versions in each partition, to place rows that are out of order. Such a row
-makes an aggregation compute the later versions of its group again.
+The last four accept versions in any order. They emit spans: versions with the interval in which they are valid. See
+`operators/versions/spans.py`.
 
-Implementation:
-
-Builds the steps that compute every version of a derived table's rows, for a lookup. Does not import polars.
-
-A table applies a whole commit's records at once, in their order of arrival, so its results skip versions. A lookup
-reads a copy of the steps that lead to the table instead, in which each stateful step keeps the times:
-
-    an aggregation of a stream      `RowVersionsNode`, which takes its records in timestamp order
-    a topic's table                 `TopicVersionsNode`
-    a join of tables                `JoinVersionsNode`
-    a re-keyed table                `KeyedVersionsNode`
-    an aggregation of those three   `GroupVersionsNode`
-
-The last four take versions in any order, and emit spans: see `operators/versions/spans.py`.
+Because of the copy, user functions are called twice. `peek` is not copied.
 """
 
 from __future__ import annotations
@@ -64,16 +54,19 @@ _OTHERS = (FilterNode, MapNode, StatelessNode, AsyncNode, MergeNode, KeyedRowsNo
 
 
 class Backdating(Enum):
-    """Whether the oldest row of a topic's key also counts before its time."""
+    """Says whether the oldest known row of a key is also valid before its own timestamp."""
 
     NONE = 0  # before an aggregation, whose totals would otherwise include the future
     PLAIN = 1
-    MARKED = 2  # before a re-keying, where it must give way to the row that had the key at that time
+    MARKED = 2  # before a re-keying, where the row that really had the key at that time takes precedence
 
 
 @dataclass(frozen=True, eq=False)
 class RowVersionsNode(OperatorNode):
-    """A result's timestamp is the time from which it holds. `table`: the step whose aggregation `stored` repeats."""
+    """Describes a step that repeats a stream's aggregation in timestamp order, to emit every version.
+
+    A result is valid from its timestamp on. `table` is the original step, and `stored` is its aggregation.
+    """
 
     table: Step
     stored: StoredAggregationNode
@@ -95,9 +88,10 @@ class RowVersionsNode(OperatorNode):
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class VersionsNode(OperatorNode):
-    """Base class of the steps that emit spans. `timed_inputs`: those that are aggregated from a stream.
+    """Base class of the steps that emit spans: row versions with the interval in which they are valid.
 
-    `is_exact`: for a lookup with `as_of`. The spans are in microseconds, and no row counts before its own time.
+    `timed_inputs` holds the indexes of the inputs that are aggregated from a stream. `is_exact` is set for a lookup
+    with `as_of`. The spans are then in microseconds, and no row is valid before its own time.
     """
 
     backdating: Backdating
@@ -112,7 +106,10 @@ class VersionsNode(OperatorNode):
 
 @dataclass(frozen=True, eq=False)
 class TopicVersionsNode(VersionsNode):
-    """`is_relayed`: its input comes from a `TableRelay`, which starts with the rows that are stored already."""
+    """Describes a step that keeps the history of a topic's table.
+
+    `is_relayed` means that the input comes from a `TableRelay`, which first sends the rows that are already stored.
+    """
 
     topic: str
     timestamp: TimestampSource | None
@@ -152,7 +149,11 @@ class GroupVersionsNode(VersionsNode):
 
 
 class Versions(NamedTuple):
-    """`is_timed`: it depends on a stream, so its progress has an event time."""
+    """A step that emits the versions of a table's rows.
+
+    `has_spans` means that each version comes with the interval in which it is valid. `is_timed` means that the step
+    depends on a stream, so its progress has an event time.
+    """
 
     step: Step
     has_spans: bool
@@ -160,12 +161,18 @@ class Versions(NamedTuple):
 
 
 def row_versions(step: Step, name: str, register: Callable[[str], None], history: tuple[int, int]) -> Versions | None:
-    """Add the steps for the versions of a table's rows. None for window results, and if an input has no times."""
+    """Add the steps that compute every version of a table's rows, and return the last one.
+
+    Return None if `step` emits window results, or if one of its inputs has no times.
+    """
     return _Builder(name, register, history).versions(step, Backdating.PLAIN) if _has_versions(step) else None
 
 
 def exact_versions(step: Step, name: str, register: Callable[[str], None], history: tuple[int, int]) -> Versions:
-    """Like `row_versions`, for a lookup with `as_of`. Raises ValueError."""
+    """Add the steps that compute a table's row versions for a lookup with `as_of`.
+
+    Raise ValueError unless `step` is a topic's table, possibly filtered or mapped.
+    """
     if topic_table(step) is None:
         raise ValueError("as_of needs a topic's table, which may be filtered or mapped: write this one to a topic")
     return _Builder(name, register, history, is_exact=True).versions(step, Backdating.NONE)
@@ -179,7 +186,7 @@ def topic_table(step: Step) -> Step | None:
 
 
 def source_tables(step: Step) -> Iterator[TableSource | CapturedRowsNode]:
-    """The options of the topics' tables that a table is derived from."""
+    """Yield the options of each topic-backed table from which the table `step` is derived."""
     if isinstance(step.what, CapturedRowsNode):
         yield step.what
     elif step.table_source is not None:
@@ -190,18 +197,20 @@ def source_tables(step: Step) -> Iterator[TableSource | CapturedRowsNode]:
 
 
 def computes_versions(step: Step) -> bool:
-    """Whether `row_versions` has added a step."""
+    """Return whether `step` computes row versions for a lookup, or follows a step that does."""
     is_versions = isinstance(step.what, VersionsNode | RowVersionsNode)
     return is_versions or (step.previous is not None and computes_versions(step.previous))
 
 
 def _sources(step: Step) -> list[Step]:
+    """Return the steps that `step` reads. For a foreign-key join, return the two joined tables."""
     if isinstance(step.what, ForeignKeyJoinNode):
         return _sources(step.inputs[1].step)
     return [input.step for input in step.inputs] or ([step.previous] if step.previous else [])
 
 
 def _has_versions(step: Step) -> bool:
+    """Return whether `step` has table rows whose history can be computed."""
     if step.has_event_time:
         return False
     if isinstance(step.what, _TOPICS):
@@ -212,6 +221,8 @@ def _has_versions(step: Step) -> bool:
 
 
 class _Builder:
+    """Copies the steps that lead to a table, so that the copy emits every version of its rows."""
+
     def __init__(
         self, name: str, register: Callable[[str], None], history: tuple[int, int], *, is_exact: bool = False
     ) -> None:
@@ -224,11 +235,13 @@ class _Builder:
         self._built: dict[tuple[Step, Backdating], Versions] = {}
 
     def versions(self, step: Step, backdating: Backdating) -> Versions:
+        """Return the copy of `step` that emits row versions, building it on first use."""
         if (step, backdating) not in self._built:
             self._built[step, backdating] = self._build(step, backdating)
         return self._built[step, backdating]
 
     def _build(self, step: Step, backdating: Backdating) -> Versions:
+        """Build the copy of `step` that emits row versions, after building the copies of its inputs."""
         what = step.what
         if isinstance(what, _TOPICS):
             timestamp = next((table.timestamp for table in source_tables(step)), None)
@@ -254,6 +267,7 @@ class _Builder:
     def _aggregated(
         self, step: Step, what: AggregationNode | StoredAggregationNode, backdating: Backdating
     ) -> Versions:
+        """Build the step that emits every version of an aggregation's rows."""
         (source,) = _sources(step)
         if isinstance(what, AggregationNode):
             what = StoredAggregationNode(what.name, what, step.value, source.is_updating, source.has_event_time, False)
@@ -266,13 +280,14 @@ class _Builder:
         return rows._replace(step=_table(RowVersionsNode(self._next_name(), step, what), step, [sent]))
 
     def _keyed(self, rows: Versions, backdating: Backdating) -> Versions:
+        """Add a step that stores row versions under their current keys."""
         node = KeyedVersionsNode(self._next_name(), **self._options(backdating, rows))
         return _with_spans(node, rows.step, [OperatorInput(rows.step)])
 
     def _copied_operator(
         self, step: Step, what: OperatorNode, sources: list[Versions], backdating: Backdating
     ) -> Versions:
-        """A merge or an async function passes versions on like any changes."""
+        """Copy a merge or an async step, so that it reads row versions. It treats them like any other changes."""
         if has_spans := any(rows.has_spans for rows in sources):
             sources = [
                 self._keyed(rows, backdating) if rows.step.is_table and not rows.has_spans else rows for rows in sources
@@ -286,6 +301,7 @@ class _Builder:
         return registered_name("", self._name, self._register)
 
     def _options(self, backdating: Backdating, *inputs: Versions) -> dict[str, Any]:
+        """Return the keyword arguments that every `VersionsNode` takes."""
         return {
             "backdating": backdating,
             "timed_inputs": [index for index, rows in enumerate(inputs) if rows.is_timed],
@@ -296,7 +312,10 @@ class _Builder:
 
 
 def _copied_step(step: Step, source: Step) -> Step:
-    """A branch is copied with all its arms, because the earlier ones take rows away."""
+    """Attach a copy of the stateless `step` to `source`, and return the copy.
+
+    A branch is copied with all its arms, because earlier arms take rows away from later ones.
+    """
     if isinstance(step.what, BranchArm):
         return next(arm for arm in source.next if arm.what is step.what)
     copy = source.then_copy(step)
@@ -306,8 +325,10 @@ def _copied_step(step: Step, source: Step) -> Step:
 
 
 def _with_spans(node: VersionsNode, original: Step, inputs: Sequence[OperatorInput]) -> Versions:
+    """Add `node` as a table that emits the row versions of `original` with their validity intervals."""
     return Versions(_table(node, original, inputs), True, bool(node.timed_inputs))
 
 
 def _table(node: OperatorNode, original: Step, inputs: Sequence[OperatorInput]) -> Step:
+    """Add `node` as a table with the value type of `original`, and with untimed inputs."""
     return add_table(node, original.value, [input._replace(is_timed=False) for input in inputs])

@@ -1,6 +1,7 @@
-"""Finds the steps whose input must be stored for retractions, because a user's function computes it from updated rows.
+"""Finds the results of user functions that must be stored, so that they can be retracted later.
 
-`engine/retractions.py` does the storing. Does not import polars.
+A function may return something else when it is called again. If its input can be updated, the results that were sent on
+are therefore stored, by `engine/retractions.py`. Does not import polars.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ def sent_plans(path: tuple[Step, ...], source: str, first: Step | None = None) -
 
 
 def ignores_old_values(step: Step) -> bool:
-    """Whether the steps after `step` need only the key of an old value, for a tombstone."""
+    """Return whether the steps after `step` need only the key of an old value, to write a tombstone."""
     return step.is_table and all(
         isinstance(following.what, SinkNode | MapNode | PeekNode) and ignores_old_values(following)
         for following in step.next
@@ -52,13 +53,17 @@ def ignores_old_values(step: Step) -> bool:
 
 
 def _calls_function(step: Step) -> bool:
+    """Return whether the step's results depend on a user's function."""
     if isinstance(step.what, MapNode):
         return not step.what.is_builtin and _is_user_code(step.what.function)
     return isinstance(step.what, RecordMapNode) or any(map(_is_user_code, selectors_of(step)))
 
 
 def _is_user_code(selector: object) -> bool:
-    """Return whether a function or expression runs a user's code. SQL's own functions list the ones that they call."""
+    """Return whether a function or expression runs a user's code.
+
+    A function that was compiled from SQL lists the user functions that it calls in `python_functions`.
+    """
     if not isinstance(selector, Expr):
         return bool(getattr(selector, "python_functions", True))
     if isinstance(selector, ColumnFunctionExpr) and _is_user_code(selector.function):

@@ -1,11 +1,11 @@
 """Builds the steps that write to topics. Does not import polars.
 
-The rows of a re-keyed table take a detour. One partition's tombstone for a key could otherwise overwrite the row that
-another partition has just given that key:
+The rows of a re-keyed table are first repartitioned by their new key. Otherwise one partition's tombstone for a key
+could overwrite the row that another partition has just written with that key:
 
     `EncodeNode` ──by the new key──> `OutputKeysNode` ──> `SinkNode` or `RouteNode`
 
-Values are encoded first, so the topic gets the same bytes as without the detour.
+Values are encoded first, so repartitioning does not change the bytes that the topic gets.
 """
 
 from __future__ import annotations
@@ -38,7 +38,10 @@ TOPIC_END = b"\0"
 
 @dataclass(frozen=True, eq=False)
 class EncodeNode(StatelessNode):
-    """Encodes values for `output`; for a route, after their topic and TOPIC_END. `sinks`: a route's declared topics."""
+    """Describes a step that encodes values for `output` before they are repartitioned.
+
+    For a route, each value is prefixed with its topic and TOPIC_END. `sinks` holds the route's declared topics.
+    """
 
     output: SinkNode | RouteNode
     sinks: Sequence[SinkNode]
@@ -56,7 +59,10 @@ class EncodeNode(StatelessNode):
 
 @dataclass(frozen=True, eq=False)
 class OutputKeysNode(OperatorNode):
-    """Tracks which rows have each key of an output topic. It also works if it has missed the earlier rows."""
+    """Tracks which rows have each key of an output topic, to decide when to write a tombstone.
+
+    The step also works if it has not seen the table's earlier rows.
+    """
 
     is_routed: bool
 
@@ -73,7 +79,10 @@ class OutputKeysNode(OperatorNode):
 def add_sink(
     step: Step, topic: str | Selector, topics: Sequence[str], options: SinkNode, register: Callable[[str], None]
 ) -> None:
-    """Add the steps of `Stream.to`. Each topic gets a copy of `options` with its name."""
+    """Check the arguments of `Stream.to`, and add the steps that write to the output topics.
+
+    `options` is a template that is copied for each topic.
+    """
     form, key_format, key_type = options.format, options.key_format, options.key_type
     if checked_format(form, step.value) in REGISTRY_FORMATS and step.value.schema.is_open:
         raise TypeError(f"no {form} schema can be derived for a plain dict: declare its fields, or select() them")
@@ -113,13 +122,14 @@ def created_topic(
 
 
 def _has_chosen_keys(step: Step) -> bool:
-    """Whether the program has set the keys since its last stateful step."""
+    """Return whether the program has set the record keys since its last stateful step."""
     if isinstance(step.what, StatelessNode) and not step.what.keeps_key:
         return not isinstance(step.what, FieldsKeyNode) or bool(step.what.fields)
     return step.is_rekeyed and step.previous is not None and _has_chosen_keys(step.previous)
 
 
 def _check_route(options: SinkNode, topics: Sequence[str]) -> None:
+    """Raise an error if an output that chooses a topic for each record lacks a needed list of topics."""
     if isinstance(topics, str):
         raise TypeError(f"topics must be a list of names, not {topics!r}")
     if options.new_topic is not None and not topics:
@@ -130,6 +140,7 @@ def _check_route(options: SinkNode, topics: Sequence[str]) -> None:
 
 
 def _add_output_keys(source: Step, encode: EncodeNode, register: Callable[[str], None]) -> Step:
+    """Add the steps that encode a re-keyed table's rows and track them by key. Return the last step."""
     output = encode.output
     label = output.topic if isinstance(output, SinkNode) else f"{source.label}-route"
     node = OutputKeysNode(registered_name("", f"{label}-keys"[-140:], register), isinstance(output, RouteNode))

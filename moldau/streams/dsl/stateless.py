@@ -60,12 +60,16 @@ class StreamRecord(Generic[V]):
             name: The name of the header.
             value: Its value. A string is written as UTF-8.
         """
-        self.headers = [*(each for each in self.headers if each[0] != name), (name, value)]
+        self.headers = [*(header for header in self.headers if header[0] != name), (name, value)]
 
 
 @dataclass(frozen=True, eq=False)
 class SelectNode(StatelessNode):
-    """`passed`: the fields that are not computed, with their names in the input. `extends`: a dict keeps its others."""
+    """Describes a `select` or `with_columns` step.
+
+    `passed` maps each field that is copied unchanged to its name in the input. `extends` means that the values are
+    dicts that also keep all their other fields.
+    """
 
     passed: Mapping[str, str]
     computed: Mapping[str, Expr]
@@ -74,11 +78,11 @@ class SelectNode(StatelessNode):
     declared: str = ""  # for the fingerprint: how the passed fields were read, if the input's class does not say
 
     def fields_read(self, given: ValueType, result: ValueType, later: list[str] | None, /) -> list[str] | None:
-        if self.extends or not all(each in given.schema for each in self.passed.values()):
+        if self.extends or not all(name in given.schema for name in self.passed.values()):
             return None
         if later is None or not all(name in result.schema or name.startswith(RECORD_MARK) for name in later):
-            later = list(self.passed)  # its values are built, from columns if those restore them
-            if not all(given.schema[each].is_exact for each in self.passed.values()):
+            later = list(self.passed)  # whole values are needed; build them from columns if that is lossless
+            if not all(given.schema[name].is_exact for name in self.passed.values()):
                 return None
         return _with_fields_of(self.computed.values(), [self.passed[name] for name in later if name in self.passed])
 
@@ -105,7 +109,10 @@ class KeyNode(StatelessNode):
 
 @dataclass(frozen=True, eq=False)
 class FieldsKeyNode(StatelessNode):
-    """Sets the key that a group of these fields has, if null is a group. Without fields, it removes the key."""
+    """Describes a step that builds the record key from fields, as `group_by(...).with_nulls()` does.
+
+    Without fields, the step removes the key.
+    """
 
     fields: tuple[str, ...]
 
@@ -120,13 +127,13 @@ class FieldsKeyNode(StatelessNode):
 
 @dataclass(frozen=True, eq=False)
 class BranchNode(StatelessNode):
-    """The steps after it are its `BranchArm`s, in order."""
+    """Describes a step that splits a stream by conditions. Its next steps are its `BranchArm`s, in order."""
 
     conditions: Sequence[Selector]
 
     @property
     def calls_functions(self) -> bool:
-        return not all(isinstance(each, Expr) for each in self.conditions)
+        return not all(isinstance(condition, Expr) for condition in self.conditions)
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
         return _with_fields_of(self.conditions, later)
@@ -190,29 +197,31 @@ class RouteNode(StatelessNode):
 
 
 def _with_fields_of(exprs: Iterable[Any], later: list[str] | None) -> list[str] | None:
+    """Return the field names in `later` plus the fields that `exprs` read, or None if `later` is None."""
     return None if later is None else [*later, *(name for expr in exprs for name in fields_of(expr))]
 
 
 def add_select(step: Step, fields: Sequence[str], named: Mapping[str, object], *, keeps_others: bool) -> Step:
+    """Add a `select` step and return it. With `keeps_others`, add a `with_columns` step instead."""
     value, call = step.value, "with_columns" if keeps_others else "select"
-    if not all(isinstance(each, str) for each in fields):
+    if not all(isinstance(name, str) for name in fields):
         raise TypeError("select takes names of fields, and expressions with a name, as in select(total=col(...))")
-    names = [*(column_name(each, value) for each in fields), *named]
+    names = [*(column_name(name, value) for name in fields), *named]
     if not names:
         raise ValueError(f"{call} needs a field or an expression")
     if twice := sorted({name for name in names if names.count(name) > 1}):
         raise ValueError(f"select has two fields named {', '.join(twice)}")
-    given = [as_expr(each) if isinstance(each, str | Expr) else lit(each) for each in (*fields, *named.values())]
-    exprs = {name: inferred(each, value.schema) for name, each in zip(names, given, strict=True)}
-    text = f"{call} {', '.join(name if repr(each) == name else f'{name}={each!r}' for name, each in exprs.items())}"
+    raw = [as_expr(item) if isinstance(item, str | Expr) else lit(item) for item in (*fields, *named.values())]
+    exprs = {name: inferred(expr, value.schema) for name, expr in zip(names, raw, strict=True)}
+    text = f"{call} {', '.join(name if repr(expr) == name else f'{name}={expr!r}' for name, expr in exprs.items())}"
     extends = keeps_others and value.schema.is_open
     if keeps_others and not extends:
         exprs = {**{name: FieldExpr(name) for name in value.schema}, **exprs}
-    passed = {name: each.name for name, each in exprs.items() if is_stored_field(each, value)}
-    computed = {name: each for name, each in exprs.items() if name not in passed}
-    results = [_selected_field(name, each, value) for name, each in exprs.items()]
+    passed = {name: expr.name for name, expr in exprs.items() if is_stored_field(expr, value)}
+    computed = {name: expr for name, expr in exprs.items() if name not in passed}
+    results = [_selected_field(name, expr, value) for name, expr in exprs.items()]
     if extends:
-        known = {**value.schema, **{each.name: field_type(each.type) for each in results}}
+        known = {**value.schema, **{column.name: field_type(column.type) for column in results}}
         result = ValueType(dict, FieldSchema(known, is_open=True))
     else:
         config = value.type.__struct_config__ if keeps_others and value.is_struct else None
@@ -222,10 +231,11 @@ def add_select(step: Step, fields: Sequence[str], named: Mapping[str, object], *
 
 
 def _selected_field(name: str, expr: Expr, value: ValueType) -> ValueField:
+    """Return the declaration of the result field `name`, which `select` computes with `expr`."""
     if is_stored_field(expr, value):
-        for each in value.fields if not value.schema.is_open else ():
-            if each.name == expr.name:
-                return each if name == each.name else each._replace(name=name, encode_name=name)
+        for source in value.fields if not value.schema.is_open else ():
+            if source.name == expr.name:
+                return source if name == source.name else source._replace(name=name, encode_name=name)
         return ValueField(name, name, value.schema[expr.name].python | None, None)
     kind = type_of(expr, value.schema)
     if not kind.has_column:
@@ -234,6 +244,7 @@ def _selected_field(name: str, expr: Expr, value: ValueType) -> ValueField:
 
 
 def add_key(step: Step, key: str | list[str] | Selector | None) -> Step:
+    """Add the step of `Stream.with_key`, which replaces or removes the record key, and return it."""
     if key is None:
         return step.then(FieldsKeyNode(()), step.value)
     if isinstance(key, list):
@@ -246,11 +257,12 @@ def add_key(step: Step, key: str | list[str] | Selector | None) -> Step:
 
 
 def add_branches(step: Step, conditions: Sequence[Selector]) -> list[Step]:
+    """Add a branch. Return one step for each condition, and a last step for the remaining records."""
     if not conditions:
         raise ValueError("branch needs a condition")
-    checked = [checked_selector(each, step, "branch", FieldType.BOOL) for each in conditions]
+    checked = [checked_selector(condition, step, "branch", FieldType.BOOL) for condition in conditions]
     branch = step.then(BranchNode(checked), step.value)
-    return [branch.then(BranchArm(each), step.value) for each in (*checked, None)]
+    return [branch.then(BranchArm(condition), step.value) for condition in (*checked, None)]
 
 
 def add_peek(step: Step, function: Callable[[Any], object]) -> Step:
@@ -258,6 +270,10 @@ def add_peek(step: Step, function: Callable[[Any], object]) -> Step:
 
 
 def add_record_map(step: Step, function: Callable[[StreamRecord[Any]], Any], value: Any) -> Step:
+    """Add a `map_record` step and return it.
+
+    The result type is `value`, or else comes from the function's return annotation, or else stays the same.
+    """
     _function(function, "map_record")
     hint = typing.get_type_hints(function).get("return") if value is None and hasattr(function, "__code__") else None
     while typing.get_args(hint) and value is None:  # StreamRecord[X], or a list of them
@@ -266,18 +282,23 @@ def add_record_map(step: Step, function: Callable[[StreamRecord[Any]], Any], val
     return step.then(RecordMapNode(function), step.value if value is None else value_type(value))
 
 
-def checked_selector(given: Selector, step: Step, call: str, wanted: FieldType | None = None) -> Selector:
-    if not isinstance(given, Expr):
-        return _function(given, call)
-    expr = inferred(given, step.value.schema, "" if wanted is None else wanted.value)
+def checked_selector(selector: Selector, step: Step, call: str, wanted: FieldType | None = None) -> Selector:
+    """Validate the function or expression passed to the method `call`, and return it with inferred types.
+
+    If `wanted` is selector, an expression must have that type.
+    """
+    if not isinstance(selector, Expr):
+        return _function(selector, call)
+    expr = inferred(selector, step.value.schema, "" if wanted is None else wanted.value)
     kind = type_of(expr, step.value.schema)
     if wanted is not None and kind is not wanted and (kind.family, kind.item) != ("enum", wanted):
-        raise TypeError(f"{call} needs a {wanted.value}, but {given!r} is {kind.value}")
+        raise TypeError(f"{call} needs a {wanted.value}, but {selector!r} is {kind.value}")
     return expr
 
 
-def _function(given: Any, call: str) -> Callable[[Any], Any]:
-    if not callable(given):
-        raise TypeError(f"{call} takes a function, not {given!r}")
-    require_sync(given, f"the function of {call}")
-    return given  # type: ignore[no-any-return]
+def _function(function: Any, call: str) -> Callable[[Any], Any]:
+    """Return the argument of the method `call`. Raise TypeError unless it is a synchronous function."""
+    if not callable(function):
+        raise TypeError(f"{call} takes a function, not {function!r}")
+    require_sync(function, f"the function of {call}")
+    return function  # type: ignore[no-any-return]

@@ -1,4 +1,4 @@
-"""The DSL, which builds a program's topology and computes nothing.
+"""Defines `Stream`, `Grouped` and `Table`, whose methods build a program's topology without running it.
 
     app.stream(...) -> Stream -> group_by -> Grouped -> window -> Grouped -> aggregate -> Table
 
@@ -406,7 +406,7 @@ class Stream:
 
         Args:
             name: The name of the table. It identifies the stored state.
-            key: The fields in which no two current results are equal. They may be null. If results share a key, the
+            key: The fields that uniquely identify a current result. They may be null. If results share a key, the
                 table shows the newest. By default, a row's key is a hash of its fields and a number, so that equal
                 results are separate rows.
 
@@ -480,8 +480,8 @@ class Stream:
             ValueError: No field is given, or a field does not exist.
             TypeError: An expression does not fit the types of its fields.
         """
-        given = {**{column_name(name, self._step.value): name for name in fields}, **named}
-        by = {name: inferred(as_expr(each), self._step.value.schema) for name, each in given.items()}
+        keys = {**{column_name(name, self._step.value): name for name in fields}, **named}
+        by = {name: inferred(as_expr(key), self._step.value.schema) for name, key in keys.items()}
         if not by:
             raise ValueError("group_by needs a field; group_by_key() groups by key, and group_all() has one group")
         kinds = {name: type_of(expr, self._step.value.schema) for name, expr in by.items()}
@@ -717,7 +717,7 @@ class Stream:
             on: This side's join key: a field, an expression, or a list of them. The default is the record key.
             right_on: The right side's join key. The default is `on`.
             by: The field or expression of this side that is compared. The default is the record's timestamp.
-            right_by: That of the right side. The default is `by`.
+            right_by: The right side's field or expression that is compared. The default is `by`.
             comparison: How `by` must compare with `right_by`: ">=", ">", "<=" or "<".
             how: "inner" keeps only matches. "left" also keeps this side's records without a match.
             prefix: Text that is prepended to the names of the right side's fields.
@@ -785,7 +785,7 @@ class Stream:
         """
         if not all(isinstance(other, Stream) for other in others):
             raise TypeError(f"merge takes streams, not {others!r}")
-        steps = [each._step for each in (self, *others)]
+        steps = [stream._step for stream in (self, *others)]
         return Stream(add_merge(steps, name, self._register, is_ordered=ordered), self._register)
 
     def deduplicate(self, *by: str | Expr, within: timedelta, name: str = "") -> Stream:
@@ -930,6 +930,7 @@ class Stream:
         add_sink(self._step, topic, topics, options, self._register)
 
     def _async(self, kind: StepKind, function: Callable[[Any], Any], value: ValueType, options: AsyncOptions) -> Stream:
+        """Add a step that calls an async function, and return the stream of its results."""
         step = add_async_step(self._step, kind, function, value, options, self._register)
         step.take_rows_of(self._step, many=kind == "flat_map")
         return Stream(step, self._register)
@@ -1083,7 +1084,7 @@ class Grouped:
         group = with_options(self._step, self._group, **options)
         if not aggregates:
             raise ValueError(f"{name} needs an aggregate, such as n=count()")
-        aggregates = {column: each.inferred(self._step.value.schema) for column, each in aggregates.items()}
+        aggregates = {column: call.inferred(self._step.value.schema) for column, call in aggregates.items()}
         kinds = {column: aggregate.annotation(self._step.value) for column, aggregate in aggregates.items()}
         taken = {*self._group.kinds, WINDOW_START, WINDOW_END} & set(kinds)
         if taken:
@@ -1226,9 +1227,10 @@ class Grouped:
         """
         if not all(isinstance(other, Grouped) for other in others):
             raise TypeError("cogroup takes grouped streams: call group_by(...) or group_by_key() on each")
-        return Cogrouped([(each._step, each._group) for each in (self, *others)], self._register)
+        return Cogrouped([(grouped._step, grouped._group) for grouped in (self, *others)], self._register)
 
     def _table(self, what: AggregationNode, value: ValueType) -> Table:
+        """Add the steps of an aggregation, and return the table of its results."""
         self._register(checked_name(what.name, "a table"))
         source = aggregation_input(self._step, what, self._register)
         step = window_step(source, what, value)
@@ -1330,21 +1332,26 @@ class SourceTable(Table):
 
     @cached_property
     def _step(self) -> Step:  # type: ignore[override]
+        """The step that stores the table. It is added on first use, because plain lookups do not need it."""
         step = self._read()
         step.table_source = self.source
         return step
 
 
-def _result_type(function: Callable[[Any], Any], given: Any, *, many: bool) -> ValueType:
-    if given is None:
+def _result_type(function: Callable[[Any], Any], declared: Any, *, many: bool) -> ValueType:
+    """Return the type of a mapping function's results: `declared`, or else its return annotation.
+
+    With `many`, the annotation describes a collection, and the item type is returned.
+    """
+    if declared is None:
         hints = typing.get_type_hints(function) if hasattr(function, "__annotations__") else {}
-        given = hints.get("return")
-        if many and given is not None:
-            (given, *_) = typing.get_args(given) or (None,)
-    if given is None:
+        declared = hints.get("return")
+        if many and declared is not None:
+            (declared, *_) = typing.get_args(declared) or (None,)
+    if declared is None:
         annotation = "list[dict]" if many else "dict"
         raise TypeError(
             f"the result type of {function_name(function)} is unknown: pass it as in value=dict or value=YourClass, "
             f"or annotate the function, as in `-> {annotation}`"
         )
-    return value_type(given)
+    return value_type(declared)

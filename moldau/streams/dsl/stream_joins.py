@@ -1,31 +1,10 @@
-"""One argument says which records of two streams are paired.
+"""Adds joins of two streams to the topology, and computes their time bounds. Does not import polars.
 
-| Argument | The times of a pair | A record is late after | Default `grace` |
-|---|---|---|---|
-| `within=d`, `ttl=d` | differ by at most `d` | its time plus `grace` | `d` |
-| `within=(before, after)` | right is at most `before` earlier, `after` later | its time plus `grace` | the larger |
-| `window=tumbling(size)` | are in one window | the window's end plus `grace` | 0 |
-| `ttl=None` | are not limited, so the state grows forever | never | |
+Exactly one of `within`, `window` and `ttl` says which records pair. Each is converted to a `JoinBound`.
 
-A record is late only if its own partition has passed that time. A result has the later of the two times. In a join of a
-stream with itself, a record also pairs with itself. Either side may be the results of a window or a join, and a
-corrected result then retracts its earlier pairs. An inner join does not count records without a partner as dropped. The
-default name is `LEFT-RIGHT-join`, with a number if that is taken.
-
-`within` and `window` delay the windows after the join by `grace`. `ttl` does so only if results can be retracted.
-
-An outer join with `within` or `window` emits a record without a partner when all partitions have passed the time of its
-last possible partner plus `grace`, or when idleness closes it. With `ttl`, it emits the record at once. If a partner
-still arrives, the result is retracted and the pair follows. With `within` or `window`, `idle=None` prevents that. With
-`ttl=None` it can happen at any time, so no window or other step that needs event time may follow.
-
-A semi join emits a left record when its first partner arrives. An anti join emits what a left join emits without a
-partner. Their results have the left record's time. They delay later windows by the bound, as `timestamp=` does. A pair
-whose `where` fails is reported by the `errors` of its newer record, and does not match.
-
-Implementation:
-
-Joins of two streams in the topology, and the arithmetic of their time bounds. Does not import polars.
+With `within` or `window`, an outer join emits an unmatched record only when no partner can arrive in time any more.
+With `ttl`, the join is eager: it emits the unmatched record at once, and retracts it if a partner arrives. With
+`ttl=None`, this can happen at any time, so the results have no event time.
 """
 
 from __future__ import annotations
@@ -97,17 +76,18 @@ class JoinOptions:
 
     @property
     def is_bounded(self) -> bool:
+        """Whether `within`, `window` or `ttl` was given, which makes this a join of two streams."""
         return self.within is not None or self.window is not None or self.ttl is not NotGiven.NOT_GIVEN
 
     def check_for_table(self) -> None:
-        """Raise ValueError for the arguments that need two streams."""
+        """Raise ValueError if an argument was given that applies only to a join of two streams."""
         if self.is_bounded or self.right_on is not None or (self.grace is not None and self.as_of is None):
             raise ValueError("a table is joined by its key: right_on, within, window, ttl and grace need a stream")
         if self.where is not None or self.timestamp != "later":
             raise ValueError("where and timestamp need two streams; join_current takes a condition for tables")
 
     def reject_lookup_options(self) -> None:
-        """Raise ValueError for the arguments that need a stream and a stored table."""
+        """Raise ValueError if `history` or `as_of` was given. They apply only to lookups in a stored table."""
         if self.history != (None, None):
             raise ValueError("in join, history is for a stream and a computed table; set a topic's in app.table(...)")
         if self.as_of is not None:
@@ -116,8 +96,11 @@ class JoinOptions:
 
 @dataclass(frozen=True, slots=True)
 class JoinBound:
-    """Which times pair. A right record may be `before_ms` before the left one or `after_ms` after it, or else in the
-    same window of `size_ms`."""
+    """Decides which timestamps pair in a join of two streams, and when a record is late.
+
+    A right record may be up to `before_ms` earlier or `after_ms` later than the left one. If `size_ms` is greater than
+    1, both must instead be in the same tumbling window of that size.
+    """
 
     before_ms: int = 0
     after_ms: int = 0
@@ -125,30 +108,36 @@ class JoinBound:
     grace_ms: int = 0
 
     def earliest(self, side: int, time: Time) -> Any:
-        """The earliest time of a partner for a record of `side`."""
+        """Return the earliest timestamp that can pair with a record of `side` at `time`."""
         return self._start(time) - (self.before_ms if side == LEFT else self.after_ms)
 
     def latest(self, side: int, time: Time) -> Any:
+        """Return the latest timestamp that can pair with a record of `side` at `time`."""
         return self._start(time) + (self.size_ms - 1 + (self.after_ms if side == LEFT else self.before_ms))
 
     def deadline(self, time: Time) -> Any:
-        """A record is late at any later stream time."""
+        """Return the last stream time at which a record with this timestamp is not late."""
         return self._start(time) + (self.size_ms - 1 + self.grace_ms)
 
     def closing(self, side: int, time: Time) -> Any:
-        """At any later stream time, every partner of a record would be late."""
+        """Return the last stream time at which a partner of this record can arrive without being late."""
         return self.deadline(self.latest(side, time))
 
     def first_open(self, stream_time: int) -> int:
-        """The earliest time that is not late."""
+        """Return the earliest timestamp that is not late at `stream_time`."""
         return int(self._start(stream_time - self.grace_ms))
 
     def _start(self, time: Time) -> Any:
+        """Return the start of the join window that contains `time`, or `time` if there are no windows."""
         return time if self.size_ms == 1 else time // self.size_ms * self.size_ms
 
 
 class JoinSide(NamedTuple):
-    """`is_outer`: a row without a partner is a result. `prefix` precedes its fields in a result."""
+    """Describes one input of a join.
+
+    `by` is its join key. `prefix` is prepended to its field names in a result. If `is_outer` is set, its rows are
+    emitted even without a partner.
+    """
 
     value: ValueType
     by: Sequence[Expr]
@@ -159,9 +148,10 @@ class JoinSide(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class StreamJoinNode(OperatorNode):
-    """`is_eager`: it has a time to live instead of a bound, so a row does not wait for a partner.
+    """Describes a join of two streams.
 
-    `time_side`: the side whose time a pair has; None for the later time.
+    `is_eager` is set for a join with `ttl`, which emits an unmatched row without waiting for a partner. `time_side` is
+    the side whose timestamp a pair gets, or None for the later timestamp.
     """
 
     sides: tuple[JoinSide, JoinSide]
@@ -174,7 +164,7 @@ class StreamJoinNode(OperatorNode):
     combine: Callable[[Any, Any], Any]
     where: PairCondition | None = None
     time_side: int | None = None
-    output: list[Step] = field(default_factory=list)  # its step, which is created after it
+    output: list[Step] = field(default_factory=list)  # holds the join's step, which is created after this node
 
     @property
     def is_updating(self) -> bool:
@@ -189,7 +179,7 @@ class StreamJoinNode(OperatorNode):
         return f"the {self.how} join on {keys} {bound}{condition_text(self.where)}{updating}{time}"
 
     def stored_fields(self, side: int) -> list[str] | None:
-        """The fields of a side that later steps read; None if the join needs whole values."""
+        """Return the fields that the join must store for one side, or None if it needs whole values."""
         result = self.output[0].value.schema
         read = fields_read_after(self.output[0])
         read = None if read is None else [name for name in read if not name.startswith(RECORD_MARK)]
@@ -219,25 +209,27 @@ class StreamJoinNode(OperatorNode):
             return "at any time"
         if self.bound.size_ms > 1:
             return f"in {Tumbling(self.bound.size_ms)!r}"
-        before, after = (timedelta(milliseconds=each) for each in (self.bound.before_ms, self.bound.after_ms))
+        before, after = (timedelta(milliseconds=ms) for ms in (self.bound.before_ms, self.bound.after_ms))
         return f"within {before}" if before == after else f"within {before} before and {after} after"
 
 
 class SemiJoinNode(StreamJoinNode):
-    """Its results are the left records that have a partner."""
+    """Describes a join that emits the left records that have a partner."""
 
 
 def keys_text(sides: tuple[JoinSide, JoinSide]) -> str:
+    """Return a description of the join keys, such as "id" or "customer = payer"."""
     left, right = (", ".join(map(repr, side.by)) or "key" for side in sides)
     return left if left == right else f"{left} = {right}"
 
 
 def join_name(name: str, steps: tuple[Step, Step], register: Callable[[str], None]) -> str:
+    """Register and return the name of a join. The default is "LEFT-RIGHT-join"."""
     return registered_name(name, f"{steps[LEFT].label}-{steps[RIGHT].label}-join"[-140:], register)
 
 
 def _join_bound(options: JoinOptions) -> JoinBound:
-    """Return which times pair, from `within`, `window` or `ttl`."""
+    """Validate `within`, `window`, `ttl` and `grace`, and return the time bound that they describe."""
     within, window, ttl, grace = options.within, options.window, options.ttl, options.grace
     if [within is not None, window is not None, not isinstance(ttl, NotGiven)].count(True) != 1:
         raise ValueError(
@@ -252,7 +244,7 @@ def _join_bound(options: JoinOptions) -> JoinBound:
     if isinstance(within, tuple):
         if len(within) != 2:
             raise ValueError(f"within must be a timedelta, or two of them: (before, after); not {within!r}")
-        before_ms, after_ms = (milliseconds(each, "within") for each in within)
+        before_ms, after_ms = (milliseconds(limit, "within") for limit in within)
     elif within is not None:
         before_ms = after_ms = milliseconds(within, "within")
     elif ttl is not None and not isinstance(ttl, NotGiven):
@@ -265,12 +257,15 @@ def _join_bound(options: JoinOptions) -> JoinBound:
 
 
 def join_key(on: JoinKey, value: ValueType, like: Sequence[FieldType] = ()) -> tuple[list[Expr], list[FieldType]]:
-    """The expressions of a key and their types; none for the record key. Undeclared fields get the types `like`."""
-    given = [] if on is None else [on] if isinstance(on, str | Expr) else list(on)
-    if on is not None and not given:
+    """Return the expressions of a join key and their types. Both lists are empty for the record key.
+
+    A field without a declared type gets the type at the same position in `like`.
+    """
+    parts = [] if on is None else [on] if isinstance(on, str | Expr) else list(on)
+    if on is not None and not parts:
         raise ValueError("a join key needs a field; without on= it is the record key")
-    wanted = [kind.value if kind.value in DECLARABLE else "str" for kind in like] + ["str"] * len(given)
-    exprs = [inferred(as_expr(each), value.schema, kind) for each, kind in zip(given, wanted, strict=False)]
+    wanted = [kind.value if kind.value in DECLARABLE else "str" for kind in like] + ["str"] * len(parts)
+    exprs = [inferred(as_expr(part), value.schema, kind) for part, kind in zip(parts, wanted, strict=False)]
     kinds = [type_of(expr, value.schema) for expr in exprs]
     for expr, kind in zip(exprs, kinds, strict=True):
         if kind is FieldType.FLOAT:
@@ -281,7 +276,10 @@ def join_key(on: JoinKey, value: ValueType, like: Sequence[FieldType] = ()) -> t
 def join_sides(
     steps: tuple[Step, Step], keys: tuple[JoinKey, JoinKey], how: str, prefix: str
 ) -> tuple[JoinSide, JoinSide]:
-    """`keys` are `on` and `right_on`. Raises TypeError if they cannot be equal."""
+    """Return the descriptions of a join's two inputs. Raise TypeError if their keys can never be equal.
+
+    `keys` holds the arguments `on` and `right_on`.
+    """
     left, right = steps
     right_on = keys[LEFT] if keys[RIGHT] is None else keys[RIGHT]
     left_by, left_kinds = join_key(keys[LEFT], left.value, join_key(right_on, right.value)[1])
@@ -326,13 +324,14 @@ def join_streams(left: Step, right: Step, options: JoinOptions, register: Callab
         for index, (step, side) in enumerate(zip(steps, sides, strict=True))
     ]
     node.output.append(add_operator(node, value, inputs, is_updating=node.is_updating))
-    node.output[0].becomes_final = not is_eager and all(each.becomes_final or not each.is_updating for each in steps)
+    node.output[0].becomes_final = not is_eager and all(step.becomes_final or not step.is_updating for step in steps)
     if (OUTER_SIDES[how] or time_side is not None) and bound.grace_ms == FOREVER:
         node.output[0].has_event_time = False  # a result may be emitted or retracted after any watermark
     return node.output[0]
 
 
 def _warn_of_session_times(node: StreamJoinNode, steps: tuple[Step, Step]) -> None:
+    """Warn if session results are timestamped too late to pair with records from within the session."""
     delays = [_session_delay_ms(step) for step in steps]
     for side, reach_ms in (LEFT, node.bound.before_ms), (RIGHT, node.bound.after_ms):
         if delays[side] - delays[1 - side] > reach_ms + node.bound.size_ms - 1:
@@ -344,7 +343,7 @@ def _warn_of_session_times(node: StreamJoinNode, steps: tuple[Step, Step]) -> No
 
 
 def _session_delay_ms(step: Step) -> int:
-    """For the results of sessions, how long after the last record their timestamp is. Otherwise 0."""
+    """Return how much later a session result's timestamp is than its last record, or 0 for other steps."""
     while step.previous is not None and step.previous.label == step.label and not isinstance(step.what, SessionNode):
         step = step.previous
     window = step.what.aggregation.group.window if isinstance(step.what, SessionNode) else None
@@ -352,16 +351,19 @@ def _session_delay_ms(step: Step) -> int:
 
 
 def _check_comparable(kinds: tuple[list[FieldType], list[FieldType]], values: tuple[ValueType, ValueType]) -> None:
-    """Keys are compared as the bytes of a record key, so a field can also be compared with one."""
+    """Raise TypeError if the key types of a join's two sides can never be equal.
+
+    An empty list stands for the record key. It can match any field, because keys are compared as bytes.
+    """
     left, right = kinds
     if not left or not right:
         return
     is_declared = not any(value.schema.is_open for value in values)
     if len(left) != len(right) or (is_declared and _key_types(left) != _key_types(right)):
-        first, second = (", ".join(kind.value for kind in each) for each in kinds)
+        first, second = (", ".join(kind.value for kind in side) for side in kinds)
         raise TypeError(f"the join keys cannot be equal: the left is ({first}) and the right ({second})")
 
 
 def _key_types(kinds: list[FieldType]) -> list[FieldType | str]:
-    """The key of a Decimal does not depend on its scale."""
+    """Return the types for comparing join keys, ignoring the scale of decimals, as their keys do."""
     return [kind.family if kind.family == "decimal" else kind for kind in kinds]

@@ -1,22 +1,10 @@
-"""A record waits until the lookup has every row that was in the table's topic when the record was fetched.
+"""Adds stream-table joins to the topology. Does not import polars.
 
-The join's default name is `TOPIC-join`, with a number if that is taken. It copies the table to `APP-NAME-table`, where
-compaction keeps the history, and repartitions the stream through `APP-NAME-repartition`. Further joins of that table
-without a `name` share the copy. A named join has its own copy, so adding one to a deployed program needs a rebuild.
+Such a join, also called a lookup, finds the table's row as of each record's time. A record waits until the lookup has
+every row that was in the table's topic when the record was fetched.
 
-A stream is not repartitioned for a further `join` without `on`. Neither is an input with `partitioned_by_key=True`. Its
-producers must use Java's partitioner, which librdkafka calls `murmur2_random`. If both inputs declare this, they need
-the same number of partitions. Before you change the declaration, drain the repartition topics with `--once`.
-
-A table that is not copied has only the history that compaction has left. Set `min.compaction.lag.ms` to keep it. This
-includes a global table, which has no internal topics or snapshots, and is read before its process joins the group.
-
-A row that is too large for the copy stops the program. With `errors="skip"` or `dead_letters=` on the table, the row is
-counted as `broken` without a dead letter, and lookups find the key's earlier row.
-
-Implementation:
-
-Joins of a stream with a table's row as of each record's time, in the topology. Does not import polars.
+A topic's table is looked up by a `JoinNode`, usually in an internal copy of the topic that keeps the history. A table
+that the program stores is looked up by a `TableLookupNode`.
 """
 
 from __future__ import annotations
@@ -72,9 +60,10 @@ class GlobalTable:
 
 @dataclass(frozen=True, eq=False)
 class TableLookupNode(OperatorNode):
-    """The join with a table that the program computes. `has_event_time`: that of the table's results.
+    """Describes the join of a stream with a table that the program computes.
 
-    `has_versions`: they come from `row_versions`. `has_spans`: as spans.
+    `has_event_time` says whether the table's results have event time. `has_versions` means that the rows come from
+    `row_versions`. `has_spans` means that each version comes with the interval in which it is valid.
     """
 
     on: Sequence[Expr]
@@ -98,6 +87,8 @@ class TableLookupNode(OperatorNode):
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class ExactLookupNode(TableLookupNode):
+    """Describes a table lookup at the time that `as_of` gives, instead of the record's timestamp."""
+
     as_of: Expr
     grace_ms: int
 
@@ -109,7 +100,10 @@ class ExactLookupNode(TableLookupNode):
 
 @dataclass(frozen=True, eq=False)
 class JoinedRowsNode(OperatorNode):
-    """Follows the join of updated results with a table. `left` and `becomes_final` describe those results."""
+    """Describes a step that stores the results of a table lookup, so that they can be retracted later.
+
+    The step is needed if the lookup's left input can be updated. `left` and `becomes_final` describe that input.
+    """
 
     left: ValueType
     becomes_final: bool
@@ -133,6 +127,7 @@ def table_source(
 
 
 def _history_limits(history: timedelta | None, rows: int | None) -> tuple[int, int]:
+    """Validate a table's history limits, and return them as (milliseconds, rows) with defaults applied."""
     if rows is not None and (not isinstance(rows, int) or rows < 0):
         raise ValueError(f"history_rows must be a number of versions, not {rows!r}")
     return milliseconds(HISTORY if history is None else history, "history"), HISTORY_ROWS if rows is None else rows
@@ -182,7 +177,7 @@ def join_computed_table(stream: Step, table: Step, options: JoinOptions, registe
 
 
 def _is_filtered(step: Step) -> bool:
-    """Return whether a filter lies between a step and the aggregation whose results it has."""
+    """Return whether a filter lies between `step` and the aggregation that it reads from."""
     if isinstance(step.what, KeyedRowsNode):
         step = step.inputs[0].step
     while step.previous is not None and isinstance(step.what, MapNode | StatelessNode):
@@ -191,6 +186,7 @@ def _is_filtered(step: Step) -> bool:
 
 
 def _lookup_time(as_of: str | Expr, value: ValueType) -> Expr:
+    """Return `as_of` as a typed expression. Raise TypeError unless it is a datetime or an int."""
     time = inferred(as_expr(as_of), value.schema, "int")
     if (kind := type_of(time, value.schema)) not in (FieldType.INT, FieldType.DATETIME):
         raise TypeError(f"as_of must be a datetime or an int of milliseconds, not {kind.value}")
@@ -198,6 +194,10 @@ def _lookup_time(as_of: str | Expr, value: ValueType) -> Expr:
 
 
 def _with_memory(join: Step, stream: Step, history_ms: int, register: Callable[[str], None]) -> Step:
+    """Prepare a step that stores the join's results if `stream` can retract records. Return `join`.
+
+    `insert_memory` later decides whether the step is needed.
+    """
     if stream.is_updating:
         register(name := f"{join.label}-results")
         node = JoinedRowsNode(name, stream.value, stream.becomes_final, max(history_ms, milliseconds(HISTORY, "")))
@@ -206,11 +206,14 @@ def _with_memory(join: Step, stream: Step, history_ms: int, register: Callable[[
 
 
 def insert_memory(join: Step) -> None:
-    """Put `Step.memory` after a join if a later step takes retractions. That is known only once all are added."""
+    """Insert the step that stores a lookup's results, if a later step needs their retractions.
+
+    Call this after the whole topology is built, because only then are the later steps known.
+    """
     if join.memory is None or not any(map(needs_retractions, join.next)):
         return
     memory = join.memory
-    memory.next += [each for each in join.next if memory not in each.next]
+    memory.next += [step for step in join.next if memory not in step.next]
     sending = Step(InputNode(memory, 0, (), None, keeps_null_keys=True, is_timed=False), join.value, [memory])
     sending.is_updating, join.next = True, [sending]
 

@@ -1,16 +1,7 @@
-"""A join of two tables always combines their current rows, and its results have the clock's timestamp.
+"""Builds the steps that read a topic as a table, or join two tables. Does not import polars.
 
-While changes are on their way, a result may briefly show an older row of one side. A row whose foreign key changes
-keeps its old result until the new match is known. The inputs need not have the same partitions or partitioner.
-
-The default name is made of both tables' names, with a number for a second join of the same two. A join by foreign key
-also has the topics of `NAME-matches`.
-
-Implementation:
-
-Builds the steps of tables: a topic read as one, and joins of two. Does not import polars.
-
-A join by foreign key has two operators, because a row and its match are in different partitions:
+A join of two tables always combines their current rows. A join by foreign key needs two operators, because a row and
+its match are in different partitions:
 
     left ──by foreign key──> `MatchNode` ──by the left key──> `ForeignKeyJoinNode`
     right ─────by key─────────┘                left ──by key────┘
@@ -40,7 +31,7 @@ Register = Callable[[str], None]
 
 @dataclass(frozen=True, eq=False)
 class LatestRowsNode(OperatorNode):
-    """Keeps the latest value of each key, so that an update can retract the one before."""
+    """Keeps the latest value of each key, so that an update can retract the previous value."""
 
     topic: str
     row: ValueType
@@ -55,7 +46,7 @@ class LatestRowsNode(OperatorNode):
 
 @dataclass(frozen=True, eq=False)
 class TableJoinNode(OperatorNode):
-    """A join by key. `row` is the type of its results."""
+    """Describes a join of two tables by key. `row` is the type of its results."""
 
     sides: tuple[ValueType, ValueType]
     row: ValueType
@@ -65,7 +56,7 @@ class TableJoinNode(OperatorNode):
 
     @property
     def optional(self) -> tuple[bool, bool]:
-        """Whether a result may lack its left row, and its right row."""
+        """For the left and the right side, whether a result may lack that side's row."""
         return _OPTIONAL[self.how]
 
     @property
@@ -77,12 +68,12 @@ class TableJoinNode(OperatorNode):
 
 
 class ForeignKeyJoinNode(TableJoinNode):
-    """Its inputs are the left table and the `Match`es of its keys."""
+    """Describes the last step of a foreign-key join, which combines each left row with its `Match`."""
 
 
 @dataclass(frozen=True, eq=False)
 class MatchNode(OperatorNode):
-    """Tells each key of the left table what the right table has for its foreign key."""
+    """Describes the first step of a foreign-key join, which finds the right row for each left key."""
 
     on: Sequence[Expr]
 
@@ -95,7 +86,7 @@ class MatchNode(OperatorNode):
 
 
 class Match(msgspec.Struct, array_like=True):
-    """`row`: the right table's encoded value, if it has one."""
+    """The result of looking up a foreign key. `row` is the right table's encoded row, or None."""
 
     foreign_key: bytes
     row: bytes | None
@@ -106,7 +97,10 @@ def _keys_text(on: Sequence[Expr]) -> str:
 
 
 def read_table(source: SourceNode, value: ValueType, name: str, register: Register) -> tuple[Step, Step]:
-    """The source, which passes its tombstones on, and the table."""
+    """Build the steps that read a topic as a table. Return the source step and the table step.
+
+    Unlike a stream's source, this source passes tombstones on.
+    """
     root = Step(source, value, is_table=True)
     node = LatestRowsNode(registered_name(name, f"{source.topic[:_NAME_MAX]}-table", register), source.topic, value)
     return root, add_table(node, value, [OperatorInput(root, is_timed=False)])

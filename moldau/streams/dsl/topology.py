@@ -1,4 +1,4 @@
-"""A program's topology: a graph of steps, which `stream` builds. Does not import polars.
+"""Defines a program's topology: the graph of steps that the DSL builds. Does not import polars.
 
 Steps that run in one task form a tree. An `InputNode` ends such a tree and sends its records to an operator, which may
 have several inputs and starts the next tree.
@@ -51,8 +51,8 @@ _step_number = count().__next__
 class Step:
     """A node of the topology: its operation, its output type, and the steps after it.
 
-    `is_updating`: a record of its output may retract an earlier one. `is_keyed`: the records of a key are all in one
-    task. `number` grows with each step, so sorting by it puts a step after all its inputs.
+    `is_updating` means that an output record may retract an earlier one. `is_keyed` means that all records with the
+    same key are in one task. `number` grows with each new step, so sorting by it puts a step after all its inputs.
     """
 
     what: TopologyNode
@@ -63,25 +63,26 @@ class Step:
     input_count: int = 1
     number: int = field(default_factory=_step_number)
     follows: str = ""  # the `label` of the step before it
-    previous: Step | None = field(default=None, repr=False)  # whose records it takes; an operator's first input
+    previous: Step | None = field(default=None, repr=False)  # its input; for an operator, the first input
     inputs: Sequence[OperatorInput] = field(default=(), repr=False)  # of an operator
     has_source_keys: bool = False  # only stateless steps that keep the key lie between a source and this one
-    has_event_time: bool = True  # and a retraction has the timestamp of the record that it takes back
+    has_event_time: bool = True  # also implies that a retraction has the timestamp of the retracted record
     becomes_final: bool = False  # a record is never retracted once the watermark has passed its stream time
     is_table: bool = False  # a record's key identifies the row that it replaces
     follows_table: bool = False  # its records are a table's rows after stateless steps, but may share a key
     is_rekeyed: bool = False  # a step since the last stateful one may have changed the keys
-    table_source: TableSource | None = None  # of a topic's table: its times and history, for lookups
-    memory: Step | None = None  # of a table lookup for updated results: the operator that may have to follow it
+    table_source: TableSource | None = None  # for a topic's table: the options that lookups need
+    memory: Step | None = None  # for a lookup of updating input: the step that can store its results
 
     @property
     def label(self) -> str:
-        """The nearest topic or named step that its records come from. Default names are made of it."""
+        """The name of the nearest topic or named step up to this one. Default names are derived from it."""
         if isinstance(self.what, SourceNode):
             return self.what.topic
         return self.what.name if isinstance(self.what, AggregationNode | JoinNode | OperatorNode) else self.follows
 
     def then(self, what: TopologyNode, value: ValueType) -> Step:
+        """Append a step that applies `what` to this step's records, and return the new step."""
         keeps_key = not isinstance(what, StatelessNode) or what.keeps_key
         step = Step(what, value, is_updating=self.is_updating, is_keyed=self.is_keyed and keeps_key, follows=self.label)
         if isinstance(what, FilterNode | MapNode | StatelessNode | SinkNode):
@@ -93,7 +94,10 @@ class Step:
         return step
 
     def take_rows_of(self, source: Step, *, keeps_key: bool = True, many: bool = False) -> None:
-        """Declare that each record is computed from one record of `source`. `many`: that one may give several."""
+        """Inherit the table flags of `source`, for a step that transforms its records one at a time.
+
+        `many` means that one input record may produce several output records.
+        """
         self.is_table = source.is_table and keeps_key and not many
         self.follows_table = source.is_table or source.follows_table
         self.is_rekeyed = source.is_rekeyed or not keeps_key
@@ -106,7 +110,7 @@ class Step:
 
 @dataclass(frozen=True, eq=False)
 class SourceNode:
-    """A source topic. `timestamp`: the field with the event time; by default the record's timestamp."""
+    """Describes a source topic. `timestamp` gives the event time; None means the record's timestamp."""
 
     topic: str
     timestamp: str | Callable[[Any], Any] | None
@@ -141,7 +145,11 @@ class FilterNode:
 
 @dataclass(frozen=True, eq=False)
 class LateNode:
-    """Keeps the records whose last window, or without one whose timestamp, is `delay_ms` or more before stream time."""
+    """Describes a filter that keeps only late records.
+
+    A record is late if its last window is at least `delay_ms` before stream time. Without a window, the record's
+    timestamp is compared instead.
+    """
 
     window: Window | None
     delay_ms: int
@@ -154,7 +162,7 @@ class LateNode:
 class MapNode:
     function: Callable[[Any], Any]
     many: bool
-    is_builtin: bool = False  # its cost is known, so its input needs no small pieces
+    is_builtin: bool = False  # its cost is known, so its input need not be split into small batches
 
     def __str__(self) -> str:
         return f"{'flat_map' if self.many else 'map'} {function_name(self.function)}"
@@ -162,7 +170,7 @@ class MapNode:
 
 @dataclass(frozen=True, eq=False)
 class Grouping:
-    """The grouping of an aggregation. Without `by` it is the record key."""
+    """The group key, window and options of an aggregation. If `by` is empty, the key is the record key."""
 
     by: Mapping[str, Expr]
     kinds: Mapping[str, FieldType]
@@ -171,22 +179,22 @@ class Grouping:
     keep_ms: int = 0  # how long a closed window stays queryable
     revise_ms: int = milliseconds(REVISE_FOR, "revise_for")
     revise_bytes: int = REVISE_BYTES
-    is_keyed: bool = True  # of the input
+    is_keyed: bool = True  # `Step.is_keyed` of the input
     early_ms: int | None = None  # the time between results of an open window; 0: after every update
     ttl_ms: int | None = None  # without windows: how long a row lives after its last update
     emits_each: bool = False  # a result for every record, not one for each commit; with windows, `early_ms` is 0
     has_nulls: bool = False  # null is a group
-    has_initial_row: bool = False  # a total has its row before the first record
+    has_initial_row: bool = False  # `group_all` has its row even before the first record
 
     @property
     def shape(self) -> str:
-        """The groups' types, for the shape of stored state."""
+        """The names and types of the group key, as text for the compatibility check of stored state."""
         suffix = " or null" if self.has_nulls else ""
         return ", ".join(f"{name}: {kind.value}{suffix}" for name, kind in self.kinds.items())
 
     @property
     def fixed_window(self) -> FixedWindow:
-        """The window of a table. Sessions and sliding windows are operators."""
+        """The grouping's window, which must not be a session or a sliding window."""
         assert isinstance(self.window, FixedWindow)
         return self.window
 
@@ -196,7 +204,7 @@ class Grouping:
         return bool(self.by) or not self.is_keyed
 
     def closed_before(self, time: int) -> int:
-        """At stream time `time`, the windows that start before the result are closed."""
+        """Return the start of the earliest window that is still open at stream time `time`."""
         return self.fixed_window.start(time - self.grace_ms)
 
 
@@ -209,25 +217,25 @@ class AggregationNode:
 
     @property
     def reduces(self) -> bool:
-        """Whether it is a `reduce` with a user's function."""
+        """Whether the aggregation is a `reduce` with a user's function."""
         return REDUCED in self.aggregates
 
     @property
     def calls_functions(self) -> bool:
-        return self.reduces or any(each.accumulator is not None for each in self.aggregates.values())
+        return self.reduces or any(call.accumulator is not None for call in self.aggregates.values())
 
     @property
     def columns(self) -> list[str]:
-        """The fields that it reads as columns."""
+        """The fields that the aggregation reads as columns."""
         grouped = [name for expr in self.group.by.values() for name in fields_of(expr)]
         return list(
-            dict.fromkeys([*grouped, *(name for each in self.aggregates.values() for name in each.columns(self.of))])
+            dict.fromkeys([*grouped, *(name for call in self.aggregates.values() for name in call.columns(self.of))])
         )
 
     @property
     def fields(self) -> list[str] | None:
-        """`columns`, or None if it also needs whole values."""
-        return None if any(each.needs_rows(self.of) for each in self.aggregates.values()) else self.columns
+        """The fields that the aggregation reads, or None if it needs whole values."""
+        return None if any(call.needs_rows(self.of) for call in self.aggregates.values()) else self.columns
 
     def __str__(self) -> str:
         by = ", ".join(f"{name}={expr!r}" if repr(expr) != name else name for name, expr in self.group.by.items())
@@ -253,12 +261,19 @@ class StatelessNode:
         return False
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
-        """`fields_read_after` the step before it, if `later` is that of its own. It calls no function."""
+        """Return the input fields that this step and later steps read, or None if whole values are needed.
+
+        `later` is the same information for this step's output. This method is used only for steps that call no user
+        function.
+        """
         return later
 
 
 class NewTopic(NamedTuple):
-    """An output that the program creates. `has_row_keys`: a record may replace earlier ones with its key."""
+    """The settings of an output topic that the program creates.
+
+    `has_row_keys` means that a record may replace earlier records with the same key.
+    """
 
     partitions: int | None
     is_compacted: bool
@@ -270,7 +285,7 @@ class NewTopic(NamedTuple):
 class SinkNode:
     topic: str
     format: str = JSON
-    tombstones: bool = False  # it also gets those of the source
+    tombstones: bool = False  # whether the source's tombstones are written too
     key_format: str | None = None
     key_type: Any = str
     is_encoded: bool = False  # its values are the bytes that an `EncodeNode` has produced
@@ -300,7 +315,7 @@ class TableSource:
     key_types: tuple[type, ...] = ()  # of the parts of a key, if they are declared
 
     def has_same_rows(self, other: TableSource) -> bool:
-        """Whether the keys, times and encoded values are the same."""
+        """Return whether both sources produce the same keys, times and encoded values."""
         options = "topic", "timestamp", "is_global", "key_format", "key_types", "changes", "renames"
         return all(getattr(self, option) == getattr(other, option) for option in options)
 
@@ -323,7 +338,10 @@ class JoinNode:
 
 @dataclass(frozen=True, eq=False)
 class OperatorNode(ABC):
-    """Base class: a stateful step whose inputs are repartitioned by key. `name` identifies its topics and its state."""
+    """Base class of operators: stateful steps whose inputs are repartitioned by key.
+
+    `name` identifies the operator's topics and state.
+    """
 
     name: str
 
@@ -332,10 +350,13 @@ class OperatorNode(ABC):
     @property
     @abstractmethod
     def shape(self) -> str:
-        """What its stored state depends on. State of another shape is rejected."""
+        """A description of everything that the stored state depends on. State of another shape is rejected."""
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
-        """Whether it needs to know how far a table without windows has read. `step` is the operator's own."""
+        """Return whether the operator must know how far the unwindowed table on `input` has read.
+
+        `step` is the operator's own step.
+        """
         return False
 
     @property
@@ -343,7 +364,7 @@ class OperatorNode(ABC):
         return False
 
 
-# A function is for an operator whose fields depend on the steps after it, which are added later.
+# An operator passes a function if its fields depend on later steps, which have not been added yet.
 InputFields = Sequence[str] | Callable[[], Sequence[str] | None] | None
 
 
@@ -374,10 +395,13 @@ class InputNode:
 
 
 class OperatorInput(NamedTuple):
-    """`by`: the group key; by default the record key. `fields`: the columns that the operator gets; None: whole values.
+    """Describes how the records of `step` are sent to an operator.
 
-    `keeps_null_keys`: a record without a group key is not dropped. `is_timed`: one from the future is dropped.
-    `groups_nulls`: a null in `by` is a value like any other; see `columnar/keys.py`.
+    `by` is the key to repartition by; if it is empty, the record key is used. `fields` lists the columns that the
+    operator gets, or is None for whole values.
+
+    `keeps_null_keys` keeps records that have no key. `is_timed` drops records whose timestamp is too far in the future.
+    `groups_nulls` treats a null in `by` like any other value; see `columnar/keys.py`.
     """
 
     step: Step
@@ -403,7 +427,10 @@ TopologyNode = (
 
 
 def add_operator(what: OperatorNode, value: ValueType, inputs: Sequence[OperatorInput], *, is_updating: bool) -> Step:
-    """A step that reads `inputs`. It follows the first of them in `next`, so that a traversal finds it once."""
+    """Add a stateful step that reads `inputs` through a repartition topic, and return it.
+
+    Only the first input links to the new step in `next`, so that a traversal visits the step once.
+    """
     operator = Step(what, value, is_updating=is_updating, is_keyed=False, input_count=len(inputs))
     operator.previous, operator.inputs = inputs[0].step, inputs
     operator.has_event_time = all(each.step.has_event_time for each in inputs)
@@ -417,7 +444,10 @@ def add_operator(what: OperatorNode, value: ValueType, inputs: Sequence[Operator
 def add_table(
     what: OperatorNode, row: ValueType, inputs: Sequence[OperatorInput], *, has_windows: bool = False
 ) -> Step:
-    """Add an operator whose results are updated rows. Only those of windows have event time and become final."""
+    """Add an operator that emits updated rows, and return its step.
+
+    The rows have event time and become final only with `has_windows`.
+    """
     step = add_operator(what, row, inputs, is_updating=True)
     step.is_table = not has_windows
     step.has_event_time = step.becomes_final = has_windows
@@ -425,65 +455,69 @@ def add_table(
 
 
 def steps(roots: list[Step]) -> Iterator[tuple[int, Step]]:
-    """Every step with its depth, in pre-order."""
+    """Yield every step reachable from `roots` with its depth, in pre-order."""
     for root in roots:
         todo = [(0, root)]
         while todo:
             depth, step = todo.pop()
             yield depth, step
-            todo += [(depth + 1, each) for each in reversed(step.next)]
+            todo += [(depth + 1, child) for child in reversed(step.next)]
 
 
 def calls_functions(step: Step) -> bool:
-    """Whether this step or one after it runs a user's function."""
+    """Return whether this step or a later one runs a user's function."""
     return any(
         (isinstance(what, MapNode) and not what.is_builtin)
         or (isinstance(what, FilterNode) and not isinstance(what.predicate, Expr))
         or (isinstance(what, AggregationNode | OperatorNode | StatelessNode) and what.calls_functions)
-        for what in (each.what for _, each in steps([step]))
+        for what in (later.what for _, later in steps([step]))
     )
 
 
 def fields_read_after(step: Step) -> list[str] | None:
-    """The fields that the steps after `step` read; None if one needs whole values."""
-    found: list[str] = []
+    """Return the fields that the steps after `step` read, or None if any of them needs whole values."""
+    names: list[str] = []
     for following in step.next:
         what = following.what
         if isinstance(what, FilterNode) and isinstance(what.predicate, Expr):
             later = fields_read_after(following)
             if later is None:
                 return None
-            found += [*fields_of(what.predicate), *later]
+            names += [*fields_of(what.predicate), *later]
         elif isinstance(what, StatelessNode) and not what.calls_functions:
             later = what.fields_read(step.value, following.value, fields_read_after(following))
             if later is None:
                 return None
-            found += later
+            names += later
         elif isinstance(what, SinkNode) and what.format == JSON and step.value.json_names:
-            found += step.value.schema
+            names += step.value.schema
         elif isinstance(what, AggregationNode) and what.fields is not None:
-            found += what.fields
+            names += what.fields
         elif isinstance(what, InputNode) and (what.fields is not None or step.value.json_names):
             sent = step.value.schema if what.fields is None else what.fields
-            found += [*sent, *(name for expr in what.by for name in fields_of(expr))]
+            names += [*sent, *(name for expr in what.by for name in fields_of(expr))]
         else:
             return None
-    return found
+    return names
 
 
 def needs_retractions(step: Step) -> bool:
-    """Whether this step, or one after it, sends to an operator, which must see the old value of an updated row."""
+    """Return whether this step or a later one feeds an operator, which needs an updated row's old value."""
     return isinstance(step.what, InputNode) or any(map(needs_retractions, step.next))
 
 
 def needs_old_values(step: Step) -> bool:
-    """Like `needs_retractions`, but also true if an update may remove a row from a topic."""
+    """Return whether this step or a later one needs the old value of an updated row.
+
+    An operator needs the old value to retract it. An output needs it if the update may remove the row from the topic.
+    """
     if needs_retractions(step):
         return True
-    return any(_may_remove_row(each) and _writes(each) for _, each in steps([step]))
+    return any(_may_remove_row(later) and _writes(later) for _, later in steps([step]))
 
 
 def _may_remove_row(step: Step) -> bool:
+    """Return whether updating an input row can make a row disappear from this step's output."""
     what = step.what
     if isinstance(what, MapNode):
         return what.many or _skips_failures(step)
@@ -493,20 +527,24 @@ def _may_remove_row(step: Step) -> bool:
 
 
 def _writes(step: Step) -> bool:
+    """Return whether this step or a later one writes to an output topic."""
     what = step.what
     is_output = isinstance(what, SinkNode) or (isinstance(what, StatelessNode) and what.is_output)
     return is_output or any(map(_writes, step.next))
 
 
 def _skips_failures(step: Step) -> bool:
+    """Return whether a record that fails in this step is skipped instead of stopping the program."""
     while step.previous is not None:
         step = step.previous
     return not isinstance(step.what, SourceNode) or step.what.tolerant
 
 
 def is_awaited(step: Step) -> bool:
-    """Whether an operator that reads the output of `step`, after stateless steps only, `awaits_table`."""
-    return any(each.what.awaits_table if isinstance(each.what, InputNode) else is_awaited(each) for each in step.next)
+    """Return whether one of the next operators after `step` must know how far `step` has read."""
+    return any(
+        child.what.awaits_table if isinstance(child.what, InputNode) else is_awaited(child) for child in step.next
+    )
 
 
 def function_name(function: object) -> str:
@@ -514,10 +552,12 @@ def function_name(function: object) -> str:
 
 
 def _as(form: str) -> str:
+    """Return " as FORMAT" for a step's description, or nothing for the default, JSON."""
     return "" if form == JSON else f" as {form}"
 
 
 def checked_format(form: str, value: ValueType) -> str:
+    """Return the format `form`. Raise an error if it is unknown, or cannot encode this value type."""
     if form not in FORMATS:
         raise ValueError(f"format must be one of {', '.join(map(repr, FORMATS))}, not {form!r}")
     if value.union and form in REGISTRY_FORMATS:

@@ -1,15 +1,4 @@
-"""Without windows, each commit emits the rows that got records, even if their values have not changed.
-
-With `emit="record"`, the rows follow the order in which the records reach the table. If the input is a table, each of
-its updates counts as one record. A column may also be named `emit` or `ttl`.
-
-Equal values form one group: `0.0` and `-0.0`, all NaNs, decimals that differ in trailing zeros, and one instant in
-different time zones. This also holds inside lists and nested classes.
-
-Implementation:
-
-Builds the steps of aggregations, and checks their options for windows and time to live.
-"""
+"""Builds the steps of aggregations, and checks their options for windows and time to live."""
 
 from __future__ import annotations
 
@@ -45,7 +34,7 @@ class DynamicWindowNode(OperatorNode):
         what = self.aggregation
         groups = what.group.shape
         by = ", ".join(map(repr, what.group.by.values())) or "key"
-        columns = ", ".join(f"{name}={each!r}" for name, each in what.aggregates.items())
+        columns = ", ".join(f"{name}={call!r}" for name, call in what.aggregates.items())
         held = f"a reduced {what.of.type.__name__}" if what.reduces else columns
         return f"{held} by ({groups}) from ({by}) in {what.group.window!r}"
 
@@ -66,7 +55,10 @@ class SlidingNode(DynamicWindowNode):
 
 
 def split_options(given: Mapping[str, object]) -> tuple[dict[str, Aggregate], dict[str, Any]]:
-    """The columns and the options among the arguments of `Grouped.aggregate`. A column may have an option's name."""
+    """Split the keyword arguments of `Grouped.aggregate` into columns and options.
+
+    An `Aggregate` is always a column, even if it is named `ttl` or `emit`.
+    """
     aggregates, options = {}, {}
     for name, argument in given.items():
         if isinstance(argument, Aggregate):
@@ -79,7 +71,7 @@ def split_options(given: Mapping[str, object]) -> tuple[dict[str, Aggregate], di
 
 
 def with_options(source: Step, group: Grouping, ttl: timedelta | None = None, emit: str | None = None) -> Grouping:
-    """Apply the options of a table without windows."""
+    """Return `group` with `ttl` and `emit` applied. Raise ValueError if they do not fit the aggregation."""
     if emit is not None:
         if group.window is not None:
             raise ValueError("a table with windows takes emit= in window()")
@@ -96,7 +88,11 @@ def with_options(source: Step, group: Grouping, ttl: timedelta | None = None, em
 
 
 def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
-    """The step that aggregates `source`: an operator for sessions and sliding windows, else a table."""
+    """Add the step that aggregates `source`, and return it.
+
+    The aggregation uses partial aggregates if possible. Sessions, sliding windows and aggregations that need single
+    records become operators instead.
+    """
     window = what.group.window
     if what.group.has_initial_row and (window is not None or what.group.ttl_ms is not None or what.reduces):
         raise ValueError(f"{what.name} cannot have initial_row=True together with windows, ttl or reduce")
@@ -120,7 +116,7 @@ def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
 
 
 def late_step(source: Step, group: Grouping) -> Step:
-    """The records of `source` that `group` drops as late."""
+    """Add a step that emits the records of `source` that are too late for the windows of `group`."""
     if group.window is None or group.window.by_clock:
         raise ValueError("only a table with windows of event time has late records")
     if source.is_updating:
@@ -129,18 +125,21 @@ def late_step(source: Step, group: Grouping) -> Step:
 
 
 def aggregation_of(step: Step) -> AggregationNode | None:
-    """Return what a step aggregates, whichever engine computes it. None for other steps."""
+    """Return the aggregation that a step computes, or None if the step does not aggregate."""
     what = step.what.aggregation if isinstance(step.what, DynamicWindowNode | StoredAggregationNode) else step.what
     return what if isinstance(what, AggregationNode) else None
 
 
 def early_interval_of(step: Step) -> int | None:
-    """The `Grouping.early_ms` of a step that aggregates."""
+    """Return the milliseconds between a step's results for open windows, or None if it emits none."""
     return what.group.early_ms if (what := aggregation_of(step)) else None
 
 
 def check_early_results(step: Step) -> None:
-    """Results at an interval are not stored, so they cannot be retracted."""
+    """Raise ValueError if a step emits early results at an interval, and a later step needs retractions.
+
+    Such results are not stored, so they cannot be retracted.
+    """
     if early_interval_of(step) and any(map(needs_retractions, step.next)):
         assert isinstance(step.what, AggregationNode | OperatorNode)
         raise ValueError(

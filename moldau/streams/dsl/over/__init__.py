@@ -1,1 +1,1 @@
-"""`Stream.over` and its window functions. Does not import polars."""
+"""Defines `Stream.over` and its window functions. Does not import polars."""

@@ -1,4 +1,4 @@
-"""The frame of a window function, and how far it reaches from the current row."""
+"""Defines the frame of a window function, and computes how far it reaches from the current row."""
 
 from __future__ import annotations
 
@@ -45,9 +45,11 @@ class Frame:
 
 
 class Reach(NamedTuple):
-    """How far functions read in one direction. A row is within reach if any of the fields says so.
+    """How far window functions read from the current row, in one direction.
 
-    `groups` counts sets of peers after the row's own, and is -1 if not even those are read.
+    A row is within reach if it is within any one of the limits. Peers are rows that are equal in the sort order.
+    `groups` counts the sets of peers beyond the current row's own set. It is -1 if the row's own peers need not be
+    read.
     """
 
     rows: int = 0
@@ -56,6 +58,7 @@ class Reach(NamedTuple):
     is_unbounded: bool = False
 
     def including(self, other: Reach) -> Reach:
+        """Return the smallest reach that covers both this one and `other`."""
         return Reach._make(map(max, self, other))
 
 
@@ -63,7 +66,10 @@ UNBOUNDED = Reach(is_unbounded=True)
 
 
 class Bounds(NamedTuple):
-    """A `Frame` whose offsets are plain numbers. Those of a range are in the unit of the ordering column's cells."""
+    """A `Frame` whose offsets are plain numbers.
+
+    The offsets of a range are in the unit in which the ordering column is stored.
+    """
 
     start: float | None
     end: float | None
@@ -77,5 +83,5 @@ class Bounds(NamedTuple):
             return Reach(rows=int(offset), groups=0 if self.exclude in ("ties", "group") else -1)
         if self.unit == "groups":
             return Reach(groups=int(offset))
-        # Rounding moves a float's bound by no more than the offset itself.
+        # Double a float offset to allow for rounding, which moves the bound by at most the offset itself.
         return Reach(groups=0, distance=2 * offset if isinstance(offset, float) else offset)

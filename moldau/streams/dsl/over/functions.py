@@ -1,4 +1,4 @@
-"""The columns of `Stream.over`, and the keys of its order."""
+"""Defines the window functions of `Stream.over`, such as `rank` and `lag`, and its sort keys."""
 
 from __future__ import annotations
 
@@ -156,10 +156,10 @@ def nth_value(of: str | Expr, n: int, frame: Frame = _UP_TO_THE_ROW, *, ignore_n
 def running(aggregate: Aggregate, frame: Frame = _UP_TO_THE_ROW) -> WindowFunction:
     """Compute an aggregate for each row, over the rows of its frame.
 
-    As in SQL, NaN is the largest float. Without values, a count is 0, a list is empty, and all else is null.
+    As in SQL, NaN is the largest float. Without values, a count is 0, a list is empty, and other results are null.
 
     Args:
-        aggregate: Any aggregate without `ties`, and `first` and `last` without `n`. Those two and `collect` follow the
+        aggregate: Any aggregate without `ties`, and `first` and `last` without `n`. These two and `collect` follow the
             order of the rows. The approximate ones are computed exactly. An exception in an accumulator's `merge`
             stops the program.
         frame: The rows to aggregate. The default is all up to the current one.

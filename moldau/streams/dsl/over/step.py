@@ -1,25 +1,13 @@
-"""`over` emits its rows in one of three ways.
+"""Builds the step of `Stream.over`, and checks its arguments.
 
-| Arguments | A row is emitted | The state of a group |
-|---|---|---|
-| `window=` | when its window closes | its rows in open windows |
-| `order_by=record_timestamp()` | when the watermark is `grace` past it | the rows that later frames can reach |
-| others | at once, and again when a column changes | all rows; of a stream, only those within `limit` |
+The arguments select one of three modes:
 
-The first two give a stream with the rows' timestamps and the groups' keys. They drop and count late records. If
-idleness has released a row too early, it is retracted and corrected like the result of a window. With `--once`, the
-end of the input releases the rows that are ordered by time, unless `grace` makes them wait for a later run.
+- With `window`, a row is emitted when its window closes. The rows of open windows are stored.
+- Ordered by `record_timestamp()`, a row is emitted when the watermark is `grace` past it. The rows that later frames
+  can reach are stored.
+- Otherwise a row is emitted at once, and again whenever one of its columns changes.
 
-The third gives a table. With a limit on `row_number`, its key is the group's key, followed by `#` and the number
-unless the limit is 1. Otherwise `#` is followed by a hash that identifies the row.
-
-Records that are equal in `order_by` are ordered by timestamp, partition and offset, and updated rows by a hash of their
-values. Headers are not passed on. The rows of one group that a commit affects must fit into memory. Without a limit,
-a change to a rank or a running total affects all later rows.
-
-Implementation:
-
-Builds the step, and checks its arguments.
+The first two modes are called timed, and produce a stream. The third produces a table.
 """
 
 from __future__ import annotations
@@ -47,7 +35,7 @@ OrderBy = str | Expr | SortKey | Sequence[str | Expr | SortKey]
 
 
 class OverOptions(NamedTuple):
-    """See `Stream.over`."""
+    """The keyword arguments of `Stream.over`."""
 
     group_by: GroupBy
     order_by: OrderBy
@@ -59,7 +47,11 @@ class OverOptions(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class OverNode(OperatorNode):
-    """`of` is the input's type. `limit` has one of RANKS and its maximum."""
+    """Describes a step that adds the results of window functions to each row.
+
+    `of` is the type of the input. `limit` holds the name of a ranking function, one of RANKS, and the highest rank to
+    keep.
+    """
 
     of: ValueType
     functions: Mapping[str, WindowFunction]
@@ -82,9 +74,9 @@ class OverNode(OperatorNode):
 
     @property
     def expressions(self) -> list[Expr]:
-        """Those of the order and the functions."""
+        """All expressions that the sort keys and the window functions evaluate."""
         aggregates = [function.aggregate for function in self.functions.values() if function.aggregate is not None]
-        arguments = [expr for each in aggregates for expr in (each.of, each.where, *each.by) if expr is not None]
+        arguments = [expr for call in aggregates for expr in (call.of, call.where, *call.by) if expr is not None]
         return [*(key.of for key in self.order), *arguments]
 
     @property
@@ -96,7 +88,7 @@ class OverNode(OperatorNode):
         return list(dict.fromkeys(names))
 
     def result_type(self) -> ValueType:
-        """Return a Struct of the functions' results, which JSON writes as an array."""
+        """Return a Struct type with a field for each function's result. It is encoded as a JSON array."""
         fields = [
             ValueField(name, name, int if function.aggregate is None else function.aggregate.annotation(self.of) | None)
             for name, function in self.functions.items()
@@ -105,10 +97,14 @@ class OverNode(OperatorNode):
 
     @cached_property
     def row(self) -> CombinedType:
+        """The type of an output row, which has the input's fields and the functions' results."""
         return combined_type(self.of, self.result_type(), "")
 
     def bounds(self, function: WindowFunction) -> Bounds:
-        """Raises ValueError for a range that does not fit the order."""
+        """Return a function's frame with its offsets converted to plain numbers.
+
+        Raise ValueError if the offsets of a range do not fit the sort key.
+        """
         frame = function.frame
         start, end = (
             None if offset is None else self._number(offset, frame.unit) for offset in (frame.start, frame.end)
@@ -128,6 +124,7 @@ class OverNode(OperatorNode):
         return reduce(Reach.including, reaches)
 
     def _number(self, offset: Offset, unit: str) -> float:
+        """Convert a frame offset to a number. For a range, the unit is that of the stored sort key."""
         if not offset or (unit != "range" and isinstance(offset, int)):
             return offset if isinstance(offset, int) else 0
         if not 1 <= len(self.order) <= 1 + self.is_ordered_by_time:
@@ -169,7 +166,10 @@ class OverNode(OperatorNode):
 
 
 def is_cumulative(function: WindowFunction) -> bool:
-    """Whether a small state, stored with each row, stands for all rows up to it."""
+    """Return whether the function can be computed from a small running state stored with each row.
+
+    The state summarizes all rows up to its own, so the earlier rows need not be read again.
+    """
     frame = function.frame
     return frame.start is None and frame.end is not None and not (function.aggregate and function.aggregate.grows)
 
@@ -179,14 +179,14 @@ def reads_all_earlier_rows(function: WindowFunction) -> bool:
 
 
 def looks_ahead(function: WindowFunction) -> bool:
-    """Whether it reads rows after the current row's peers."""
+    """Return whether the function reads rows that sort strictly after the current row."""
     frame = function.frame
-    offsets = (each.total_seconds() if isinstance(each, timedelta) else each or 0 for each in (frame.start, frame.end))
+    offsets = (end.total_seconds() if isinstance(end, timedelta) else end or 0 for end in (frame.start, frame.end))
     return frame.end is None or any(offset > 0 for offset in offsets)
 
 
 def allows_limit(function: WindowFunction) -> bool:
-    """Whether it reads no later row at all."""
+    """Return whether the function can be used with a rank limit, because it reads no later row."""
     return function.frame.unit == "rows" and not looks_ahead(function)
 
 
@@ -197,6 +197,7 @@ def add_over(
     options: OverOptions,
     register: Callable[[str], None],
 ) -> Step:
+    """Check the arguments of `Stream.over`, add its step after `source`, and return the step."""
     value, group_by, order_by = source.value, options.group_by, options.order_by
     groups = [group_by] if isinstance(group_by, str | Expr) else group_by
     keys = [order_by] if isinstance(order_by, str | Expr | SortKey) else order_by
@@ -225,6 +226,7 @@ def add_over(
 
 
 def _checked_functions(columns: Mapping[str, WindowFunction], value: ValueType) -> dict[str, WindowFunction]:
+    """Validate the columns of `Stream.over`, and return them with their argument types inferred."""
     if not columns:
         raise ValueError('over needs a column, such as {"place": row_number()}')
     for name, function in columns.items():
@@ -239,6 +241,7 @@ def _checked_functions(columns: Mapping[str, WindowFunction], value: ValueType) 
 
 
 def _checked_key(key: SortKey, value: ValueType) -> SortKey:
+    """Return a sort key with its types inferred. Raise TypeError if its values cannot be sorted."""
     if isinstance(key.of, FieldExpr) and value.schema[key.of.name] is FieldType.ANY:
         raise TypeError(f"order_by needs the type of {key.of.name!r}: give it as in col({key.of.name!r}, int)")
     key = replace(key, of=inferred(key.of, value.schema))
@@ -248,6 +251,7 @@ def _checked_key(key: SortKey, value: ValueType) -> SortKey:
 
 
 def _checked_limit(limit: tuple[str, int] | None, columns: Mapping[str, WindowFunction]) -> tuple[str, int] | None:
+    """Validate a (column, maximum) limit, and return it as (ranking function, maximum)."""
     match limit:
         case None:
             return None
@@ -259,6 +263,7 @@ def _checked_limit(limit: tuple[str, int] | None, columns: Mapping[str, WindowFu
 
 
 def _check_time(node: OverNode, source: Step) -> None:
+    """Raise an error if an `over` step uses windows, grace or record metadata where they cannot work."""
     if node.window is not None and not isinstance(node.window, Tumbling):
         raise TypeError(f"over takes a tumbling window, not {node.window!r}")
     if node.grace_ms and not node.is_timed:
@@ -268,7 +273,7 @@ def _check_time(node: OverNode, source: Step) -> None:
     if node.is_ordered_by_time and node.window is None and any(map(looks_ahead, node.functions.values())):
         raise ValueError("a function that reads later rows is never final: order by a field, or give a window")
     for expr in node.expressions if source.is_updating else ():
-        is_repeated = node.is_timed and _is_timestamp(expr)  # by a retraction
+        is_repeated = node.is_timed and _is_timestamp(expr)  # a retraction has the original timestamp
         if not is_repeated and any(name.startswith(RECORD_MARK) for name in fields_of(expr)):
             raise ValueError(f"{node.name} has updated input, so {expr!r} must be a field: add it with with_columns()")
 

@@ -1,1 +1,1 @@
-"""The types of values and their fields, and expressions over them."""
+"""Defines the types of values and their fields, and the expressions that read them."""

@@ -1,4 +1,4 @@
-"""`map_columns`: an expression that calls a function once for each batch. Does not import polars."""
+"""Defines `map_columns`, an expression that calls a function once per batch. Does not import polars."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from moldau.streams.dsl.values.field_types import FieldType, field_type
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ColumnFunctionExpr(OperationExpr):
-    """`text` replaces the function's name and arguments in messages.
+    """An expression that calls `function` with whole columns, and whose result has the type `kind`.
 
-    `find_failures` takes the function's arguments, and returns a column with the reason for each row that fails.
+    If `text` is set, messages show it instead of the call. `find_failures` takes the same arguments as the function,
+    and returns a column with the reason for each row that fails.
     """
 
     function: Callable[..., Any]

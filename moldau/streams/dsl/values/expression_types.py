@@ -1,22 +1,7 @@
-"""Expressions are checked when the program is built, so a misspelt field fails before anything runs.
+"""Checks and infers the types of expressions, so that mistakes fail when the program is built.
 
-A field of a plain dict, or one annotated with `Any`, gets its type from its use. A record fails if the field has
-another type. A missing field is null.
-
-| Use | The field is read as |
-|---|---|
-| `col("n", int)` | the given type: a plain one, `datetime`, `date`, `Decimal`, `UUID`, or a list of one |
-| with a constant or a typed field, as in `col("n") + 1` | that type, but `float` in `col("n") > 1` and with `/` |
-| as a condition | `bool` |
-| `.dt` | `datetime` |
-| `mean`, quantiles | `float` |
-| `select`, `is_null`, `count`, `first`, `last`, `collect` | whatever it is |
-| `sum`, `min`, `max`, `by=` | The program is rejected until you give a type. |
-| anything else, such as `group_by("page")` | `str` |
-
-In such a field, a JSON number with a fraction or an exponent becomes a `float`, even if it only passes through. So
-`12345678901234567.89` is written as `1.2345678901234568e16`, and `12.50` as `12.5`. To keep the digits, declare the
-field as `Decimal`, which is written as a JSON string. With `value=bytes`, whole values stay as they are.
+A field of a plain dict, or a field annotated with `Any`, has no declared type. `inferred` derives its type from its
+use: for example, `col("n") + 1` reads an int. If the use does not decide the type, the field is read as a string.
 """
 
 from __future__ import annotations
@@ -69,7 +54,7 @@ _CASTS = {
 
 
 def type_of(expr: Expr, schema: FieldTypes) -> FieldType:
-    """The type of an expression. Raises ValueError for an unknown field, TypeError for a type error."""
+    """Return an expression's type. Raise ValueError for an unknown field, or TypeError for a type error."""
     if isinstance(expr, FieldExpr):
         kind = _schema(schema)[expr.name]
         if not kind.has_column:
@@ -86,7 +71,7 @@ def type_of(expr: Expr, schema: FieldTypes) -> FieldType:
     try:
         return _operation(expr, schema)
     except TypeError as error:
-        name = next((each.name for each in expr.of if isinstance(each, FieldExpr) and _is_untyped(each, schema)), None)
+        name = next((arg.name for arg in expr.of if isinstance(arg, FieldExpr) and _is_untyped(arg, schema)), None)
         hint = f"; {name!r} has no declared type: give one, as in col({name!r}, int)"
         raise (error if name is None else TypeError(f"{error}{hint}")) from None
 
@@ -96,6 +81,7 @@ def _schema(schema: FieldTypes) -> FieldSchema:
 
 
 def _literal(value: Any) -> FieldType:
+    """Return the field type of a constant. Raise TypeError for an unusable decimal or a naive datetime."""
     if isinstance(value, Decimal):
         exponent = value.as_tuple().exponent
         if not isinstance(exponent, int) or -exponent > _PLACES_MAX:
@@ -112,13 +98,14 @@ def is_null_literal(expr: Expr) -> bool:
 
 
 def argument(expr: OperationExpr, index: int) -> Any:
-    """An operand that is a constant."""
+    """Return the value of the operand at `index`, which must be a constant."""
     literal = expr.of[index]
     assert isinstance(literal, LiteralExpr)
     return literal.value
 
 
 def _operation(expr: OperationExpr, schema: FieldTypes) -> FieldType:
+    """Check the operand types of an operator or method call, and return the type of its result."""
     name, first = expr.name, type_of(expr.of[0], schema)
     if name == "is_null":
         return FieldType.BOOL
@@ -132,10 +119,10 @@ def _operation(expr: OperationExpr, schema: FieldTypes) -> FieldType:
         return kind if name == "fill_null" else FieldType.BOOL
     if name == "when":
         _require(expr, [first], "bool")
-        results = [each for each in expr.of[1:] if not is_null_literal(each)]
+        results = [result for result in expr.of[1:] if not is_null_literal(result)]
         return common_type(expr, results or expr.of[1:], schema)
     if name in ("&", "|", "~"):
-        _require(expr, [type_of(each, schema) for each in expr.of], "bool")
+        _require(expr, [type_of(operand, schema) for operand in expr.of], "bool")
         return FieldType.BOOL
     if name in ARITHMETIC:
         return _arithmetic(expr, first, type_of(expr.of[1], schema))
@@ -151,8 +138,8 @@ def _operation(expr: OperationExpr, schema: FieldTypes) -> FieldType:
 
 
 def common_type(expr: Expr, operands: Sequence[Expr], schema: FieldTypes) -> FieldType:
-    """The type in which the operands of `expr` are compared or chosen from."""
-    kinds = [type_of(each, schema) for each in operands]
+    """Return the type to which the operands of `expr` are converted. Raise TypeError if there is none."""
+    kinds = [type_of(operand, schema) for operand in operands]
     first, last = kinds[0], kinds[-1]
     families = {kind.family for kind in kinds}
     if families in ({"decimal"}, {"decimal", "int"}):
@@ -172,14 +159,17 @@ def common_type(expr: Expr, operands: Sequence[Expr], schema: FieldTypes) -> Fie
 
 
 def _decimal(scale: int, operands: Sequence[FieldType]) -> FieldType:
+    """Return a decimal type with this scale, which keeps trailing zeros if any operand does."""
     return decimal_type(scale, is_padded=any(kind.is_padded for kind in operands))
 
 
 def _decimal_hint(families: set[str]) -> str:
+    """Return advice to append to an error about mixing decimals and floats, or "" for other types."""
     return ': write a constant as Decimal("0.1"), or use cast()' if families == {"decimal", "float"} else ""
 
 
 def _arithmetic(expr: OperationExpr, left: FieldType, right: FieldType) -> FieldType:
+    """Return the result type of an arithmetic operation. Raise TypeError if the operands do not fit."""
     name, families, second = expr.name, {left.family, right.family}, expr.of[1]
     if name == "+" and families == {"str"}:
         return FieldType.STR
@@ -199,6 +189,7 @@ def _arithmetic(expr: OperationExpr, left: FieldType, right: FieldType) -> Field
 
 
 def _temporal(expr: OperationExpr, kind: FieldType) -> FieldType:
+    """Return the result type of a `.dt` method that is called on a value of type `kind`."""
     part = expr.name.removeprefix("dt.")
     if kind is not FieldType.DATE or part not in (*DATE_PARTS, "strftime"):
         _require(expr, [kind], "datetime")
@@ -207,6 +198,7 @@ def _temporal(expr: OperationExpr, kind: FieldType) -> FieldType:
 
 
 def _list(expr: OperationExpr, kind: FieldType) -> FieldType:
+    """Return the result type of a `.list` method that is called on a value of type `kind`."""
     _require(expr, [kind], "list")
     assert kind.item is not None
     if expr.name == "list.contains":
@@ -222,6 +214,7 @@ def _list(expr: OperationExpr, kind: FieldType) -> FieldType:
 
 
 def _conversion(expr: OperationExpr, kind: FieldType) -> FieldType:
+    """Return the result type of `field`, `cast`, `abs` or `round` on a value of type `kind`."""
     if expr.name == "field":
         _require(expr, [kind], "struct")
         return FieldSchema(dict(kind.fields)).at([argument(expr, 1)])
@@ -239,48 +232,54 @@ def _conversion(expr: OperationExpr, kind: FieldType) -> FieldType:
 
 
 def _require(expr: OperationExpr, kinds: list[FieldType], *families: str) -> None:
+    """Raise TypeError unless each operand type in `kinds` belongs to one of `families`."""
     for kind in kinds:
         if kind.family not in families:
             raise TypeError(f"{expr!r} needs {' or '.join(families)}, not {kind.value}")
 
 
 def inferred(expr: Expr, schema: FieldTypes, wanted: str = "") -> Expr:
-    """`expr`, with a type for each undeclared field whose use decides it. `wanted`: that of `expr`, if it is one."""
+    """Return `expr` with a type added to each undeclared field whose use determines its type.
+
+    If `expr` is itself an undeclared field, it gets the type `wanted`.
+    """
     if isinstance(expr, FieldExpr):
         return FieldExpr(f"{expr.name}{TYPE_MARK}{wanted}") if wanted and _is_untyped(expr, schema) else expr
     if not isinstance(expr, OperationExpr):
         return expr
     name = expr.name
-    operands = [inferred(each, schema) for each in expr.of]
+    operands = [inferred(operand, schema) for operand in expr.of]
     if isinstance(expr, ColumnFunctionExpr):
         return replace(expr, of=tuple(operands))
-    if not any(_is_untyped(each, schema) for each in operands):
+    if not any(_is_untyped(operand, schema) for operand in operands):
         return OperationExpr(name, tuple(operands))
     if name == "when":
         operands[0] = inferred(operands[0], schema, "bool")
     wanted = _operand_type(name, operands[1:] if name == "when" else operands, schema)
-    return OperationExpr(name, tuple(inferred(each, schema, wanted) for each in operands))
+    return OperationExpr(name, tuple(inferred(operand, schema, wanted) for operand in operands))
 
 
 def _operand_type(name: str, operands: list[Expr], schema: FieldTypes) -> str:
+    """Return the name of the type that an operation's undeclared operands get, or "" if it is unknown."""
     if name in ("&", "|", "~", "is_null") or name.startswith("dt."):
         return PRESENCE if name == "is_null" else "datetime" if name.startswith("dt.") else "bool"
     last = operands[-1]
     if name == "is_in" and isinstance(last, LiteralExpr):
         operands = [LiteralExpr(value) for value in last.value]
-    known = [each for each in operands if not _is_untyped(each, schema) and not is_null_literal(each)]
+    known = [arg for arg in operands if not _is_untyped(arg, schema) and not is_null_literal(arg)]
     if not known or name not in (*COMPARISONS, *ARITHMETIC, "is_in", "fill_null", "when", "list.contains"):
         return "float" if name in ("/", "round") else ""
     kind = type_of(known[0], schema)
     kind = decimal_type() if kind.family == "decimal" else kind.item if kind.family == "enum" and kind.item else kind
-    is_small = all(isinstance(each, LiteralExpr) and kind is FieldType.INT and _is_small(each) for each in known)
+    is_small = all(isinstance(arg, LiteralExpr) and kind is FieldType.INT and _is_small(arg) for arg in known)
     if kind is FieldType.INT and (name == "/" or (is_small and name in ("<", "<=", ">", ">="))):
-        return "float"  # `> 3` says nothing about fractions; an integer that a float cannot hold fails
-    found = list_type(kind).value if name == "list.contains" else kind.value
-    return found if found in DECLARABLE else ""
+        return "float"  # `> 3` does not imply integers; an integer too large for a float fails later
+    type_name = list_type(kind).value if name == "list.contains" else kind.value
+    return type_name if type_name in DECLARABLE else ""
 
 
 def _is_small(literal: LiteralExpr) -> bool:
+    """Return whether the constant is an integer that a float can hold exactly."""
     return isinstance(literal.value, int) and abs(literal.value) < EXACT_FLOAT_MAX
 
 

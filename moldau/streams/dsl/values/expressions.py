@@ -1,4 +1,4 @@
-"""`col`: row-wise expressions over the fields of a value, named as in polars.
+"""Defines `col` and the other row-wise expressions over a value's fields, named as in polars.
 
 An expression is only a syntax tree, so building one does not import polars.
 """
@@ -494,6 +494,7 @@ class TimeMethods:
         return self._in("strftime", time_zone, format)
 
     def _in(self, name: str, time_zone: str, *arguments: object) -> Expr:
+        """Return a call of the `.dt` method `name` in a time zone. Raise ValueError for an unknown zone."""
         try:
             ZoneInfo(time_zone)
         except (ZoneInfoNotFoundError, ValueError, OSError):
@@ -538,7 +539,7 @@ class OperationExpr(Expr):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class RecordExpr(FieldExpr):
-    """The key, the timestamp or a header."""
+    """An expression that reads a record's key, timestamp or header instead of a field of its value."""
 
     text: str
 
@@ -596,6 +597,7 @@ class Then(OperationExpr):
 
 
 def _chosen(cases: tuple[tuple[Expr, Expr], ...], otherwise: object) -> OperationExpr:
+    """Return nested `when` operations that pick the result of the first true case, or `otherwise`."""
     return OperationExpr("when", (*cases[0], _chosen(cases[1:], otherwise) if cases[1:] else _expr(otherwise)))
 
 
@@ -682,12 +684,14 @@ def header(name: str, type: Any = str) -> Expr:
 
 
 def _textual(type: Any) -> str:
+    """Return the type name for reading a key or header. Raise TypeError unless it is `str` or `bytes`."""
     if type not in (str, bytes):
         raise TypeError(f"a key or header is read as str or bytes, not {type!r}: use cast() to convert the string")
     return _declared(type)
 
 
 def _declared(type: Any) -> str:
+    """Return the name of a type that was passed to `col` or `cast`. Raise TypeError if it is unsupported."""
     name = field_type(type).value
     if name not in DECLARABLE:
         raise TypeError(
@@ -697,7 +701,8 @@ def _declared(type: Any) -> str:
 
 
 def _call(name: str, receiver: Expr, *constants: object) -> Expr:
-    if any(isinstance(each, Expr) for each in constants):
+    """Return an expression that calls the method `name` on `receiver` with constant arguments."""
+    if any(isinstance(constant, Expr) for constant in constants):
         raise TypeError(f"{name} takes constants, not expressions")
     return OperationExpr(name, (receiver, *map(LiteralExpr, constants)))
 
@@ -709,11 +714,12 @@ def _integer(value: int, name: str, least: int | None = None) -> int:
 
 
 def _portable(pattern: str) -> str:
-    """A pattern without the syntax that polars has and `re` lacks."""
+    """Rewrite the regex syntax that only polars supports, so that Python's `re` can check the pattern."""
     return re.sub(r"\\[pP](\{[^}]*\}|\w)|\\z", "x", pattern).replace("(?<", "(?P<")
 
 
 def _pattern(pattern: str) -> str:
+    """Return a regular expression unchanged. Raise ValueError if it is invalid or polars cannot run it."""
     if re.search(r"\(\?<?[=!]|\\[1-9]", re.sub(r"\\[^1-9]", "", pattern)):
         raise ValueError(f"the pattern {pattern!r} has a look-around or a backreference, which are not supported")
     try:
@@ -724,12 +730,12 @@ def _pattern(pattern: str) -> str:
 
 
 def as_expr(field: str | Expr) -> Expr:
-    """A field by its name, or an expression as it is."""
+    """Convert a field name to an expression. Return an expression unchanged."""
     return FieldExpr(field) if isinstance(field, str) else field
 
 
 def fields_of(expr: Expr) -> Iterator[str]:
-    """The fields an expression reads."""
+    """Yield the names of the fields that an expression reads."""
     if isinstance(expr, FieldExpr):
         yield expr.name
     elif isinstance(expr, OperationExpr):

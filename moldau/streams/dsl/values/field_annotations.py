@@ -1,4 +1,4 @@
-"""The Python types of a value's fields, for steps that pass fields on unchanged."""
+"""Finds the Python types of a value's fields, for steps that pass fields on unchanged."""
 
 from __future__ import annotations
 
@@ -16,34 +16,34 @@ _PLAIN = (int, float, str, bool, bytes)
 
 
 def annotation_of(value: ValueType, field: str) -> Any:
-    """The type of a field, without `| None`."""
+    """Return the Python type of a field, without `| None`."""
     declared = [require_one_type(member) for member in value.fields if member.name == field]
     return without_none(declared[0] if declared else value.schema[field].python)
 
 
 def is_stored_field(expr: Expr, value: ValueType) -> TypeGuard[FieldExpr]:
-    """Whether an expression only names a field, so that its value can be passed on as it is."""
+    """Return whether an expression only names a field, so that its value can be passed on unchanged."""
     return type(expr) is FieldExpr and not value.schema.split(expr.name)[1]
 
 
 def without_none(annotation: Any) -> Any:
     if typing.get_origin(annotation) not in (typing.Union, types.UnionType):
         return annotation
-    return typing.Union[tuple(each for each in typing.get_args(annotation) if each is not type(None))]  # noqa: UP007
+    return typing.Union[tuple(arg for arg in typing.get_args(annotation) if arg is not type(None))]  # noqa: UP007
 
 
 def is_plain(annotation: Any) -> bool:
-    """Whether a column holds such values without any conversion."""
+    """Return whether a column holds values of this type without any conversion."""
     return annotation in _PLAIN
 
 
 def has_plain_fields(value: ValueType) -> bool:
-    """Whether values can be rebuilt from their columns."""
+    """Return whether values of this type can be rebuilt exactly from their columns."""
     if is_plain(value.type):
         return True
     is_struct = isinstance(value.type, type) and issubclass(value.type, msgspec.Struct)
     return (
         is_struct
         and not hasattr(value.type, "__post_init__")
-        and all(is_plain(without_none(each.type)) for each in msgspec.structs.fields(value.type))
+        and all(is_plain(without_none(field.type)) for field in msgspec.structs.fields(value.type))
     )

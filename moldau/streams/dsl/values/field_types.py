@@ -1,34 +1,16 @@
-"""These types work in expressions, as the keys of groups, and in the aggregates that suit them.
+"""Defines the types of fields and expressions, and how columns store them. Does not import polars.
 
-| Type | In expressions |
-|---|---|
-| `int`, `float`, `str`, `bool`, `bytes` | Integers have 64 bits. |
-| `datetime` | An instant, to the microsecond. It needs a time zone. Computed values are in UTC. |
-| `Decimal` | 38 digits, 9 of them after the point. |
-| `date`, `UUID`, `Literal` | Compared with constants of the same type. |
-| `Enum` of strings or integers | Compared with members or their values, and ordered by value. |
-| `list`, `set`, `tuple[X, ...]` | The methods of `.list`. |
-| a nested class, `dict[str, X]` | `col("a.b")`, which is null if `a` is null or lacks the key. |
-
-A value that only passes through a step keeps its digits and its time zone. A value that an expression cannot hold
-fails, and is not rounded. You can add a `timedelta` to a `datetime`, or subtract one.
-
-`Annotated[Decimal, msgspec.Meta(extra={"scale": 2})]` or pydantic's `decimal_places` sets another scale. Computed
-decimals then have exactly that many places, as they do after `round`. Otherwise they have no trailing zeros. `+`, `-`,
-`*` and `sum` are exact, `/` rounds to at least 9 places, and `mean` is a float. Decimals do not mix with floats.
-
-Implementation:
-
-The types of fields and expressions, and how their Python values correspond to the cells of a column.
-
+    Python type                     cell of a column
     int, float, str, bool, bytes    the value itself
-    datetime                        its instant, in UTC
-    Decimal                         its number, with a fixed count of decimal places
-    Enum, UUID                      the member's value; the canonical text
-    list, nested class              a list; a dict of its fields
+    datetime                        the instant, in UTC
+    Decimal                         the number, with a fixed count of decimal places
+    Enum                            the member's value
+    UUID                            the canonical text
+    list                            a list
+    nested class                    a dict of its fields
 
-Only the first row restores a value exactly (`is_exact`). Other values that merely pass through a step must not be taken
-from a column. Does not import polars.
+Only the types in the first row can be restored exactly from a column (`is_exact`). A value that merely passes through a
+step must keep its digits and its time zone, so other types must not be taken from a column.
 """
 
 from __future__ import annotations
@@ -56,10 +38,13 @@ RECORD_MARK = "\1"  # starts the name of a column that is derived from a record'
 
 @dataclass(frozen=True, slots=True)
 class FieldType:
-    """`value` describes it in messages and stored shapes. `python` is its annotation.
+    """The type of a field or an expression.
 
-    `item` is the type of a list's items, a map's values or an enum's values. Only functions can use OTHER. ANY is an
-    undeclared type, which expressions read as a string unless they are told otherwise.
+    `value` is the type's name in messages and in descriptions of stored state. `python` is its annotation. `item` is
+    the type of a list's items, a map's values or an enum's values.
+
+    OTHER is a type that only Python functions can use. ANY is an undeclared type, which expressions read as a string by
+    default.
     """
 
     value: str
@@ -82,15 +67,17 @@ class FieldType:
 
     @property
     def family(self) -> str:
-        """`value` without its parameters: also "decimal", "enum", "list", "map" or "struct"."""
+        """The type's name without its parameters, such as "list" for "list[int]"."""
         return self.value.partition("[")[0]
 
     @property
     def is_exact(self) -> bool:
+        """Whether a column restores values of this type exactly."""
         return self.value in _EXACT
 
     @property
     def has_column(self) -> bool:
+        """Whether values of this type can be stored in a column, so that expressions can use them."""
         inner = [kind for _, kind in self.fields] + ([self.item] if self.item else [])
         return self.family not in ("other", "map") and all(
             kind.has_column and kind is not FieldType.ANY for kind in inner
@@ -98,7 +85,7 @@ class FieldType:
 
     @property
     def stored(self) -> Any:
-        """The Python type of a cell."""
+        """The Python type in which a column stores one value of this type."""
         if self.item is not None:
             return self.item.stored if self.family == "enum" else list[self.item.stored | None]  # type: ignore[name-defined]
         if self.fields:
@@ -106,7 +93,7 @@ class FieldType:
         return {"uuid": str, "any": str, "decimal": Decimal}.get(self.family, self.python)
 
     def from_cells(self, cells: list[Any]) -> list[Any]:
-        """The Python values of a column's cells."""
+        """Convert the cells of a column to Python values of this type."""
         load = _loader(self)
         return cells if load is None else [None if cell is None else load(cell) for cell in cells]
 
@@ -142,7 +129,10 @@ DECLARABLE = {kind.value: kind for kind in (*_NAMED, *map(list_type, _NAMED))}
 
 
 def field_type(annotation: Any, within: Sequence[Any] = ()) -> FieldType:
-    """`within`: the classes that contain the field. One that contains itself is OTHER."""
+    """Return the field type for a Python annotation, or OTHER if expressions cannot use it.
+
+    `within` lists the classes that enclose the field. It detects recursive classes, which become OTHER.
+    """
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
     if origin in (typing.Union, types.UnionType):
         kinds = [inner for inner in arguments if inner is not type(None)]
@@ -150,7 +140,7 @@ def field_type(annotation: Any, within: Sequence[Any] = ()) -> FieldType:
     if origin is Annotated:
         return _annotated(field_type(arguments[0], within), arguments[1:])
     if origin is typing.Literal:
-        classes = {type(each) for each in arguments if each is not None}
+        classes = {type(value) for value in arguments if value is not None}
         return field_type(classes.pop()) if len(classes) == 1 else FieldType.OTHER
     if origin in (list, set, frozenset) or (origin is tuple and arguments[1:] == (...,)):
         return replace(list_type(field_type(arguments[0] if arguments else Any, within)), python=annotation)
@@ -165,15 +155,17 @@ def field_type(annotation: Any, within: Sequence[Any] = ()) -> FieldType:
 
 
 def _annotated(kind: FieldType, metadata: Sequence[Any]) -> FieldType:
-    for each in metadata if kind.family == "decimal" else ():
-        extra = getattr(each, "extra", None) or {}
-        scale = extra.get("scale", getattr(each, "decimal_places", None))
+    """Return `kind`, with the scale that its `Annotated` metadata declare if it is a decimal."""
+    for entry in metadata if kind.family == "decimal" else ():
+        extra = getattr(entry, "extra", None) or {}
+        scale = extra.get("scale", getattr(entry, "decimal_places", None))
         if isinstance(scale, int) and 0 <= scale <= DECIMAL_DIGITS:
             return decimal_type(scale, is_padded=extra.get("padded", True))
     return kind
 
 
 def _class_type(cls: Any, within: Sequence[Any]) -> FieldType:
+    """Return the field type of a scalar class, an enum or a class with fields. Otherwise return OTHER."""
     if cls in _SCALARS:
         return _SCALARS[cls]
     if issubclass(cls, Enum):
@@ -183,18 +175,21 @@ def _class_type(cls: Any, within: Sequence[Any]) -> FieldType:
     members = None if cls in within else fields_of_class(cls)
     if not members:
         return FieldType.OTHER
-    fields = tuple((each.name, field_type(each.type, (*within, cls))) for each in members)
+    fields = tuple((member.name, field_type(member.type, (*within, cls))) for member in members)
     return FieldType(f"struct[{', '.join(f'{name}: {kind.value}' for name, kind in fields)}]", cls, fields=fields)
 
 
 def trimmed(number: Decimal) -> Decimal:
-    """Without trailing zeros. `normalize` would round to the context's precision, and write 100 as 1E+2."""
+    """Return a decimal without trailing zeros after the point.
+
+    `Decimal.normalize` is not used, because it rounds to the context's precision and writes 100 as 1E+2.
+    """
     text = f"{number:f}"
     return Decimal(text.rstrip("0").rstrip(".") if "." in text else text) if number else Decimal(0)
 
 
 def _loader(kind: FieldType) -> Callable[[Any], Any] | None:
-    """Converts a cell that is not null; None if it is the value already."""
+    """Return a function that converts a non-null cell to its Python value, or None if none is needed."""
     family = kind.family
     if family in ("enum", "uuid"):
         return kind.python  # type: ignore[no-any-return]
@@ -204,7 +199,7 @@ def _loader(kind: FieldType) -> Callable[[Any], Any] | None:
         item, container = kind.item, typing.get_origin(kind.python)
         return lambda cells: container(item.from_cells(cells))
     if kind.fields:
-        create, loaders = constructor(kind.python), [(name, _loader(each)) for name, each in kind.fields]
+        create, loaders = constructor(kind.python), [(name, _loader(inner)) for name, inner in kind.fields]
         return lambda cell: create(
             *(cell[name] if load is None or cell[name] is None else load(cell[name]) for name, load in loaders)
         )
@@ -215,9 +210,10 @@ FieldTypes = Mapping[str, FieldType]
 
 
 class FieldSchema(dict[str, FieldType]):
-    """The declared fields. Indexing also resolves the other column names, such as "a.b" and "n::int".
+    """Maps the declared fields of a value to their types.
 
-    `is_open`: values are dicts, which may have any other field.
+    Indexing also resolves derived column names, such as "a.b" and "n::int". `is_open` means that the values are dicts,
+    which may have undeclared fields.
     """
 
     def __init__(self, fields: FieldTypes, *, is_open: bool = False) -> None:
@@ -225,6 +221,7 @@ class FieldSchema(dict[str, FieldType]):
         self.is_open = is_open
 
     def __missing__(self, name: str) -> FieldType:
+        """Return the type of a derived column: record metadata, a nested field or a field with a type suffix."""
         if name.startswith(RECORD_MARK):
             return DECLARABLE[name.rpartition(TYPE_MARK)[2]]
         path, declared = self.split(name)
@@ -238,14 +235,14 @@ class FieldSchema(dict[str, FieldType]):
         return DECLARABLE[declared] if kind is FieldType.ANY else kind
 
     def split(self, name: str) -> tuple[list[str], str]:
-        """The path of a column's field, and the type that it is read as, if one is given."""
+        """Split a column name such as "a.b::int" into its field path and its type name, which may be ""."""
         path, mark, declared = name.rpartition(TYPE_MARK)
         if name in self or not mark or (declared not in DECLARABLE and declared != PRESENCE):
             path, declared = name, ""
         return [path] if path in self else path.split("."), declared
 
     def at(self, path: Sequence[str]) -> FieldType:
-        """Raises ValueError for an unknown field."""
+        """Return the type of the possibly nested field at `path`. Raise ValueError if it does not exist."""
         kind = FieldType.ANY if self.is_open else FieldType.OTHER
         fields: FieldTypes = self
         for depth, name in enumerate(path):

@@ -1,4 +1,4 @@
-"""Lets a generated value class have another form in a user's topic than in internal topics and state.
+"""Lets a generated value class be encoded differently in user topics than in internal topics and state.
 
 The rows of SQL tables and views use it, because SQL has more types than the DSL. Does not import polars.
 """
@@ -23,33 +23,42 @@ class ValueDecoder(Protocol):
     """Reads the values of one type in one format."""
 
     def decode_batch(self, records: RecordColumns) -> list[Any] | None:
-        """All values, if there is a faster way than `decode`. None if there is not, or if one is invalid or null."""
+        """Decode all values at once, faster than `decode`.
+
+        Return None if there is no faster way, or if any value is invalid or null.
+        """
 
     def decode(self, values: Sequence[bytes]) -> list[Any]:
-        """Raises Broken."""
+        """Decode the values. Raise Broken if one is invalid."""
 
 
 class RowFormat(Protocol):
-    """Conversions raise ValueError. Its `repr` is the class's fingerprint."""
+    """Converts between the rows of a generated class and their encoding in a user's topic.
+
+    A conversion that fails raises ValueError. The format's `repr` serves as the fingerprint of the class.
+    """
 
     is_plain: bool  # the class's own JSON is also its JSON in a topic
-    key_columns: Sequence[str]  # those that are read from the record key
-    attributes: Mapping[str, str]  # of the class, by column
-    columns: Mapping[str, Any]  # with their SQL types
-    text_column: str | None  # it gets the whole value as text, whatever the format is
-    schema: CachedSchema | None  # the registered one that the columns are from
+    key_columns: Sequence[str]  # the columns that are read from the record key
+    attributes: Mapping[str, str]  # the class's attribute names, by column
+    columns: Mapping[str, Any]  # SQL types, by column
+    text_column: str | None  # the column that gets the whole value as text, whatever the format
+    schema: CachedSchema | None  # the registered schema that defines the columns
     options: tuple[object, ...]  # the part of the fingerprint that does not list the columns
 
     def key(self, payload: Payload) -> list[Any]:
         """Return the values of `key_columns`. A key without a format is a `msgspec.Raw`."""
 
     def row(self, payload: Payload, key: Sequence[Any] = (), unchanged: Collection[str] = ()) -> Any:
-        """Return an instance of the class. The `unchanged` columns may be null, because they are filled in later."""
+        """Convert a decoded payload to a row. The `unchanged` columns may be null: they are filled in later."""
 
     def decoder(self, read: PayloadReader) -> ValueDecoder: ...
 
     def json_projection(self, needed: Sequence[str]) -> Callable[[RecordColumns], dict[str, pl.Series] | None]:
-        """Return a function that reads some fields as columns, or gives None if whole values must be decoded."""
+        """Return a function that reads only the `needed` fields of JSON records, as columns.
+
+        The function returns None if whole values must be decoded instead.
+        """
 
     def captured_types(self) -> Mapping[str, mi.Type]:
         """Return the types to which the columns of a change event are converted for `row`."""

@@ -1,23 +1,9 @@
-"""The argument `value=` gives the type of a stream's values.
+"""Defines `ValueType`, a uniform view of the type of a stream's values. Does not import polars.
 
-- A `msgspec.Struct` is the fastest. `select` and joins produce Structs.
-- A dataclass or a `TypedDict` is validated by its annotations.
-- A pydantic model's validators and aliases apply when a topic is read or written, but not again after a repartition.
-  `select` and joins keep the aliases of the top-level model, but not its serializers.
-- `dict`, the default, takes any object. It cannot be written in a format that needs a schema.
-- `str`, `bytes`, `int`, `float` and `bool` have one field, named `value`.
-- A union such as `Placed | Paid` takes Structs with tags, or pydantic models with a `Literal` field that tells them
-  apart. Its fields are the tag and the fields of all classes; a field is null where a value's class lacks it. If two
-  classes give a field different types, only functions can use it. A union needs the format "json" or "msgpack".
+A value may be a `msgspec.Struct`, a dataclass, a `TypedDict`, a pydantic model, a tagged union, a plain dict or a
+scalar. A scalar has one field, named `value`. The fields of a union are its tag and the fields of all its classes.
 
-A class's `__post_init__` runs again after each repartition and for each stored value, so a second run must change
-nothing. The program tests this on samples of the top-level class, and warns.
-
-A function may modify the value that it gets, because each branch has its own copy.
-
-Implementation:
-
-`ValueType`: the type of a stream's values, whatever kind of class it is. Does not import polars.
+The module also generates the Structs that `select` and joins produce.
 """
 
 from __future__ import annotations
@@ -96,7 +82,7 @@ class ValueType:
 
     @property
     def json_names(self) -> list[str]:
-        """The names of its fields in JSON, if their columns alone determine the JSON of a value; else empty."""
+        """The JSON names of the fields. Empty if a value's JSON cannot be written from its columns alone."""
         config = self.type.__struct_config__ if self.is_struct else None
         if config is None or config.tag is not None or config.array_like or config.omit_defaults:
             return []
@@ -104,13 +90,13 @@ class ValueType:
             return []
         if hasattr(self.type, "__post_init__") or self.is_nested or FieldType.BYTES in self.schema.values():
             return []
-        return [each.encode_name for each in self.fields]
+        return [field.encode_name for field in self.fields]
 
     def is_datetime(self, name: str) -> bool:
         return self.schema.get(name) is FieldType.DATETIME
 
     def field_values(self, name: str, values: Sequence[Any]) -> Sequence[Any]:
-        """The field or dotted path `name` of each value; None where it is missing."""
+        """Return the field or dotted path `name` of each value, with None where the field is missing."""
         if self.is_plain:
             return values
         if name in self.schema and not self.is_dict and not self.union:
@@ -120,13 +106,13 @@ class ValueType:
             return [_at(self.union.field_value(value, path[0]), path[1:]) for value in values]
         whole = ".".join(path)
         if self.schema.is_open and len(path) > 1:  # a key may contain dots
-            return [each[whole] if whole in each else _at(each, path) for each in values]
+            return [value[whole] if whole in value else _at(value, path) for value in values]
         if self.is_dict and len(path) == 1:
-            return [each.get(whole) for each in values]
-        return [_at(each, path) for each in values]
+            return [value.get(whole) for value in values]
+        return [_at(value, path) for value in values]
 
     def from_fields(self, fields: Sequence[Sequence[Any]]) -> list[Any]:
-        """The values, given a list for each declared field."""
+        """Build values from one list for each declared field."""
         if self.is_plain:
             return list(fields[0])
         if self.schema.is_open:
@@ -134,14 +120,17 @@ class ValueType:
         return list(map(constructor(self.type), *fields))
 
     def from_columns(self, columns: Any) -> list[Any]:
-        """The values in a data frame that has a column for each field. A column of objects has them as they are."""
+        """Build values from a data frame with a column for each field. Object columns are not converted."""
         pairs = [(columns[name], kind) for name, kind in self.schema.items()]
         return self.from_fields(
-            [each.to_list() if each.dtype.is_object() else kind.from_cells(each.to_list()) for each, kind in pairs]
+            [cells.to_list() if cells.dtype.is_object() else kind.from_cells(cells.to_list()) for cells, kind in pairs]
         )
 
     def as_tuple(self) -> Callable[[Any], tuple[Any, ...]]:
-        """A function that returns the declared fields of a value. It raises TypeError for a value of another type."""
+        """Return a function that converts a value to a tuple of its declared fields.
+
+        The function raises TypeError for a value of another type.
+        """
         if self.is_struct:
             return msgspec.structs.astuple
 
@@ -158,11 +147,12 @@ class ValueType:
         return dict(value) if self.is_dict else dict(zip(self.schema, self.as_tuple()(value), strict=True))
 
     def copies(self, values: Sequence[Any]) -> list[Any]:
-        """Values that share nothing mutable with the given ones."""
+        """Return copies of the values that share nothing mutable with the originals."""
         return list(map(copy.deepcopy if self.is_nested else copy.copy, values))
 
 
 def _at(value: Any, path: Sequence[str]) -> Any:
+    """Return the nested field at `path` in a dict or an object, or None if it is missing."""
     for name in path:
         if value is None:
             return None
@@ -176,7 +166,10 @@ def _at(value: Any, path: Sequence[str]) -> Any:
 
 
 def value_type(kind: Any) -> ValueType:
-    """`str`, `int`, `float`, `bool` and `bytes` have the one field "value". Raises TypeError."""
+    """Return the `ValueType` for a Python type. Raise TypeError if the type is not supported.
+
+    `str`, `int`, `float`, `bool` and `bytes` get a single field named "value".
+    """
     if kind is dict or typing.get_origin(kind) is dict:
         return ValueType(kind, FieldSchema({}, is_open=True))
     if kind in _PLAIN:
@@ -192,24 +185,30 @@ def value_type(kind: Any) -> ValueType:
             f"dict, str, bytes, int, float or bool, not {kind!r}. A union must consist of Structs with tags, or of "
             "pydantic models with a Literal field that tells them apart"
         )
-    return ValueType(kind, FieldSchema({each.name: field_type(each.type, (kind,)) for each in fields}))
+    return ValueType(kind, FieldSchema({field.name: field_type(field.type, (kind,)) for field in fields}))
 
 
 def column_name(field: str, value: ValueType) -> str:
-    """The name of a field in a result: "b" for the nested field "a.b"."""
+    """Return the name that a field has in a result, such as "b" for the nested field "a.b"."""
     return value.schema.split(field)[0][-1]
 
 
 def struct_type(name: str, fields: Sequence[ValueField], **options: Any) -> ValueType:
-    """A generated Struct. Its defaults only go into derived schemas, so that a new field is a compatible change."""
-    stated = {shapes.SCHEMA_DEFAULTS: {each.name: each.default for each in fields}}
-    names = {each.name: each.encode_name for each in fields}
+    """Generate a Struct class with these fields, and return its `ValueType`.
+
+    The fields' defaults appear only in derived schemas, where they make adding a field a compatible change.
+    """
+    stated = {shapes.SCHEMA_DEFAULTS: {field.name: field.default for field in fields}}
+    names = {field.name: field.encode_name for field in fields}
     columns = [(field.name, require_one_type(field)) for field in fields]
     return value_type(msgspec.defstruct(name, columns, rename=names, namespace=stated, **options))
 
 
 class CombinedType(typing.NamedTuple):
-    """The result of a join. `combine(left, right)` takes None for a missing side, and raises TypeError."""
+    """The type of a join's results, with the function that builds a result.
+
+    `combine(left, right)` accepts None for a missing side. It raises TypeError if the values cannot be combined.
+    """
 
     value: ValueType
     combine: Callable[[Any, Any], Any]
@@ -218,10 +217,15 @@ class CombinedType(typing.NamedTuple):
 def combined_type(
     left: ValueType, right: ValueType, prefix: str, *, left_optional: bool = False, right_optional: bool = False
 ) -> CombinedType:
-    """The fields of both sides, those of `right` after `prefix`: a Struct, or a dict if one side is a plain dict."""
-    ours = [each._replace(type=each.type | None, default=None) if left_optional else each for each in left.fields]
-    theirs = [each._replace(type=each.type | None, default=None) if right_optional else each for each in right.fields]
-    theirs = [each._replace(name=prefix + each.name, encode_name=prefix + each.encode_name) for each in theirs]
+    """Return a type with the fields of both sides of a join, and a function that builds its values.
+
+    `prefix` is prepended to the field names of `right`. The type is a Struct, or a dict if either side is a plain dict.
+    """
+    ours = [field._replace(type=field.type | None, default=None) if left_optional else field for field in left.fields]
+    theirs = [
+        field._replace(type=field.type | None, default=None) if right_optional else field for field in right.fields
+    ]
+    theirs = [field._replace(name=prefix + field.name, encode_name=prefix + field.encode_name) for field in theirs]
     for verb, part in (("have", attrgetter("name")), ("write", attrgetter("encode_name"))):
         if both := set(map(part, ours)) & set(map(part, theirs)):
             names = ", ".join(sorted(both))
@@ -238,14 +242,16 @@ def combined_type(
 
 
 def _dict_combiner(left: ValueType, right: ValueType, prefix: str) -> Callable[[Any, Any], Any]:
+    """Return a function that merges the two values of a join into one dict."""
+
     def combine(a: Any, b: Any) -> dict[str, Any]:
-        found = dict.fromkeys(left.schema) if a is None else left.as_dict(a)
+        row = dict.fromkeys(left.schema) if a is None else left.as_dict(a)
         for name, value in (dict.fromkeys(right.schema) if b is None else right.as_dict(b)).items():
-            ours = found.get(prefix + name)
+            ours = row.get(prefix + name)
             if ours is None:
-                found[prefix + name] = value
+                row[prefix + name] = value
             elif b is not None and ours != value:
                 raise TypeError(f"both sides have a field {prefix}{name}, with different values: set prefix=")
-        return found
+        return row
 
     return combine

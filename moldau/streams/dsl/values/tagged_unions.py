@@ -1,4 +1,4 @@
-"""Unions of classes that a tag tells apart: tagged Structs, or pydantic models with a `Literal` field."""
+"""Supports unions whose classes differ in a tag: tagged Structs, or models with a `Literal` field."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from moldau.streams.dsl.values.value_classes import ValueField, fields_of_class,
 
 
 class TaggedUnion(NamedTuple):
-    """`tag` names the field whose values are the keys of `classes`. `annotation` is the union as it was declared."""
+    """A union of classes that are distinguished by the field named `tag`.
+
+    `classes` maps each tag value to its class. `annotation` is the union as it was declared.
+    """
 
     annotation: Any
     tag: str
@@ -40,7 +43,10 @@ class TaggedUnion(NamedTuple):
 
 
 class ModelUnion(ABCMeta):
-    """An instance is a class that stands for a union of models: msgspec passes only single classes to its hooks."""
+    """Metaclass of the placeholder classes that represent a union of pydantic models.
+
+    A placeholder is needed because msgspec passes only single classes to its hooks.
+    """
 
     union: TaggedUnion
 
@@ -68,7 +74,10 @@ def tagged_union(annotation: Any) -> TaggedUnion | None:
 
 @cache
 def decodable(annotation: Any) -> Any:
-    """Return the type for msgspec: a `ModelUnion` replaces a union of models, also as the items of a list or dict."""
+    """Return an equivalent type that msgspec can decode.
+
+    A union of pydantic models is replaced by a `ModelUnion`, even inside a list or a dict.
+    """
     if (origin := get_origin(annotation)) in (list, dict) and get_args(annotation):
         return origin[tuple(map(decodable, get_args(annotation)))]
     if not is_model(_members(annotation)[0]) or (union := tagged_union(annotation)) is None:
@@ -87,7 +96,8 @@ def require_one_type(field: ValueField) -> Any:
 
 
 def _members(annotation: Any) -> list[Any]:
-    annotation = getattr(annotation, "__value__", annotation)  # of a `type` statement
+    """Return the member types of a union, flattened. Any other type is its own only member."""
+    annotation = getattr(annotation, "__value__", annotation)  # unwrap the alias of a `type` statement
     if get_origin(annotation) is Annotated:
         return _members(get_args(annotation)[0])
     is_union = get_origin(annotation) in (Union, types.UnionType)
@@ -95,6 +105,10 @@ def _members(annotation: Any) -> list[Any]:
 
 
 def _merged(fields: Sequence[ValueField], class_count: int) -> ValueField:
+    """Merge the declarations of one field in the classes of a union.
+
+    The field becomes optional if a class lacks it, and `MixedType` if the classes disagree on its type.
+    """
     first = fields[0]
     if all(field.type == first.type for field in fields):
         return first if len(fields) == class_count else first._replace(type=first.type | None, default=None)

@@ -1,4 +1,4 @@
-"""The event time of a value, as `timestamp=` describes it."""
+"""Reads the event time of a value from the field or function that `timestamp=` names."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ TimestampSource = str | Callable[[Any], Any]
 
 
 def check_timestamp(source: TimestampSource, value: ValueType) -> None:
+    """Raise an error unless `source` is a synchronous function, or a field that can hold a time."""
     if callable(source):
         require_sync(source, "the function of timestamp")
         return
@@ -31,17 +32,20 @@ def check_timestamp(source: TimestampSource, value: ValueType) -> None:
 
 
 def event_times(source: TimestampSource, value: ValueType) -> Callable[[Sequence[Any]], Sequence[Any]]:
-    """A function that returns the milliseconds of each value, or None where they are missing. It raises ValueError."""
+    """Return a function that reads the event time of each value, in epoch milliseconds.
+
+    The function gives None for a missing time, and raises ValueError for an invalid one.
+    """
     if isinstance(source, str) and not value.is_dict and value.schema.get(source) is FieldType.INT:
         return lambda values: value.field_values(source, values)
 
     def times(values: Sequence[Any]) -> list[int | None]:
         try:
-            # Not with `map`, which would end silently at a StopIteration of the function.
-            found = value.field_values(source, values) if isinstance(source, str) else [source(row) for row in values]
+            # Avoid `map`, which would stop silently if the user's function raised StopIteration.
+            raw = value.field_values(source, values) if isinstance(source, str) else [source(row) for row in values]
         except (Exception, CancelledError) as error:
             raise ValueError(f"the timestamp cannot be read: {type(error).__name__}: {error_text(error)}") from error
-        return [each if type(each) is int else to_milliseconds(each) for each in found]
+        return [time if type(time) is int else to_milliseconds(time) for time in raw]
 
     return times
 
@@ -57,7 +61,10 @@ def event_microseconds(source: TimestampSource, value: ValueType, row: Any) -> i
 
 
 def to_milliseconds(time: object) -> int | None:
-    """Raises ValueError."""
+    """Convert a datetime or ISO 8601 text to epoch milliseconds. Return None and ints unchanged.
+
+    Raise ValueError for any other value, and for a time without a time zone.
+    """
     if time is None or type(time) is int:
         return time
     if isinstance(time, str):

@@ -1,6 +1,6 @@
-"""One view of the classes that have fields: msgspec Structs, dataclasses, TypedDicts and pydantic models.
+"""Inspects and creates Structs, dataclasses, TypedDicts and pydantic models in a uniform way.
 
-Never imports pydantic: a program that has a model has imported it.
+The module never imports pydantic, because a program that defines a model has already imported it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ from moldau.worker.class_fields import is_typed_dict
 
 
 class ValueField(NamedTuple):
-    """`encode_name` is its name in JSON. `default` is a constant or `msgspec.NODEFAULT`."""
+    """A field of a value class.
+
+    `encode_name` is its name in JSON. `default` is a constant or `msgspec.NODEFAULT`.
+    """
 
     name: str
     encode_name: str
@@ -37,29 +40,30 @@ def is_model(cls: Any) -> bool:
 
 @cache
 def fields_of_class(cls: Any) -> tuple[ValueField, ...] | None:
-    """None for any other class."""
+    """Return the fields of a Struct, pydantic model, dataclass or TypedDict, or None for other classes."""
     if issubclass(cls, msgspec.Struct):
         stated = getattr(cls, shapes.SCHEMA_DEFAULTS, {})
         return tuple(
-            ValueField(each.name, each.encode_name, each.type, stated.get(each.name, shapes.constant(each)))
-            for each in msgspec.structs.fields(cls)
+            ValueField(field.name, field.encode_name, field.type, stated.get(field.name, shapes.constant(field)))
+            for field in msgspec.structs.fields(cls)
         )
     if is_model(cls):
-        return tuple(_model_field(name, each) for name, each in cls.model_fields.items())
+        return tuple(_model_field(name, info) for name, info in cls.model_fields.items())
     if dataclasses.is_dataclass(cls):
         hints = typing.get_type_hints(cls, include_extras=True)
         return tuple(
-            ValueField(each.name, each.name, hints[each.name], _default(each, dataclasses.MISSING))
-            for each in dataclasses.fields(cls)
+            ValueField(field.name, field.name, hints[field.name], _default(field, dataclasses.MISSING))
+            for field in dataclasses.fields(cls)
         )
     if is_typed_dict(cls):
-        return tuple(_dict_field(cls, *each) for each in typing.get_type_hints(cls, include_extras=True).items())
+        return tuple(_dict_field(cls, *item) for item in typing.get_type_hints(cls, include_extras=True).items())
     return None
 
 
 def _model_field(name: str, info: Any) -> ValueField:
-    # Its other metadata are validators, which have been applied when a value exists.
-    places = [each.decimal_places for each in info.metadata if getattr(each, "decimal_places", None) is not None]
+    """Convert pydantic's description of a field to a `ValueField`."""
+    # Only the scale matters. The other metadata are validators, which an existing value has already passed.
+    places = [meta.decimal_places for meta in info.metadata if getattr(meta, "decimal_places", None) is not None]
     kind = _runtime_type(info.annotation)
     kind = Annotated[kind, msgspec.Meta(extra={"scale": places[0]})] if places else kind
     default = _default(info, sys.modules["pydantic_core"].PydanticUndefined)
@@ -67,7 +71,7 @@ def _model_field(name: str, info: Any) -> ValueField:
 
 
 def _runtime_type(annotation: Any) -> Any:
-    """Some of pydantic's classes only name a check of another type."""
+    """Replace pydantic's validation-only types, such as `EmailStr`, with the types of their values."""
     if typing.get_origin(annotation) in (typing.Union, types.UnionType):
         return reduce(or_, map(_runtime_type, typing.get_args(annotation)))
     if isinstance(annotation, type) and annotation.__module__.startswith("pydantic."):
@@ -77,6 +81,7 @@ def _runtime_type(annotation: Any) -> Any:
 
 
 def _dict_field(cls: Any, name: str, hint: Any) -> ValueField:
+    """Describe a key of a TypedDict. A key that is not required becomes optional, with the default None."""
     origin, is_required = typing.get_origin(hint), name in cls.__required_keys__
     if origin in (typing.Required, typing.NotRequired):
         (hint,), is_required = typing.get_args(hint), origin is typing.Required
@@ -84,6 +89,7 @@ def _dict_field(cls: Any, name: str, hint: Any) -> ValueField:
 
 
 def _default(field: Any, missing: object) -> Any:
+    """Return the constant default of a dataclass or pydantic field, or `msgspec.NODEFAULT`."""
     if field.default_factory in (list, dict, set):
         return field.default_factory()
     return msgspec.NODEFAULT if field.default is missing else field.default
@@ -91,8 +97,11 @@ def _default(field: Any, missing: object) -> Any:
 
 @cache
 def constructor(cls: Any) -> Callable[..., Any]:
-    """Creates an instance from the values of all its fields, in order. A model's validators do not run again."""
-    names = tuple(each.name for each in fields_of_class(cls) or ())
+    """Return a function that creates an instance of `cls` from all its field values, in order.
+
+    The validators of a pydantic model do not run again.
+    """
+    names = tuple(field.name for field in fields_of_class(cls) or ())
     if issubclass(cls, msgspec.Struct) and cls.__match_args__ == names:
         return cls  # type: ignore[no-any-return]
     if is_model(cls):
@@ -103,13 +112,17 @@ def constructor(cls: Any) -> Callable[..., Any]:
 
 
 def restored_model(cls: Any, values: dict[str, Any]) -> Any:
-    """A model with these values by field name. `model_construct` alone would prefer a field's alias."""
+    """Create a pydantic model from values given by field name, without validating them.
+
+    `model_construct` alone is not enough, because it looks a field up by its alias first.
+    """
     model = cls.model_construct(**values)
     model.__dict__.update({name: values[name] for name in cls.model_fields if name in values})
     return model
 
 
 def _filled(cls: Any, names: tuple[str, ...], values: tuple[Any, ...]) -> Any:
+    """Create a dataclass instance by setting its fields directly, without calling `__init__`."""
     instance = object.__new__(cls)
     for name, value in zip(names, values, strict=True):
         object.__setattr__(instance, name, value)
