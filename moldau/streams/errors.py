@@ -1,4 +1,4 @@
-"""The errors that stop a running stream program."""
+"""Defines the errors of stream programs, and checks that the optional packages are installed."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class TableUnavailable(MoldauError):
 
 
 class ProcessFailed(MoldauError):
-    """One of the processes of `--processes` has failed, with this message."""
+    """One of the worker processes that `--processes` started has failed."""
 
 
 class StateMismatch(MoldauError):
@@ -83,21 +83,21 @@ class MissingExtra(MoldauError):
 
 def require_streams_extra() -> None:
     """Raise MissingExtra unless the packages that run a program are installed. Call it before importing polars."""
-    # Batches are too small to divide: more threads mostly wait for each other. `--processes` uses more cores.
+    # Batches are too small to split, so extra threads would mostly wait. Use `--processes` for more cores.
     os.environ.setdefault("POLARS_MAX_THREADS", "1")
     if find_spec("polars") is None or find_spec("numpy") is None:
         raise MissingExtra(f"running a stream program needs polars and numpy: {install_command('streams')}")
 
 
 def require_sql_extra() -> None:
-    """Like `require_streams_extra`, for SQL."""
+    """Raise MissingExtra unless the packages that SQL programs need are installed."""
     if not all(map(find_spec, ("duckdb", "sqlglot", "polars", "pyarrow", "numpy"))):
         raise MissingExtra(f"SQL needs DuckDB and sqlglot: {install_command('sql')}")
     require_streams_extra()
 
 
 class SourceTopicRecreated(MoldauError):
-    """A topic is not the one that the committed offsets and the state belong to."""
+    """An input topic was deleted and recreated, so the committed offsets and the state no longer fit it."""
 
     def __init__(self, topic: str) -> None:
         super().__init__(
@@ -119,7 +119,7 @@ class RepartitionedRecordsLost(MoldauError):
 
 
 class RegistryTimeout(MoldauError):
-    """A run with `once` has given up on the schema registry."""
+    """A run with `once` has stopped waiting for an unavailable schema registry."""
 
     def __init__(self, problem: str, wait_s: float) -> None:
         super().__init__(
@@ -129,7 +129,7 @@ class RegistryTimeout(MoldauError):
 
 
 class Unwritable(MoldauError):
-    """A record that the broker will never accept."""
+    """A record cannot be written, and a retry would not help."""
 
 
 class WriteFailed(Exception):
@@ -147,7 +147,7 @@ class SpillFailed(MoldauError):
 
 
 class StoreClosed(TableUnavailable):
-    """A query needs spilled state that was deleted meanwhile."""
+    """A query needs state on disk that was deleted when its store closed."""
 
     def __init__(self) -> None:
         super().__init__("the store is closed: its partition was reassigned, or the program has stopped")

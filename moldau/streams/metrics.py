@@ -1,4 +1,4 @@
-"""Declares the metrics of stream programs. A Faust app exports only the first."""
+"""Declares the metrics of stream programs. A Faust app exports only `RECORDS`."""
 
 from __future__ import annotations
 

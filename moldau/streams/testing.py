@@ -1,4 +1,4 @@
-"""`TestDriver`: runs a program on the real engine, with in-memory topics and a clock that the test controls."""
+"""Defines `TestDriver`, which runs a program on the real engine with in-memory topics and a test clock."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class FormattedRecord(DriverRecord):
     written: Any  # the type that the program reads or writes
 
     def json(self) -> Any:
-        """The value as it would be in JSON."""
+        """Decode the value from the topic's format, and return it as plain JSON data."""
         value, rows = self.decode(self.written), row_format(self.written)
         return msgspec.json.decode(to_json(value) if rows is None or value is None else rows.to_json(value))
 
@@ -96,8 +96,8 @@ class FormattedRecord(DriverRecord):
         if self.value is None:
             return None
         decoder = self.formats.decoder("", self.format, value_type(kind))
-        if self.format in REGISTRY_FORMATS and (found := schema_id(self.value)) is not None:
-            _fetch(self.formats, {("", found)})
+        if self.format in REGISTRY_FORMATS and (writer_id := schema_id(self.value)) is not None:
+            _fetch(self.formats, {("", writer_id)})
         return decoder.decode([self.value])[0]
 
 
@@ -297,7 +297,7 @@ class TestDriver:
 
         Args:
             app: The edited program, with the same name. By default, the program stays the same.
-            rebuild: As `moldau streams run --rebuild`: compute the state and table outputs again that edits affect.
+            rebuild: As `moldau streams run --rebuild`: recompute the state and table outputs that edits affect.
             keep_state: As `--keep-state`: keep the stored state, and accept what that loses.
 
         Raises:
@@ -340,16 +340,17 @@ class TestDriver:
         if topic not in self._declared:
             return records[begin:]
         form, value = self._declared[topic]
-        found = [FormattedRecord(*each) for each in records[begin:]]
-        for each in found:
-            each.formats, each.format, each.written = self._formats, form, value.type
-        return list(found)
+        formatted = [FormattedRecord(*record) for record in records[begin:]]
+        for record in formatted:
+            record.formats, record.format, record.written = self._formats, form, value.type
+        return list(formatted)
 
     def _encoded(self, topic: str, value: Any) -> bytes:
+        """Encode a value from the test in the format that the program declares for the topic."""
         if topic not in self._declared:
             return value.encode() if isinstance(value, str) else to_json(value)
         form, declared = self._declared[topic]
-        if isinstance(value, dict) and declared.union:  # its only format besides JSON
+        if isinstance(value, dict) and declared.union:  # besides JSON, a union supports only MessagePack
             return msgspec.msgpack.encode(value)
         if isinstance(value, dict) and (rows := row_format(declared.type)) is not None:
             value = rows.row((value, UNKNOWN_TYPE))
@@ -366,6 +367,7 @@ class TestDriver:
         return self._encoders[key](value)
 
     def _use(self, plan: ExecutionPlan) -> None:
+        """Switch to a plan: restart the event loop with its lifespans, and note the formats of its topics."""
         self._plan = plan
         self._clock.user_loop.close()
         loop = self._clock.user_loop = UserLoop(plan.lifespans, lambda _: asyncio.sleep(0))
@@ -377,6 +379,10 @@ class TestDriver:
         self._encoders: dict[tuple[str, type], ValueEncoder] = {}
 
     def _edit(self, plan: ExecutionPlan, mode: OnEdit) -> None:
+        """Switch to an edited program, and keep or rebuild its state as `mode` says.
+
+        If this fails, the driver stays with the earlier program.
+        """
         earlier = self._plan
         if plan.app != earlier.app:
             raise ValueError(f"the edited program must have the name {earlier.app!r}, not {plan.app!r}")
@@ -400,13 +406,14 @@ class TestDriver:
             earlier.use_layouts(manifest.layouts)
             self._use(earlier)
             raise
-        self._positions = {place: each.offset for place, each in offsets.items() if place[0] in plan.inputs}
-        self._unused_positions = {place: each.offset for place, each in offsets.items() if place not in self._positions}
-        self._times = {place: each.times for place, each in offsets.items()}
-        self._frontiers = {place: each.frontiers for place, each in offsets.items()}
+        self._positions = {place: task.offset for place, task in offsets.items() if place[0] in plan.inputs}
+        self._unused_positions = {place: task.offset for place, task in offsets.items() if place not in self._positions}
+        self._times = {place: task.times for place, task in offsets.items()}
+        self._frontiers = {place: task.frontiers for place, task in offsets.items()}
         self._saved.clear()
 
     def _new_formats(self) -> TopicFormats:
+        """Create the program's encoders and decoders, and register its schemas. Every routed topic exists."""
         routes = self._routes
 
         def exists(topic: str) -> bool:
@@ -419,6 +426,7 @@ class TestDriver:
         return formats
 
     def _start(self) -> None:
+        """Create a new engine, and restore the state of each partition from snapshots and changelogs."""
         self._clock.user_loop.cancel()
         self._formats = self._new_formats()
         inputs = self._plan.inputs
@@ -444,15 +452,15 @@ class TestDriver:
                     self._positions[topic, partition] = logs[topic].end
 
     def _kept(self, topic: str, partition: int) -> Changelog:
-        """A changelog, from its snapshot's offset if there is one."""
+        """Return a changelog partition to restore from: its saved snapshot, if any, and the later records."""
         records = self._log(topic)[partition]
         saved = self._saved.get((topic, partition))
         begin = 0 if saved is None else saved.offset
-        pairs = [(each.key, each.value) for each in records[begin:]]
+        pairs = [(record.key, record.value) for record in records[begin:]]
         size = len(pairs) // _RESTORE_BATCHES + 1
-        times = [each.timestamp for each in records[begin:]]
+        times = [record.timestamp for record in records[begin:]]
         timed = [(pairs[at : at + size], times[at : at + size]) for at in range(0, len(pairs), size)]
-        return Changelog(lambda: [each for each, _ in timed], len(records), saved, lambda: timed)
+        return Changelog(lambda: [batch for batch, _ in timed], len(records), saved, lambda: timed)
 
     def _read_global_tables(self) -> None:
         tables = self._engine.join_tables
@@ -465,17 +473,20 @@ class TestDriver:
         tables.reached_global(self._global_positions)
 
     def _has_table_rows(self, topic: str, partition: int) -> bool:
+        """Return whether the tables that this partition joins have been read far enough to process it."""
         tables = self._engine.join_tables
         ends = {(table, at): len(self._log(table)[at]) for table, at in tables.awaited(topic, partition)}
         return tables.have_rows(topic, partition, ends)
 
     def _feed(self, topic: str, partition: int, position: int, records: list[DriverRecord]) -> None:
+        """Pass a partition's records to the engine, and advance the partition's position past them."""
         columns = record_columns(records, position)
         _fetch(self._formats, self._engine.schema_ids(topic, partition, columns))
         self._engine.feed(topic, partition, columns)
         self._positions[topic, partition] = position + len(records)
 
     def _log(self, topic: str) -> list[list[DriverRecord]]:
+        """Return the records of each partition of an in-memory topic, creating the topic on first use."""
         return self._topics.setdefault(topic, [[] for _ in range(self._partitions)])
 
     def _write(
@@ -488,6 +499,7 @@ class TestDriver:
         headers: Headers | None = None,
         written: OffsetCallback | None = None,
     ) -> None:
+        """Append a record to an in-memory topic. If `written` is given, call it with the record's offset."""
         if partition < 0:
             partition = 0 if key is None else partition_of(key, self._partitions)
         record = DriverRecord(key, value, self.now_ms if timestamp is None else timestamp, partition, headers or ())
@@ -498,5 +510,6 @@ class TestDriver:
 
 
 def _fetch(formats: TopicFormats, schema_ids: SchemaIds) -> None:
+    """Load the schemas with these ids from the registry, and wait until they are available."""
     if schema_ids:
         wait_for_registry(lambda: formats.fetch(schema_ids))

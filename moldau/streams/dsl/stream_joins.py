@@ -89,7 +89,9 @@ class JoinOptions:
     def reject_lookup_options(self) -> None:
         """Raise ValueError if `history` or `as_of` was given. They apply only to lookups in a stored table."""
         if self.history != (None, None):
-            raise ValueError("in join, history is for a stream and a computed table; set a topic's in app.table(...)")
+            raise ValueError(
+                "in join, history is for a stream and a computed table; for a topic's table, set it in app.table(...)"
+            )
         if self.as_of is not None:
             raise ValueError("as_of is for a stream that looks up a table")
 
@@ -188,16 +190,16 @@ class StreamJoinNode(OperatorNode):
         tested = [] if self.where is None else self.where.fields
         if self.where is not None and any(name not in self.where.pair.schema for name in tested):
             return None
-        if self.how in LEFT_ONLY and not all(each.value.json_names for each in self.sides):
+        if self.how in LEFT_ONLY and not all(source.value.json_names for source in self.sides):
             return None  # the results are of the left side's own class
         shown = list(result) if read is None else read
         wanted = [*shown, *tested], tested if self.how in LEFT_ONLY else [*shown, *tested]
         # A retraction is identified by all its fields.
         fields = [
-            [name for name in each.value.schema if each.is_updating or each.prefix + name in names]
-            for each, names in zip(self.sides, wanted, strict=True)
+            [name for name in source.value.schema if source.is_updating or source.prefix + name in names]
+            for source, names in zip(self.sides, wanted, strict=True)
         ]
-        kinds = [each.value.schema[name] for each, names in zip(self.sides, fields, strict=True) for name in names]
+        kinds = [source.value.schema[name] for source, names in zip(self.sides, fields, strict=True) for name in names]
         return fields[side] if all(kind.is_exact for kind in kinds) else None
 
     def __str__(self) -> str:

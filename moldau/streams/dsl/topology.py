@@ -433,7 +433,7 @@ def add_operator(what: OperatorNode, value: ValueType, inputs: Sequence[Operator
     """
     operator = Step(what, value, is_updating=is_updating, is_keyed=False, input_count=len(inputs))
     operator.previous, operator.inputs = inputs[0].step, inputs
-    operator.has_event_time = all(each.step.has_event_time for each in inputs)
+    operator.has_event_time = all(source.step.has_event_time for source in inputs)
     for index, (step, *options) in enumerate(inputs):
         sending = step.then(InputNode(operator, index, *options), step.value)  # type: ignore[arg-type]
         if index == 0:

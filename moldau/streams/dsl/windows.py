@@ -1,19 +1,7 @@
-"""The timestamp of a window's result is the window's last millisecond.
+"""Defines the kinds of time windows, and computes their bounds in epoch milliseconds.
 
-A record that is late for only some of its hopping or sliding windows counts in the others, and is not late. Hopping
-windows aggregate and store a record once, however many of them contain it. `Table.late` looks only at times, so it also
-has late records without a group.
-
-With `time="processing"`, a record belongs to the time at which its table processes it, and the clock closes windows. No
-record is late or in the future, and no result is revised, but a replay gives other results. If the clock is set back,
-records count in the first open window. With `--once`, such windows close only while records arrive.
-
-Implementation:
-
-Windows of time. Pure arithmetic on milliseconds since 1970.
-
-The bounds of a `FixedWindow` follow from the time alone, and its start identifies it. Those of a `DynamicWindow` depend
-on the records of a key.
+The bounds of a `FixedWindow` depend only on the time, and its start identifies it. The bounds of a `DynamicWindow`
+depend on the records of a key.
 """
 
 from __future__ import annotations
@@ -53,7 +41,7 @@ class Window(ABC):
 
     @abstractmethod
     def _call(self) -> str:
-        """The call that creates it. It is part of the shape of stored state."""
+        """Return the call that creates this window, as text. Stored state is checked against this text."""
 
     @property
     @abstractmethod
@@ -170,25 +158,29 @@ class Calendar(FixedWindow):
         return self._midnight(self._after(self._first_day(start)))
 
     def _first_day(self, timestamp: int) -> date:
+        """Return the first local date of the day, week or month that contains `timestamp`."""
         least, most = _CALENDAR_RANGE
         day = (_EPOCH + min(max(timestamp, least), most) * _MILLISECOND).astimezone(self.zone).date()
         return day - timedelta(days={"day": 0, "week": day.weekday(), "month": day.day - 1}[self.unit])
 
     def _after(self, first: date) -> date:
+        """Return the first date of the next window, given the first date of a window."""
         later = first + timedelta(days=_LONGEST_DAYS[self.unit])
         return later.replace(day=1) if self.unit == "month" else later
 
     def _midnight(self, day: date) -> int:
-        """The first moment of a day, also if the clock skips or repeats 00:00."""
+        """Return the start of a local day in epoch milliseconds, even if the clock skips or repeats 00:00."""
         return (datetime(day.year, day.month, day.day, tzinfo=self.zone) - _EPOCH) // _MILLISECOND
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class DynamicWindow(Window):
+    """Base class of the windows whose bounds depend on a key's records: sessions and sliding windows."""
+
     @property
     @abstractmethod
     def reach_ms(self) -> int:
-        """The last window that a record creates on its own has ended this long after its timestamp.
+        """The milliseconds from a record's timestamp to the end of the last window that the record creates.
 
         For internal use.
         """
@@ -199,7 +191,7 @@ class Session(DynamicWindow):
     """Windows that last from a group's first record to its last record plus `gap_ms`, which is excluded.
 
     Do not create it directly: use `session`. If times are finer than milliseconds, `exact_times` can name the `min` and
-    the `max` aggregate of those datetimes. They decide about a gap that is `gap_ms` long in whole milliseconds.
+    `max` aggregates of those datetimes. They decide whether a gap that rounds to `gap_ms` ends a session.
     """
 
     gap_ms: int
@@ -273,12 +265,12 @@ def hopping(size: timedelta, every: timedelta) -> Hopping:
         ValueError: A duration is less than a millisecond, `every` exceeds `size`, or a record would be in more than
             100,000 windows.
     """
-    found = Hopping(milliseconds(size, "a window's size", least=1), milliseconds(every, "every", least=1))
-    if found.every_ms > found.size_ms:
+    window = Hopping(milliseconds(size, "a window's size", least=1), milliseconds(every, "every", least=1))
+    if window.every_ms > window.size_ms:
         raise ValueError(f"every is {every}, more than the size {size}: records between two windows would be lost")
-    if found.overlap > _OVERLAP_MAX:
-        raise ValueError(f"a record would be in {found.overlap} windows, and the limit is {_OVERLAP_MAX}: raise every")
-    return found
+    if window.overlap > _OVERLAP_MAX:
+        raise ValueError(f"a record would be in {window.overlap} windows, and the limit is {_OVERLAP_MAX}: raise every")
+    return window
 
 
 def calendar(unit: str, zone: str | ZoneInfo = "UTC") -> Calendar:
@@ -303,13 +295,13 @@ def calendar(unit: str, zone: str | ZoneInfo = "UTC") -> Calendar:
     if not isinstance(name, str):
         raise TypeError(f"the zone must be a name such as 'Europe/Berlin', not {zone!r}")
     try:
-        found = ZoneInfo(name)
+        time_zone = ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
         raise ValueError(
             f"unknown time zone {name!r}: use a name such as 'Europe/Berlin'; "
             "on a system without a time zone database, install the Python package tzdata"
         ) from None
-    return Calendar((_LONGEST_DAYS[unit] * 24 + 1) * _HOUR_MS, unit, found)
+    return Calendar((_LONGEST_DAYS[unit] * 24 + 1) * _HOUR_MS, unit, time_zone)
 
 
 def session(gap: timedelta, *, timestamp: str = "end") -> Session:
@@ -370,7 +362,7 @@ W = TypeVar("W", bound=Window)
 
 
 def timed(window: W, time: str, grace_ms: int) -> W:
-    """`window` by "event" or "processing" time."""
+    """Validate `time`, and return a copy of the window that uses "event" or "processing" time."""
     if not isinstance(window, Window):
         raise TypeError(f"a window is made by tumbling, hopping, calendar, session or sliding, not {window!r}")
     if time not in ("event", "processing"):
@@ -381,7 +373,10 @@ def timed(window: W, time: str, grace_ms: int) -> W:
 
 
 def early_interval(emit: str | timedelta) -> int | None:
-    """The time between early results: None for none, 0 for one after every update."""
+    """Convert `emit` to the milliseconds between the early results of an open window.
+
+    None means no early results, and 0 means a result after every update.
+    """
     if isinstance(emit, timedelta):
         return milliseconds(emit, "emit", least=1)
     if emit not in (ON_CLOSE, ON_UPDATE, ON_RECORD):
@@ -390,13 +385,16 @@ def early_interval(emit: str | timedelta) -> int | None:
 
 
 def milliseconds(time: timedelta, what: str, least: int = 0) -> int:
-    """Raises ValueError below `least`, TypeError for anything but a timedelta."""
+    """Convert the duration argument named `what` to whole milliseconds.
+
+    Raise TypeError if it is not a timedelta, and ValueError if it is shorter than `least` milliseconds.
+    """
     if not isinstance(time, timedelta):
         raise TypeError(f"{what} must be a timedelta, such as timedelta(seconds=10), not {time!r}")
-    found = time // _MILLISECOND
-    if found < least:
+    time_ms = time // _MILLISECOND
+    if time_ms < least:
         raise ValueError(f"{what} is {time}; it must be at least {least} ms")
-    return found
+    return time_ms
 
 
 def _text(time_ms: int) -> str:

@@ -1,1 +1,1 @@
-"""Moving from Faust: runs a `faust.App` unchanged, and reads its tables. The engine never imports Faust."""
+"""Runs a `faust.App` unchanged and reads its tables, to ease migration. The engine never imports Faust."""

@@ -1,11 +1,12 @@
-"""Translates the records of a Faust table's changelog into the keys and values of our topics.
+"""Converts the keys and values in a Faust table's changelog to the form that Moldau's tables use.
 
     Faust                                   here
     "ann"                                   ann              a string is not quoted
     {"n": 1, "__faust": {"ns": "a.Count"}}  {"n":1}          a Record loses its class name
     ["ann", [1700000000.0, 1700000059.9]]   ["ann",1700000000000]    a window is its start, in milliseconds
 
-What is not JSON stays as it is: a key of the `raw` serializer, or a value that then fails like any other bad record.
+Data that is not JSON is left unchanged. This suits the keys of Faust's `raw` serializer. A value that is not JSON fails
+later, like any other bad record.
 """
 
 from __future__ import annotations
@@ -22,12 +23,13 @@ _encode = msgspec.json.Encoder(decimal_format="number").encode
 
 
 class FaustChangelog(NamedTuple):
-    """`is_text`: the table's values are read as `str`."""
+    """Converts the keys and values of a Faust changelog. `is_text` means that values are read as `str`."""
 
     is_windowed: bool
     is_text: bool
 
     def key(self, data: bytes | None) -> bytes | None:
+        """Convert a Faust key: unquote a string, and replace a window with its start in milliseconds."""
         if data is None:
             return None
         try:
@@ -41,6 +43,7 @@ class FaustChangelog(NamedTuple):
         return key.encode() if isinstance(key, str) else _encode(key)
 
     def value(self, data: bytes | None) -> bytes | None:
+        """Convert a Faust value: remove its class names, and unquote it if the table holds text."""
         if data is None or not (self.is_text or _MODEL.encode() in data):
             return data
         try:
@@ -51,6 +54,7 @@ class FaustChangelog(NamedTuple):
 
 
 def _without_models(value: Any) -> Any:
+    """Return a JSON value without the `__faust` entries in which Faust records class names."""
     if isinstance(value, dict):
-        return {name: _without_models(each) for name, each in value.items() if name != _MODEL}
+        return {name: _without_models(item) for name, item in value.items() if name != _MODEL}
     return list(map(_without_models, value)) if isinstance(value, list) else value

@@ -1,10 +1,7 @@
-"""`moldau streams run` and `moldau up` run a `faust.App` as `faust worker` would.
+"""Runs a `faust.App` as `faust worker` would, for `moldau streams run` and `moldau up`.
 
-- `-b`, a profile or the platform replaces the app's broker, and TLS and SASL settings replace its credentials. Other
-  client settings are rejected, so set them in `faust.App`.
-- `--http` serves `/status`, `/health` and `/metrics`, and takes `--login` and `--certificate`.
-- With OpenTelemetry configured, each event is a span.
-- `--once`, `--processes`, `describe` and `reset` do not apply.
+Moldau's connection settings replace the app's broker and credentials. The runner also serves status and metrics over
+HTTP, and sets up tracing if OpenTelemetry is configured.
 """
 
 from __future__ import annotations
@@ -31,20 +28,24 @@ from moldau.worker.listener import ListenerSecurity, open_listener
 from moldau.worker.tracing import tracer_from_environment
 from moldau.worker.user_code import describe_user_error
 
-# Those that have a counterpart in Faust, and what every `Connection` has.
+# Prefixes of the settings that have a counterpart in Faust, or that every `Connection` has.
 _SUPPORTED = ("bootstrap.servers", "client.id", "log_level", "security.", "sasl.", "ssl.", "enable.ssl.", "https.")
 
 
 def check_settings(settings: Mapping[str, str]) -> None:
-    """Raises ConfigError for a setting that would have no effect."""
+    """Raise ConfigError for a client setting that would have no effect on a Faust app."""
     if unsupported := [key for key in settings if not key.startswith(_SUPPORTED)]:
         raise ConfigError(f"{', '.join(unsupported)}: a Faust app takes only security settings; set it in faust.App")
 
 
 def use_connection(app: Any, connection: Connection) -> None:
-    """Replace the app's broker, and its credentials if `connection` has any. Raises ConfigError, LoginFailed."""
-    servers = [f"kafka://{each.strip().rpartition('://')[2]}" for each in connection.bootstrap.split(",")]
-    # Declaring a topic has copied the settings into the transports and the producer, as Faust would warn.
+    """Point a Faust app at the brokers of `connection`, and use the connection's credentials if it has any.
+
+    Raise ConfigError or LoginFailed if the security settings cannot be used.
+    """
+    servers = [f"kafka://{server.strip().rpartition('://')[2]}" for server in connection.bootstrap.split(",")]
+    # Declaring a topic has already copied the old settings into the transports and the producer. These copies are
+    # updated too, so Faust's warning about them does not apply.
     with warnings.catch_warnings(action="ignore", category=AlreadyConfiguredWarning):
         app.conf.broker = app.conf.broker_consumer = app.conf.broker_producer = servers
         app.transport.url = app.producer_transport.url = app.conf.broker
@@ -53,6 +54,7 @@ def use_connection(app: Any, connection: Connection) -> None:
 
 
 def _credentials(settings: Mapping[str, str]) -> Any:
+    """Convert Kafka security settings to Faust credentials. Return None for a plaintext connection."""
     protocol = settings.get("security.protocol", "").upper()
     tls = tls_context(settings) if protocol.endswith("SSL") else None
     mechanism = settings.get("sasl.mechanism") or settings.get("sasl.mechanisms")
@@ -72,7 +74,11 @@ def run_faust_app(
     security: ListenerSecurity,
     on_ready: Callable[[], None],
 ) -> None:
-    """Until SIGTERM or Ctrl-C. Without `connection`, the app's own broker is used. Raises TaskFailed, ConfigError."""
+    """Run a Faust app until the process receives SIGTERM or Ctrl-C.
+
+    If `connection` is None, the app's own broker is used. Raise ConfigError for unusable settings, and TaskFailed if
+    the app crashes.
+    """
     if connection is not None:
         check_settings(connection.settings)
         connection.check()  # Faust would retry a wrong address or password without saying which
@@ -95,8 +101,10 @@ def run_faust_app(
             setup_opentelemetry(app, tracer=tracer.opentelemetry_tracer)
         prepare_app(app, module)
         if http:
-            own = connection or Connection("", {})
-            listener = open_listener(*split_address(http), status.routes(), own, security, exposure="read its status")
+            broker = connection or Connection("", {})
+            listener = open_listener(
+                *split_address(http), status.routes(), broker, security, exposure="read its status"
+            )
             stack.callback(listener.close)
             listener.start()
         worker = ReportingWorker(app, sensors=[status], loglevel="WARNING", quiet=True, redirect_stdouts=False)

@@ -1,4 +1,4 @@
-"""What a running `faust.App` reports over HTTP, in the form of our own programs, so that the console can show it."""
+"""Serves the status of a running `faust.App` over HTTP, in the format that the console expects."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from moldau.worker.rest import RestError, RestRequest, RestRoute, route
 
 
 class FaustStatus(faust.Sensor):  # type: ignore[misc]
-    """Faust calls the sensor on its event loop; the routes run on other threads and copy what they read."""
+    """Counts the records of a Faust app, and serves its status, health and metrics.
+
+    Faust calls this sensor on its event loop. The routes run on other threads, so they copy the data that they read.
+    """
 
     def __init__(self, app: Any) -> None:
         super().__init__()
@@ -44,6 +47,7 @@ class FaustStatus(faust.Sensor):  # type: ignore[misc]
         ]
 
     def report(self) -> ProgramReport:
+        """Describe the Faust app as a stream program, with its state, agents, topics and record counts."""
         app, steps = self._app, list[TopologyStep]()
         for agent in list(app.agents.values()):
             for topic in input_topics(agent):
@@ -51,8 +55,8 @@ class FaustStatus(faust.Sensor):  # type: ignore[misc]
                 steps.append(TopologyStep("map", f"agent {agent.shortlabel.rpartition(' ')[2]}", len(steps) - 1))
         read, written = dict(self._read), dict(self._written)
         changelogs = [table.changelog_topic.get_topic_name() for table in list(app.tables.values())]
-        own = [topic for topic in (*read, *written) if topic.endswith(("-repartition", "-__assignor-__leader"))]
-        internal = list(dict.fromkeys([*changelogs, *own, f"{app.conf.id}-__assignor-__leader"]))
+        generated = [topic for topic in (*read, *written) if topic.endswith(("-repartition", "-__assignor-__leader"))]
+        internal = list(dict.fromkeys([*changelogs, *generated, f"{app.conf.id}-__assignor-__leader"]))
         running = NodeState.REBALANCING if app.rebalancing else NodeState.RUNNING
         return ProgramReport(
             app.conf.id,
@@ -66,6 +70,7 @@ class FaustStatus(faust.Sensor):  # type: ignore[misc]
         )
 
     def _status(self, request: RestRequest) -> ProgramReport:
+        """Return the app's report, limited to the topics that the caller may describe."""
         require_group(request, self._app.conf.id)
         report, caller = self.report(), request.caller
         if caller.allows_cluster(AclOperation.DESCRIBE):
@@ -83,5 +88,5 @@ class FaustStatus(faust.Sensor):  # type: ignore[misc]
 
 
 def input_topics(agent: Any) -> list[str]:
-    """None for an agent that reads a pattern or an in-memory channel."""
+    """Return the topics that a Faust agent reads. The list is empty for a pattern or an in-memory channel."""
     return list(getattr(agent.channel, "topics", None) or ())

@@ -1,4 +1,4 @@
-"""The relational operations of a query, after its names are resolved.
+"""Defines the nodes of a query plan: the relational operations of a query whose names are resolved.
 
 Expressions are sqlglot trees without subqueries, aggregates or window functions. Each `exp.Column` in them names a
 field. A field's name is a lower-case identifier that is unique in its view, and `Translation.types` has its type.
@@ -23,11 +23,11 @@ def field(name: str) -> exp.Column:
 
 
 def fields_in(*expressions: exp.Expr | None) -> set[str]:
-    return {column.name for each in expressions if each is not None for column in each.find_all(exp.Column)}
+    return {column.name for value in expressions if value is not None for column in value.find_all(exp.Column)}
 
 
 class NamedTable(Protocol):
-    """What FROM can name: a declared table, a materialized view, or a stream of the Python program."""
+    """A table that FROM can name: a declared table, a materialized view, or a Python program's stream."""
 
     @property
     def columns(self) -> Mapping[str, DuckDBPyType]:
@@ -35,7 +35,7 @@ class NamedTable(Protocol):
 
     @property
     def hidden_columns(self) -> Mapping[str, DuckDBPyType]:
-        """Those that must be named, such as `_timestamp`."""
+        """The columns that `SELECT *` leaves out, such as `_timestamp`."""
 
 
 class Ordering(NamedTuple):
@@ -47,7 +47,8 @@ class Ordering(NamedTuple):
 class Call(NamedTuple):
     """An aggregate or a window function. `name` is in lower case, and `count(*)` has no arguments.
 
-    `order` is the ORDER BY among its arguments, `frame` that of its OVER clause, and `at` the call, for errors.
+    `order` is the ORDER BY inside its parentheses, and `frame` is the frame of its OVER clause. `at` is the parsed
+    call, for error messages.
     """
 
     name: str
@@ -61,7 +62,7 @@ class Call(NamedTuple):
 
     @property
     def fields(self) -> set[str]:
-        return fields_in(*self.arguments, self.where, *(each.value for each in self.order))
+        return fields_in(*self.arguments, self.where, *(term.value for term in self.order))
 
 
 @dataclass(frozen=True, eq=False)
@@ -69,12 +70,12 @@ class Node(ABC):
     @property
     @abstractmethod
     def fields(self) -> list[str]:
-        """The fields that it can provide."""
+        """The names of the fields that this node can provide."""
 
 
 @dataclass(frozen=True, eq=False)
 class Scan(Node):
-    """`columns` has the source's column for each field."""
+    """Reads a table. `columns` maps each field to a column of `source`."""
 
     source: NamedTable
     columns: Mapping[str, str]
@@ -106,9 +107,10 @@ class Filter(Node):
 
 @dataclass(frozen=True, eq=False)
 class Lookup(Node):
-    """A subquery's rows, of which each value of the fields `key` has at most one. `names` renames the input's fields.
+    """Provides a subquery's rows for a join, with at most one row for each value of the fields `key`.
 
-    If only the input's own key can show that, `unproven` is the subquery, for the error.
+    `names` renames the input's fields. If the uniqueness must still be checked against the input's own key, `unproven`
+    holds the subquery, for the error message.
     """
 
     input: Node
@@ -123,7 +125,7 @@ class Lookup(Node):
 
 @dataclass(frozen=True, eq=False)
 class Unnest(Node):
-    """A row for each item of the list `items`, which is in the field `item`."""
+    """Emits one row for each item of the list `items`, with the item in the field `item`."""
 
     input: Node
     items: exp.Expr
@@ -136,7 +138,10 @@ class Unnest(Node):
 
 @dataclass(frozen=True, eq=False)
 class TimeWindows(Node):
-    """Adds the fields `start` and `end`; see `WindowCall`. Filters and computations without them come before it."""
+    """Adds the bounds of each row's time windows as the fields `start` and `end`; see `WindowCall`.
+
+    Filters and computations that do not use the bounds are placed before this node.
+    """
 
     input: Node
     kind: str
@@ -154,7 +159,10 @@ class TimeWindows(Node):
 
 @dataclass(frozen=True, eq=False)
 class Aggregation(Node):
-    """A group that is a plain field keeps its name. Either mapping may be empty."""
+    """Groups rows by `groups`, and computes the aggregates in `calls`. Either mapping may be empty.
+
+    A group key that is a plain field keeps its name.
+    """
 
     input: Node
     groups: Mapping[str, exp.Expr]
@@ -168,7 +176,10 @@ class Aggregation(Node):
 
 @dataclass(frozen=True, eq=False)
 class Join(Node):
-    """A pair must meet all `conditions`. Those that can filter one side beforehand have been moved there."""
+    """Pairs the rows of two nodes that meet all `conditions`.
+
+    Conditions that can filter one side beforehand have already been moved to that side.
+    """
 
     left: Node
     right: Node
@@ -184,9 +195,10 @@ class Join(Node):
 
 @dataclass(frozen=True, eq=False)
 class Over(Node):
-    """Window functions with one partitioning and order.
+    """Computes window functions that share one partitioning and order.
 
-    `limit` is the field of a `row_number`, `rank` or `dense_rank` and a maximum: rows beyond it must be left out.
+    `limit` holds the field of a `row_number`, `rank` or `dense_rank`, and a maximum. Rows above the maximum are
+    dropped.
     """
 
     input: Node
@@ -203,7 +215,10 @@ class Over(Node):
 
 @dataclass(frozen=True, eq=False)
 class Union(Node):
-    """UNION ALL. `values` has each field's expression for each input, already of the field's type."""
+    """Combines the rows of its inputs, as UNION ALL does.
+
+    `values` maps each field to one expression per input. The expressions already have the field's type.
+    """
 
     inputs: Sequence[Node]
     values: Mapping[str, Sequence[exp.Expr]]

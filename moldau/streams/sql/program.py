@@ -48,6 +48,7 @@ class SqlProgram:
         self._unnamed_queries = 0
 
     def add_streams(self, streams: Mapping[str, Stream], grace: timedelta) -> None:
+        """Make Python streams available to SQL as tables, under the given names."""
         if milliseconds(grace, "grace") and not streams.keys() - self._streams.keys():
             raise SqlError("grace= applies to new streams in tables=: give a declared table WITH (grace = '5 seconds')")
         for name, stream in streams.items():
@@ -58,12 +59,15 @@ class SqlProgram:
                 self._tables[name.lower()], self._streams[name] = StreamSource(stream, grace), stream
 
     def add_functions(self, functions: Mapping[str, Callable[..., Any]] | Sequence[Callable[..., Any]]) -> None:
-        named = functions if isinstance(functions, Mapping) else {each.__name__: each for each in functions}
+        named = functions if isinstance(functions, Mapping) else {func.__name__: func for func in functions}
         for name, function in named.items():
             self._scalars.add_function(name, function)
 
     def add_script(self, text: str, name: str, file: str) -> Stream | None:
-        """See `App.sql`."""
+        """Add the statements of a script to the app. Return the stream of its final SELECT, or None.
+
+        Errors are raised as SqlError, with their position in the script. See `App.sql` for the arguments.
+        """
         result, start = None, 0
         try:
             for statement in parse_script(text):
@@ -76,19 +80,20 @@ class SqlProgram:
                     warnings.warn(message, UnboundedStateWarning, stacklevel=3)
         except SqlError as error:
             raise located(error, text, file, start) from error.__cause__
-        except (TypeError, ValueError) as error:  # of the DSL
+        except (TypeError, ValueError) as error:  # raised by the DSL
             raise located(SqlError(str(error)), text, file, start) from error
         except RecursionError:
             raise located(SqlError("the query is nested too deeply: divide it"), text, file, start) from None
         return result
 
     def complete(self, plan: ExecutionPlan) -> None:
-        """Raises SqlError."""
+        """Add the SQL-specific settings to a plan. Raise SqlError if the plan conflicts with a view's topic."""
         self._topics.check_plan(plan)
         plan.ordered_outputs = self._topics.appended
         plan.sql_texts = self._texts
 
     def _add(self, statement: Statement, name: str, *, is_file: bool) -> Stream | None:
+        """Add one statement to the program. Return its stream if it is a query, and otherwise None."""
         match statement:
             case SetTimeZone():
                 if self._is_zone_used and statement.zone != self._scalars.time_zone:
@@ -115,6 +120,11 @@ class SqlProgram:
             raise SqlError(f"there is already a table or view named {name}: choose another name")
 
     def _view(self, statement: CreateView) -> Source | NamedQuery:
+        """Declare a view, and return the table that later statements read under its name.
+
+        A materialized view is built now and written to its topic. A plain view is only checked, and is built at each
+        use.
+        """
         query = self._parsed(statement.query)
         translation = Translation(statement.name, self._scalars, build)
         if not statement.is_materialized:
@@ -134,6 +144,7 @@ class SqlProgram:
         return source
 
     def _query(self, statement: Statement, name: str, *, is_file: bool) -> Stream:
+        """Add the steps of a script's final SELECT, and return its rows as a stream."""
         query = self._parsed(statement)
         if is_file or not isinstance(query, exp.Query):
             kinds = "CREATE TABLE, CREATE VIEW, CREATE FUNCTION and SET TimeZone"
@@ -146,6 +157,7 @@ class SqlProgram:
         return stream
 
     def _parsed(self, statement: Statement) -> exp.Expr:
+        """Parse a query, and check that the parser has not lost any column references."""
         query = parse_query(statement)
         check_columns_kept(statement.text, query, self._scalars.connection)
         return query
@@ -153,14 +165,18 @@ class SqlProgram:
     def _translated(
         self, query: exp.Expr, names: Sequence[str], translation: Translation
     ) -> tuple[Relation, dict[str, str]]:
+        """Add the steps of a query. Return its relation, and the field of each result column."""
         node, columns = Binder(translation, self._tables).derived_table(query, "", names)
         fields = {column.name: column.field for column in columns}
         return translation.build(node, fields.values()), fields
 
     def _finish(self, translation: Translation) -> None:
-        """Later steps grow because the first one does, so only that is reported."""
+        """Record the SQL texts of a translated query, and its first warning about unbounded state.
+
+        Later warnings are dropped, because later steps grow as a consequence of the first.
+        """
         self._texts |= dict.fromkeys(translation.step_names, translation.texts)
-        self._warnings += [SqlError(*each) for each in translation.warnings[:1]]
+        self._warnings += [SqlError(*warning) for warning in translation.warnings[:1]]
 
 
 def imported_function(statement: CreateFunction) -> Callable[..., Any]:

@@ -1,4 +1,4 @@
-"""A DSL stream together with what SQL knows about its rows."""
+"""Defines `Relation`: a DSL stream together with what SQL knows about its rows."""
 
 from __future__ import annotations
 
@@ -15,12 +15,15 @@ class Changes(IntEnum):
     """What can happen to a row after it was emitted."""
 
     NONE = 0
-    CORRECTIONS = 1  # results of windows, which only idleness can make wrong
+    CORRECTIONS = 1  # results of windows, which change only if idleness closed a window too early
     UPDATES = 2
 
 
 class WindowBound(NamedTuple):
-    """A field that is `offset_ms` after the start of the tumbling window of `size_ms` with the record's timestamp."""
+    """Says that a field's value is `offset_ms` after the start of the record's tumbling window.
+
+    The window has the size `size_ms`, and contains the record's timestamp.
+    """
 
     size_ms: int
     offset_ms: int
@@ -28,12 +31,18 @@ class WindowBound(NamedTuple):
 
 @dataclass(frozen=True)
 class Relation:
-    """The values of `stream` are Structs with SQL's fields. Its retractions carry the old values.
+    """A stream of SQL rows, with the facts about them that decide how later steps are built.
 
-    `key`: fields in which no two current rows are equal, with NULL equal to NULL. It is empty for at most one row, and
-    None if rows may repeat. `times`: the fields that, in whole milliseconds and plus the given number, are the record's
-    timestamp. Neither they nor `windows` are ever null, and a relation with UPDATES has none of them. `grace`: how far
-    the records may be out of order. `grows`: whether the number of rows has no bound, unlike that of a keyed table.
+    The values of `stream` are Structs with SQL's fields. Its retractions carry the old values.
+
+    - `key` lists the fields that identify a current row; NULL counts as equal to NULL. It is empty if there is at most
+      one row, and None if rows may repeat.
+    - `times` maps each event-time field to the milliseconds that must be added to get the record's timestamp.
+    - `windows` holds the fields that are bounds of the record's window.
+    - `grace` is how far the records may be out of order.
+    - `grows` means that the number of rows has no bound. It is false for a keyed table.
+
+    The fields in `times` and `windows` are never null. A relation with UPDATES has no such fields.
     """
 
     stream: Stream
@@ -49,7 +58,10 @@ class Relation:
         return list(self.stream._step.value.schema)
 
     def with_fields(self, stream: Stream, passed: Mapping[str, str]) -> Relation:
-        """Return the same rows in `stream`. `passed` has the old name of each field that has kept its value."""
+        """Return this relation for a stream that has the same rows, but different fields.
+
+        `passed` maps the new name of each unchanged field to its old name.
+        """
         new_names = {old: new for new, old in passed.items() if new == old or passed.get(old) != old}
         has_key = self.key is not None and new_names.keys() >= set(self.key)
         return replace(

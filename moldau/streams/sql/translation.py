@@ -1,4 +1,4 @@
-"""What the steps of one view share while they are built."""
+"""Holds the state that is shared while one SQL view is translated to DSL steps."""
 
 from __future__ import annotations
 
@@ -21,21 +21,24 @@ from moldau.streams.sql.values.scalars import Scalars
 
 
 class Source(NamedTable, Protocol):
-    """The table of every `Scan`."""
+    """A table that a `Scan` node can read."""
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
-        """Return a relation with at least the `needed` fields. `columns` has the column of every field."""
+        """Return a relation with at least the `needed` fields. `columns` maps each field to its column."""
 
 
 class Translation:
-    """`warnings` are reported with the places of their nodes."""
+    """The state of translating one view: its fields and their types, its step names and its warnings.
+
+    Each warning comes with the syntax node at whose position it is reported.
+    """
 
     def __init__(self, view: str, scalars: Scalars, build: Callable[[Node, set[str], Translation], Relation]) -> None:
         self.view = view
         self.scalars = scalars
         self.types: dict[str, DuckDBPyType] = {}
         self.warnings: list[tuple[str, exp.Expr]] = []
-        self.texts: list[str] = []  # of its query, and of the subqueries and plain views in that
+        self.texts: list[str] = []  # the SQL of the query, and of the subqueries and plain views in it
         self.step_names = [view]
         self._build = build
         self._steps: Counter[str] = Counter()
@@ -45,7 +48,10 @@ class Translation:
         return self._build(node, set(needed).intersection(node.fields), self)
 
     def new_field(self, like: str, kind: DuckDBPyType) -> str:
-        """Return an unused name. It is readable, because `describe` and error messages show it."""
+        """Create a field of the type `kind`, and return its unique name.
+
+        The name is derived from `like` and kept readable, because `describe` and error messages show it.
+        """
         base = re.sub(r"[^a-z0-9]+", "_", unicodedata.normalize("NFKD", like).lower()).strip("_")[:40] or "value"
         base = base if base[0].isalpha() and not keyword.iskeyword(base) else f"field_{base}"
         names = (base if number == 1 else f"{base}_{number}" for number in count(1))
@@ -61,7 +67,7 @@ class Translation:
         return self.step_names[-1]
 
     def warn_of_growth(self, advice: str, at: exp.Expr) -> None:
-        """`advice` says what is stored, and how to limit it."""
+        """Add a warning that the view's state grows without bound. `advice` says why, and how to limit it."""
         self.warnings.append((f"the state of {self.view} grows without bound: {advice}", at))
 
     def type_of(self, value: exp.Expr) -> DuckDBPyType:
@@ -76,13 +82,16 @@ class Translation:
     def selected(
         self, relation: Relation, kept: Iterable[str], values: Mapping[str, exp.Expr | Expr] | None = None
     ) -> Relation:
-        """Return a relation with `values`, its key, and those of its fields that are in `kept`."""
+        """Select the `kept` fields and the key of a relation, and add the computed fields in `values`.
+
+        No step is added if the fields stay the same.
+        """
         names = {*kept, *(relation.key or ())}
-        given = {**{name: field(name) for name in relation.fields if name in names}, **(values or {})}
-        compiled = {name: each if isinstance(each, Expr) else self.compiled(each) for name, each in given.items()}
-        passed = {name: each.name for name, each in compiled.items() if type(each) is FieldExpr}
+        exprs = {**{name: field(name) for name in relation.fields if name in names}, **(values or {})}
+        compiled = {name: expr if isinstance(expr, Expr) else self.compiled(expr) for name, expr in exprs.items()}
+        passed = {name: expr.name for name, expr in compiled.items() if type(expr) is FieldExpr}
         if list(compiled) == relation.fields and all(passed.get(name) == name for name in compiled):
             return relation
-        if not compiled:  # a value needs a field
+        if not compiled:  # a row needs at least one field
             compiled = {self.new_field("row", DuckDBPyType("BOOLEAN")): self.compiled(exp.true())}
         return relation.with_fields(relation.stream.select(**compiled), passed)

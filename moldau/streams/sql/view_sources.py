@@ -1,4 +1,4 @@
-"""Lets a query read an earlier materialized view, without a detour through its topic."""
+"""Lets a query read an earlier materialized view directly, instead of through the view's topic."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from moldau.streams.sql.translation import Translation
 
 
 class ViewSource:
-    """`fields` has the field of each column in `relation`, and `types` their types."""
+    """Presents a materialized view's rows as a table for later queries.
+
+    `fields` maps each column to its field in `relation`, and `types` maps each field to its SQL type.
+    """
 
     def __init__(self, relation: Relation, fields: Mapping[str, str], types: Mapping[str, DuckDBPyType]) -> None:
         self.columns = {name: types[field] for name, field in fields.items()}
@@ -20,10 +23,11 @@ class ViewSource:
         self._relation, self._fields, self._types = relation, fields, types
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
+        """Select the needed columns and the view's key, under the field names of the reading query."""
         key = self._relation.key or ()
         offered = {name: self._fields[column] for name, column in columns.items()}
         passed = {name: old for name, old in offered.items() if name in needed or old in key}
         passed |= {translation.new_field(old, self._types[old]): old for old in key if old not in passed.values()}
-        passed = passed or dict([next(iter(offered.items()))])  # a value needs a field
+        passed = passed or dict([next(iter(offered.items()))])  # a row needs at least one field
         stream = self._relation.stream.select(**{name: col(old) for name, old in passed.items()})
         return self._relation.with_fields(stream, passed)

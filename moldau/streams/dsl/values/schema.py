@@ -229,7 +229,7 @@ def combined_type(
     for verb, part in (("have", attrgetter("name")), ("write", attrgetter("encode_name"))):
         if both := set(map(part, ours)) & set(map(part, theirs)):
             names = ", ".join(sorted(both))
-            raise ValueError(f"both sides {verb} a field {names}: set prefix= to rename the table's")
+            raise ValueError(f"both sides {verb} a field {names}: set prefix= to rename the right side's fields")
     if left.schema.is_open or right.schema.is_open:
         known = {**left.schema, **{prefix + name: kind for name, kind in right.schema.items()}}
         return CombinedType(ValueType(dict, FieldSchema(known, is_open=True)), _dict_combiner(left, right, prefix))

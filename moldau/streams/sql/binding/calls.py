@@ -20,7 +20,7 @@ _ORDERED_SETS = {"percentile_cont": "quantile_cont", "percentile_disc": "quantil
 
 
 def is_aggregate(node: exp.Expr) -> bool:
-    """Whether the node is a whole call of an aggregate, with its FILTER and without OVER."""
+    """Return whether the node is a complete aggregate call, including any FILTER, that has no OVER."""
     if node.arg_key == "this" and isinstance(node.parent, (exp.Window, *_MODIFIERS)):
         return False
     while isinstance(node, _MODIFIERS):
@@ -30,30 +30,33 @@ def is_aggregate(node: exp.Expr) -> bool:
 
 
 def first_call(value: exp.Expr) -> exp.Expr | None:
-    """Return an aggregate or a window function in an expression."""
+    """Return the first aggregate or window function in an expression, or None."""
     return next((node for node in value.walk() if isinstance(node, exp.Window) or is_aggregate(node)), None)
 
 
 def reject_calls(value: exp.Expr, clause: str) -> None:
+    """Raise SqlError if an expression in `clause` contains an aggregate or a window function."""
     if (call := first_call(value)) is not None:
         what, later = ("a window function", "QUALIFY") if isinstance(call, exp.Window) else ("an aggregate", "HAVING")
         raise SqlError(f"{clause} cannot contain {what}: use {later}, or compute it in a subquery", call)
 
 
 def orderings(order: exp.Expr | None) -> list[Ordering]:
+    """Convert an ORDER BY clause to a list of `Ordering`s, which is empty if there is no clause."""
     terms = order.expressions if order else []
-    return [Ordering(bare(each.this), bool(each.args.get("desc")), bool(each.args["nulls_first"])) for each in terms]
+    return [Ordering(bare(term.this), bool(term.args.get("desc")), bool(term.args["nulls_first"])) for term in terms]
 
 
 def call_of(node: exp.Expr, frame: exp.WindowSpec | None = None) -> Call:
+    """Convert a parsed aggregate or window function, with its modifiers, to a `Call`."""
     options: dict[str, Any] = {}
     function = _without_modifiers(node, options)
     if not (name := function_name(function)):
         raise unsupported(None, node)
-    arguments = [_without_modifiers(each, options) for each in function.expressions]
+    arguments = [_without_modifiers(arg, options) for arg in function.expressions]
     if arguments and isinstance(arguments[0], exp.Distinct):
         arguments, options["is_distinct"] = arguments[0].expressions, True
-    arguments = [bare(each) for each in arguments if each is not None and not isinstance(each, exp.Star)]
+    arguments = [bare(arg) for arg in arguments if arg is not None and not isinstance(arg, exp.Star)]
     if options.pop("is_ordered_set", False):
         (order,) = options.pop("order")
         if name not in _ORDERED_SETS or order.is_descending:
@@ -63,6 +66,7 @@ def call_of(node: exp.Expr, frame: exp.WindowSpec | None = None) -> Call:
 
 
 def _without_modifiers(node: exp.Expr, options: dict[str, Any]) -> exp.Expr:
+    """Strip FILTER, WITHIN GROUP, ORDER BY and IGNORE NULLS from a node, and record them in `options`."""
     while isinstance(node, (exp.Order, *_MODIFIERS)):
         match node:
             case exp.Filter():
@@ -78,7 +82,10 @@ def _without_modifiers(node: exp.Expr, options: dict[str, Any]) -> exp.Expr:
 
 
 class AggregateCalls:
-    """`prepare` removes the subqueries from an expression of the aggregation's input."""
+    """Collects the group keys and aggregate calls of one GROUP BY, and assigns a field to each.
+
+    `prepare` replaces the subqueries in an expression over the aggregation's input.
+    """
 
     def __init__(self, translation: Translation, prepare: Callable[[exp.Expr], exp.Expr]) -> None:
         self.groups: dict[str, exp.Expr] = {}
@@ -88,16 +95,21 @@ class AggregateCalls:
         self._fields: dict[object, str] = {}
 
     def add_group(self, value: exp.Expr, like: str) -> None:
+        """Add a GROUP BY expression. If it needs a new field, the field's name is based on `like`."""
         reject_calls(value, "GROUP BY")
         if identity(value) not in self._fields:
             prepared = bare(self._prepare(value))
             name = prepared.name if isinstance(prepared, exp.Column) else self._new_field(like, prepared)
             self.groups[name] = prepared
-            if fields_in(prepared):  # a constant stays one wherever else it is written
+            if fields_in(prepared):  # do not replace a constant with the group's field elsewhere
                 self._fields[identity(value)] = name
 
     def replaced(self, value: exp.Expr, like: str = "") -> exp.Expr:
-        """Return an expression of the aggregation's results. `like` names the field if all of it is one call."""
+        """Return `value` with its aggregate calls and group keys replaced by the aggregation's fields.
+
+        If `value` is a single call, its field's name is based on `like`. Raise SqlError for a column that is neither
+        grouped nor aggregated.
+        """
 
         def replace(node: exp.Expr) -> exp.Expr:
             if node.arg_key == "this" and isinstance(node.parent, (exp.Window, *_MODIFIERS)):
@@ -119,6 +131,7 @@ class AggregateCalls:
         return value.transform(replace)
 
     def _add_call(self, node: exp.Expr, like: str) -> str:
+        """Register an aggregate call, and return the name of the field for its result."""
         kind = self._translation.type_of(node)
         call = call_of(node)
         name = self._translation.new_field(like or call.name, kind)
@@ -130,7 +143,10 @@ class AggregateCalls:
 
 
 class WindowCalls:
-    """`keys`: the fields by which a correlated subquery is divided."""
+    """Collects the window functions of one SELECT, and assigns a field to each.
+
+    In a correlated subquery, `keys` holds the correlation fields, which are added to every PARTITION BY.
+    """
 
     def __init__(self, translation: Translation, keys: Sequence[exp.Expr]) -> None:
         self._translation = translation
@@ -139,9 +155,11 @@ class WindowCalls:
         self._windows: dict[object, tuple[exp.Window, dict[str, Call]]] = {}
 
     def replaced(self, value: exp.Expr, like: str = "") -> exp.Expr:
+        """Return `value` with each window function replaced by the field for its result."""
         return value.transform(lambda node: self._field(node, like) if isinstance(node, exp.Window) else node)
 
     def added_to(self, node: Node) -> Node:
+        """Return `node` followed by one `Over` node for each distinct partitioning and order."""
         for window, calls in self._windows.values():
             partition = [*self._keys, *map(bare, window.args.get("partition_by") or ())]
             if not window.args.get("order"):
@@ -150,6 +168,7 @@ class WindowCalls:
         return node
 
     def _field(self, window: exp.Window, like: str) -> exp.Expr:
+        """Return the field for a window function's result, registering the call on first use."""
         if identity(window) not in self._fields:
             reject_other_clauses(window, ("this", "partition_by", "order", "spec", "over"))
             kind = self._translation.type_of(window)

@@ -1,4 +1,4 @@
-"""The tables, time windows and joins of FROM."""
+"""Translates the tables, time windows and joins of a FROM clause to nodes."""
 
 from __future__ import annotations
 
@@ -33,53 +33,58 @@ _KINDS |= {"LEFT": "left", "RIGHT": "right", "FULL": "outer", "LEFT SEMI": "semi
 
 
 def bind_from(binder: QueryBinder, select: exp.Select) -> Rows:
+    """Return the node and the visible columns for the FROM clause of a SELECT, including its joins."""
     if not select.args.get("from_"):
         raise unsupported("SELECT without FROM", select, "a view reads tables")
     return _with_joins(binder, _table(binder, select.args["from_"].this), select)
 
 
 def unnested(node: Node, arguments: Sequence[exp.Expr], like: str, at: exp.Expr, translation: Translation) -> Unnest:
+    """Return a node that expands a list into one row per item. The item's field is named after `like`."""
     if len(arguments) != 1 or translation.type_of(arguments[0]).id not in ("list", "array"):
         raise unsupported("this unnest", at, "it takes one list; for a STRUCT, write NAME.*")
     kind = translation.type_of(filled("items[1]", items=arguments[0]))
     return Unnest(node, bare(arguments[0]), translation.new_field(like, kind))
 
 
-def _table(binder: QueryBinder, given: exp.Expr) -> Rows:
-    if not isinstance(given, exp.Table | exp.Subquery):
-        advice = ALTERNATIVES.get(given.key.upper(), "read a table, or use CASE or a join")
-        raise unsupported(f"{given.key.upper()} at this place", given, advice)
-    if given.args.get("db"):
-        raise SqlError(f'write a name with dots in double quotes: "{given.text("db")}.{given.name}"', given)
-    reject_other_clauses(given, ("this", "alias", "joins"))
-    inner = given.this
-    if isinstance(given, exp.Subquery):
+def _table(binder: QueryBinder, table: exp.Expr) -> Rows:
+    """Resolve one item of FROM: a table name, a subquery, a window call or a join in parentheses."""
+    if not isinstance(table, exp.Table | exp.Subquery):
+        advice = ALTERNATIVES.get(table.key.upper(), "read a table, or use CASE or a join")
+        raise unsupported(f"{table.key.upper()} at this place", table, advice)
+    if table.args.get("db"):
+        raise SqlError(f'write a name with dots in double quotes: "{table.text("db")}.{table.name}"', table)
+    reject_other_clauses(table, ("this", "alias", "joins"))
+    inner = table.this
+    if isinstance(table, exp.Subquery):
         is_join = isinstance(inner, exp.Table) or (isinstance(inner, exp.Subquery) and inner.args.get("joins"))
         rows = _table(binder, inner) if is_join else binder.derived_table(inner)
-    elif call := window_call(given):
-        rows = _time_windows(binder, call, given)
+    elif call := window_call(table):
+        rows = _time_windows(binder, call, table)
     elif isinstance(inner, exp.Identifier):
-        rows = binder.table(given.name, given)
+        rows = binder.table(table.name, table)
     else:
         key = ", with a PRIMARY KEY" * (function_name(inner) == "latest")
         raise unsupported(
             None, inner, f"declare a topic with CREATE TABLE{key}; for the items of a list, use unnest(LIST)"
         )
-    return _with_joins(binder, Rows(rows.node, _aliased(rows.columns, given)), given)
+    return _with_joins(binder, Rows(rows.node, _aliased(rows.columns, table)), table)
 
 
-def _aliased(columns: list[Column], given: exp.Expr) -> list[Column]:
-    if not given.alias:
+def _aliased(columns: list[Column], table: exp.Expr) -> list[Column]:
+    """Return the columns with the table alias and column aliases of a FROM item applied."""
+    if not table.alias:
         return columns
-    shown = [each for each in columns if not (each.is_hidden or each.is_merged)]
-    names = renamed({each.name: each.field for each in shown}, given.alias_column_names, given)
+    shown = [column for column in columns if not (column.is_hidden or column.is_merged)]
+    names = renamed({column.name: column.field for column in shown}, table.alias_column_names, table)
     if len(names) < len(shown):
-        raise SqlError(f"{given.alias} has two columns with the same name: select them in a subquery", given)
-    hidden = [each._replace(table=given.alias) for each in columns if each.is_hidden]
-    return [*(Column(name, each, given.alias) for name, each in names.items()), *hidden]
+        raise SqlError(f"{table.alias} has two columns with the same name: select them in a subquery", table)
+    hidden = [column._replace(table=table.alias) for column in columns if column.is_hidden]
+    return [*(Column(name, source, table.alias) for name, source in names.items()), *hidden]
 
 
 def _time_windows(binder: QueryBinder, call: WindowCall, at: exp.Expr) -> Rows:
+    """Resolve a call of `tumble`, `hop` or `session`, which adds window bounds to a table's columns."""
     node, columns = _table(binder, call.source)
     names, translation = Names(binder, Scope(columns)), binder.translation
     time = None if call.time is None else bare(names.resolved(call.time))
@@ -87,10 +92,13 @@ def _time_windows(binder: QueryBinder, call: WindowCall, at: exp.Expr) -> Rows:
     bounds = [Column(name, translation.new_field(name, kind), columns[0].table) for name in (WINDOW_START, WINDOW_END)]
     size, slide = names.resolved(call.size), call.slide and names.resolved(call.slide)
     windows = TimeWindows(node, call.kind, time, size, slide, bounds[0].field, bounds[1].field, at)
-    return Rows(windows, [*(each for each in columns if each.name.lower() not in (WINDOW_START, WINDOW_END)), *bounds])
+    return Rows(
+        windows, [*(column for column in columns if column.name.lower() not in (WINDOW_START, WINDOW_END)), *bounds]
+    )
 
 
 def _with_joins(binder: QueryBinder, rows: Rows, owner: exp.Expr) -> Rows:
+    """Validate the JOIN clauses of `owner`, and apply them to `rows` from left to right."""
     follows_comma = False
     for join in owner.args.get("joins") or ():
         reject_other_clauses(join, ("this", "on", "using", "side", "kind", "method"))
@@ -109,12 +117,14 @@ def _with_joins(binder: QueryBinder, rows: Rows, owner: exp.Expr) -> Rows:
 
 
 def _join(binder: QueryBinder, left: Rows, join: exp.Join, kind: JoinKind) -> Rows:
-    given = join.this.this if isinstance(join.this, exp.Lateral) else join.this
-    if isinstance(given, exp.Unnest):
-        return _join_items(binder, left, join, given)
+    """Join `left` with the table of one JOIN clause, and merge each pair of USING columns into one."""
+    table = join.this.this if isinstance(join.this, exp.Lateral) else join.this
+    if isinstance(table, exp.Unnest):
+        return _join_items(binder, left, join, table)
     right = _table(binder.with_versions() if join.method == "ASOF" else binder, join.this)
-    if both := {each.table.lower() for each in left.columns} & {each.table.lower() for each in right.columns} - {""}:
-        raise SqlError(f"two tables are named {min(both)}: give one an alias with AS", given)
+    left_tables = {column.table.lower() for column in left.columns}
+    if both := left_tables & {column.table.lower() for column in right.columns} - {""}:
+        raise SqlError(f"two tables are named {min(both)}: give one an alias with AS", table)
     pairs = _using(join, Scope(left.columns), Scope(right.columns))
     conditions = _on(binder, join, [*left.columns, *right.columns])
     for ours, theirs in pairs:
@@ -136,29 +146,34 @@ def _join(binder: QueryBinder, left: Rows, join: exp.Join, kind: JoinKind) -> Ro
 
 
 def _on(binder: QueryBinder, join: exp.Join, columns: Sequence[Column]) -> list[exp.Expr]:
+    """Resolve a join's ON clause, and return the conditions that it combines with AND."""
     if not join.args.get("on"):
         return []
     condition = Names(binder, Scope(columns)).resolved(join.args["on"])
     reject_calls(condition, "ON")
-    return [as_condition(each, binder.translation) for each in conjuncts(condition)]
+    return [as_condition(part, binder.translation) for part in conjuncts(condition)]
 
 
 def _using(join: exp.Join, left: Scope, right: Scope) -> list[tuple[Column, Column]]:
-    names = [each.name for each in join.args.get("using") or ()]
+    """Return the pairs of left and right columns that a USING or NATURAL join compares."""
+    names = [column.name for column in join.args.get("using") or ()]
     if join.method == "NATURAL":
-        names = [each.name for each in left.of_table("") if not each.is_hidden and right.find("", each.name, join)]
+        names = [
+            column.name for column in left.of_table("") if not column.is_hidden and right.find("", column.name, join)
+        ]
         if not names:
             raise SqlError("the tables have no column in common: write the condition with ON", join)
     pairs = []
     for name in names:
         ours, theirs = left.find("", name, join), right.find("", name, join)
         if ours is None or theirs is None:
-            raise unknown("column", name, (each.name for each in (right if ours else left).columns), join)
+            raise unknown("column", name, (column.name for column in (right if ours else left).columns), join)
         pairs.append((ours, theirs))
     return list(dict.fromkeys(pairs))
 
 
 def _join_items(binder: QueryBinder, left: Rows, join: exp.Join, unnest: exp.Unnest) -> Rows:
+    """Resolve a join with `unnest(...)`, which repeats each left row for each item of its list."""
     if join.side or join.method or join.kind in ("SEMI", "ANTI") or join.args.get("using"):
         raise unsupported("this join with unnest", join, "write FROM t, unnest(if(len(items) > 0, items, [NULL]))")
     if unnest.args.get("offset") or join.this.args.get("ordinality"):
@@ -166,10 +181,10 @@ def _join_items(binder: QueryBinder, left: Rows, join: exp.Join, unnest: exp.Unn
     arguments = list(map(Names(binder, Scope(left.columns)).resolved, unnest.expressions))
     step = unnested(left.node, arguments, "item", unnest, binder.translation)
     named = join.this if join.this.alias else unnest
-    own = [Column(named.alias or "unnest", step.item)]
-    if own[0].name.lower() != "unnest" and not named.alias_column_names:
-        own.append(Column("unnest", step.item, is_hidden=True))
-    columns = [*left.columns, *_aliased(own, named)]
+    added = [Column(named.alias or "unnest", step.item)]
+    if added[0].name.lower() != "unnest" and not named.alias_column_names:
+        added.append(Column("unnest", step.item, is_hidden=True))
+    columns = [*left.columns, *_aliased(added, named)]
     node: Node = step
     for condition in _on(binder, join, columns):
         node = filtered(node, condition)

@@ -15,7 +15,7 @@ from moldau.streams.sql.syntax.dialect import dotted, needs_parentheses, sql_of
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.window_calls import function_name
 
-# Each with its opposite.
+# The SQL operator of each comparison, and the operator of its negation.
 _COMPARISONS: dict[type, tuple[str, str]] = {exp.EQ: ("=", "<>"), exp.NEQ: ("<>", "="), exp.LT: ("<", ">=")}
 _COMPARISONS |= {exp.LTE: ("<=", ">"), exp.GT: (">", "<="), exp.GTE: (">=", "<")}
 
@@ -25,7 +25,10 @@ _MISPLACED["proctime"] = "proctime() is allowed only as the time of tumble, hop 
 
 
 class Names:
-    """A name is a column of `scope`, or else one of `aliases`, or else a column of an outer query."""
+    """Resolves the names in the expressions of one SELECT.
+
+    A name is looked up in the columns of `scope`, then in `aliases`, and then in the columns of the outer queries.
+    """
 
     def __init__(self, binder: QueryBinder, scope: Scope, subqueries: Subqueries | None = None) -> None:
         self.aliases: dict[str, exp.Expr] = {}
@@ -35,10 +38,14 @@ class Names:
         self._subqueries = subqueries
 
     def resolved(self, value: exp.Expr, grouped: Collection[str] | None = None) -> exp.Expr:
-        """In HAVING, an alias hides the columns that are not `grouped`, except inside an aggregate."""
+        """Return `value` with its names replaced by fields, and its subqueries by placeholders.
 
-        def resolve(each: exp.Expr) -> exp.Expr:
-            return self.resolved(each, grouped)
+        For HAVING, pass the `grouped` fields. Outside aggregates, an alias then takes precedence over a column that is
+        not grouped.
+        """
+
+        def resolve(part: exp.Expr) -> exp.Expr:
+            return self.resolved(part, grouped)
 
         def replace(node: exp.Expr) -> exp.Expr:
             _reject_unsupported(node)
@@ -63,7 +70,7 @@ class Names:
         return value.transform(replace)
 
     def full_window(self, window: exp.Window) -> exp.Window:
-        """Return a window with the clauses of the named one that it refers to."""
+        """Return a copy of a window that includes the clauses of the named window that it refers to."""
         full = window.copy()
         if name := full.args.pop("alias", None):
             if name.name.lower() not in self.windows:
@@ -76,25 +83,31 @@ class Names:
         return full
 
     def _column(self, node: exp.Column, grouped: Collection[str] | None) -> exp.Expr:
+        """Return the expression that a column reference stands for. Raise SqlError if it is unknown."""
         parts = node.parts
-        found = _find(self._scope, parts)
+        target = _find(self._scope, parts)
         alias = self.aliases.get(parts[0].name.lower())
-        is_hidden = found is not None and grouped is not None and len(parts) == 1 and found.name not in grouped
-        if alias is not None and (found is None or is_hidden):
-            found = dotted([operand(alias), *parts[1:]])
+        is_hidden = target is not None and grouped is not None and len(parts) == 1 and target.name not in grouped
+        if alias is not None and (target is None or is_hidden):
+            target = dotted([operand(alias), *parts[1:]])
         scope = self._scope.outer
-        while found is None and scope is not None:
-            found, scope = _find(scope, parts), scope.outer
-        if found is None and not node.table and (row := self._scope.of_table(node.name)):
-            found = _struct_of(row, node)
-        if found is None:
+        while target is None and scope is not None:
+            target, scope = _find(scope, parts), scope.outer
+        if target is None and not node.table and (row := self._scope.of_table(node.name)):
+            target = _struct_of(row, node)
+        if target is None:
             columns = self._scope.columns
-            known = [f"{each.table}.{each.name}" if node.table else each.name for each in columns]
+            known = [f"{column.table}.{column.name}" if node.table else column.name for column in columns]
             raise unknown("column", ".".join(part.name for part in parts), [*known, *self.aliases], node)
-        _reject_capture(node, found)
-        return found
+        _reject_capture(node, target)
+        return target
 
     def _subquery(self, node: exp.Expr, resolve: Callable[[exp.Expr], exp.Expr]) -> exp.Expr | None:
+        """Register the subquery that `node` uses, and return a placeholder for it. Return None for other nodes.
+
+        This covers EXISTS, IN, ANY, ALL and scalar subqueries. ALL is rewritten as NOT ANY with the opposite
+        comparison.
+        """
         other, is_negated = node.args.get("expression"), False
         if isinstance(node, exp.Exists):
             kind, query = EXISTS, node.this
@@ -118,20 +131,23 @@ class Names:
 
 
 def _find(scope: Scope, parts: Sequence[exp.Expr]) -> exp.Expr | None:
-    """`a.b` is a table's column if there is one, and otherwise a member of the column `a`."""
+    """Resolve a dotted name in `scope`, or return None if it is not there.
+
+    `a.b` means column `b` of table `a` if that exists, and otherwise member `b` of column `a`.
+    """
     first = parts[0]
     column = scope.find(first.name, parts[1].name, first) if parts[1:] else None
     members = parts[2:] if column else parts[1:]
     column = column or scope.find("", first.name, first)
     if column is None:
         return None
-    found = placed(field(column.field), first)
-    found.meta["name"] = column.name
-    return dotted([exp.Paren(this=found), *members]) if members else found
+    value = placed(field(column.field), first)
+    value.meta["name"] = column.name
+    return dotted([exp.Paren(this=value), *members]) if members else value
 
 
 def _struct_of(columns: Sequence[Column], at: exp.Expr) -> exp.Expr:
-    """A table's name stands for its row."""
+    """Return a STRUCT of a table's visible columns, for a table name that is used as a value."""
     members = [
         exp.PropertyEQ(this=exp.to_identifier(column.name, quoted=True), expression=placed(field(column.field), at))
         for column in columns
@@ -141,13 +157,19 @@ def _struct_of(columns: Sequence[Column], at: exp.Expr) -> exp.Expr:
 
 
 def _names_a_member(column: exp.Column) -> bool:
-    """`struct_pack(a)` means `struct_pack(a := a)`, whatever the field of `a` is called."""
+    """Return whether a column is an argument of `struct_pack`, and therefore names a struct member.
+
+    `struct_pack(a)` means `struct_pack(a := a)`. The member must keep this name when `a` is replaced by its field.
+    """
     return function_name(column.parent) == "struct_pack"
 
 
 def _reject_capture(node: exp.Expr, replacement: exp.Expr) -> None:
-    """A field has no table's name before it, so a parameter with its name would hide it."""
-    fields = {each.name for each in replacement.find_all(exp.Column)}
+    """Raise SqlError if a lambda parameter around `node` would shadow a field in `replacement`.
+
+    Fields are not qualified by a table name, so a parameter with the same name would hide them.
+    """
+    fields = {column.name for column in replacement.find_all(exp.Column)}
     inner = node
     while (parent := inner.parent) is not None:
         if isinstance(parent, exp.Lambda | exp.Comprehension) and inner.arg_key != "iterator":
@@ -158,6 +180,7 @@ def _reject_capture(node: exp.Expr, replacement: exp.Expr) -> None:
 
 
 def _reject_unsupported(node: exp.Expr) -> None:
+    """Raise SqlError if the node is ambiguous, or uses syntax that continuous queries do not support."""
     if needs_parentheses(node):
         raise SqlError(f"the order of these operators is unclear: write ({sql_of(node)})", node)
     if isinstance(node, exp.Collate):

@@ -1,4 +1,4 @@
-"""Puts filters and computations as early as they can stand, so that joins and rankings store fewer rows."""
+"""Pushes filters and computations down the query tree, so that joins and rankings store fewer rows."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ _MIRRORED: dict[type, type] = {exp.GT: exp.LT, exp.GTE: exp.LTE, exp.EQ: exp.EQ}
 
 
 def filtered(node: Node, condition: exp.Expr) -> Node:
-    """Return the rows that meet a condition. Earlier conditions stay before it, because they may guard it."""
+    """Return `node` filtered by a condition, with the filter pushed down where that saves state.
+
+    Otherwise the condition stays after earlier ones, because they may protect it from rows on which it fails.
+    """
     match node:
         case Filter() | Computation() if _provides(node.input, condition):
             moved = filtered(node.input, condition)
@@ -36,7 +39,7 @@ def filtered(node: Node, condition: exp.Expr) -> Node:
 
 
 def _precedes(condition: exp.Expr, node: Node) -> bool:
-    """Whether a condition has only passed stateless steps, which saves no state."""
+    """Return whether `condition` was pushed down only past stateless steps, which saves no state."""
     while isinstance(node, Filter | Computation | TimeWindows):
         if isinstance(node, Filter) and node.condition is condition:
             return not isinstance(node.input, Over) or node.input.limit is None
@@ -47,7 +50,10 @@ def _precedes(condition: exp.Expr, node: Node) -> bool:
 
 
 def joined(join: Join, conditions: Sequence[exp.Expr]) -> Join:
-    """Add conditions for the pairs. One that reads a single side filters it, unless its unmatched rows are results."""
+    """Return the join with further conditions.
+
+    A condition that reads only one side becomes a filter on that side, if the join drops that side's unmatched rows.
+    """
     for condition in conditions:
         if condition == exp.true():
             continue
@@ -61,6 +67,7 @@ def joined(join: Join, conditions: Sequence[exp.Expr]) -> Join:
 
 
 def computed(node: Node, values: Mapping[str, exp.Expr]) -> Node:
+    """Add computed fields to `node`. Fields that need no window bounds are computed before the windows."""
     if isinstance(node, TimeWindows) and (early := {n: v for n, v in values.items() if _provides(node.input, v)}):
         node = replace(node, input=Computation(node.input, early))
         values = {name: value for name, value in values.items() if name not in early}
@@ -68,7 +75,10 @@ def computed(node: Node, values: Mapping[str, exp.Expr]) -> Node:
 
 
 def as_fields(node: Node, values: Sequence[tuple[str, exp.Expr]], translation: Translation) -> tuple[Node, list[str]]:
-    """Return a field for each expression. A new field is named like the text beside its expression."""
+    """Compute expressions as fields. Return the extended node, and the field name of each expression.
+
+    `values` holds pairs of a suggested name and an expression. A plain column keeps its existing field.
+    """
     names, added = [], {}
     for like, value in values:
         if isinstance(bare(value), exp.Column):
@@ -80,10 +90,12 @@ def as_fields(node: Node, values: Sequence[tuple[str, exp.Expr]], translation: T
 
 
 def _provides(node: Node, value: exp.Expr) -> bool:
+    """Return whether `node` has all the fields that `value` reads."""
     return fields_in(value) <= set(node.fields)
 
 
 def _limited(node: Over, condition: exp.Expr) -> Node:
+    """Filter the results of window functions. A condition such as `rank <= 3` becomes the node's limit."""
     kind: type | None = type(condition)
     if not isinstance(condition, exp.Binary | exp.Between) or condition.args.get("symmetric"):
         return Filter(node, condition)

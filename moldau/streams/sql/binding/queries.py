@@ -1,4 +1,4 @@
-"""Whole queries: WITH, the names of tables and views, and set operations."""
+"""Resolves whole queries, including WITH, the names of tables and views, and set operations."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ _ROW_CLAUSES = ("order", "limit", "offset")
 
 @dataclass(frozen=True)
 class NamedQuery:
-    """A WITH query or a view. Each use computes it anew from `tables`, unless it can read the `materialized` rows."""
+    """A WITH query or a view, with the `tables` that were visible where it was defined.
+
+    Each use reads the `materialized` rows if it can, and otherwise computes the query again.
+    """
 
     query: exp.Expr
     columns: Sequence[str]
@@ -32,7 +35,10 @@ class NamedQuery:
 
 @dataclass(frozen=True)
 class Binder:
-    """The names of `tables` are in lower case. Methods raise `SqlError`."""
+    """Resolves the names in a query, and translates the query to a tree of nodes.
+
+    The keys of `tables` are in lower case. The methods raise `SqlError` for an invalid query.
+    """
 
     translation: Translation
     tables: Mapping[str, Source | NamedQuery]
@@ -42,6 +48,7 @@ class Binder:
         return replace(self, needs_versions=True)
 
     def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery:
+        """Translate a SELECT or a set operation. For a subquery, `outer` is the enclosing query's scope."""
         if not isinstance(query, exp.Select | exp.Subquery | exp.SetOperation):
             raise unsupported(query.key.upper(), query, ALTERNATIVES.get(query.key.upper(), "write a SELECT"))
         if not isinstance(query, exp.Select) and any(map(query.args.get, _ROW_CLAUSES)):
@@ -57,62 +64,67 @@ class Binder:
         return binder.query(query.this, outer)
 
     def derived_table(self, query: exp.Expr, table: str = "", names: Sequence[str] = ()) -> Rows:
+        """Translate a query that is used as the table `table`. `names` renames its first columns."""
         bound = self.query(query)
         self.translation.texts += [sql_of(query), *names]
-        return Rows(bound.node, [Column(*each, table) for each in renamed(bound.columns, names, query).items()])
+        return Rows(bound.node, [Column(*pair, table) for pair in renamed(bound.columns, names, query).items()])
 
     def table(self, name: str, at: exp.Expr) -> Rows:
-        found = self.tables.get(name.lower())
-        if found is None:
+        """Return the rows of the table, view or WITH query with this name."""
+        source = self.tables.get(name.lower())
+        if source is None:
             raise unknown("table", name, self.tables, at, "declare it with CREATE TABLE before this statement")
-        if isinstance(found, NamedQuery):
-            if found.materialized is None or self.needs_versions:
-                return replace(self, tables=found.tables).derived_table(found.query, name, found.columns)
-            found = found.materialized
-        shown = set(map(str.lower, found.columns))
-        hidden = {column: kind for column, kind in found.hidden_columns.items() if column.lower() not in shown}
+        if isinstance(source, NamedQuery):
+            if source.materialized is None or self.needs_versions:
+                return replace(self, tables=source.tables).derived_table(source.query, name, source.columns)
+            source = source.materialized
+        shown = set(map(str.lower, source.columns))
+        hidden = {column: kind for column, kind in source.hidden_columns.items() if column.lower() not in shown}
         columns = [
             Column(column, self.translation.new_field(column, kind), name, is_hidden=column in hidden)
-            for column, kind in {**found.columns, **hidden}.items()
+            for column, kind in {**source.columns, **hidden}.items()
         ]
-        return Rows(Scan(found, {each.field: each.name for each in columns}), columns)
+        return Rows(Scan(source, {column.field: column.name for column in columns}), columns)
 
     def _with(self, clause: exp.With) -> Binder:
+        """Return a binder that also knows the queries of a WITH clause."""
         reject_other_clauses(clause, ("expressions",))
         tables = self.tables
-        for each in clause.expressions:
-            reject_other_clauses(each, ("this", "alias", "materialized"))
-            if tables.get(each.alias.lower()) is not self.tables.get(each.alias.lower()):
-                raise SqlError(f"WITH has two queries named {each.alias}", each)
-            tables = {**tables, each.alias.lower(): NamedQuery(each.this, each.alias_column_names, tables)}
+        for cte in clause.expressions:
+            reject_other_clauses(cte, ("this", "alias", "materialized"))
+            if tables.get(cte.alias.lower()) is not self.tables.get(cte.alias.lower()):
+                raise SqlError(f"WITH has two queries named {cte.alias}", cte)
+            tables = {**tables, cte.alias.lower(): NamedQuery(cte.this, cte.alias_column_names, tables)}
         return replace(self, tables=tables)
 
     def _set_operation(self, query: exp.SetOperation) -> BoundQuery:
+        """Translate UNION, INTERSECT or EXCEPT. INTERSECT becomes a semi join, and EXCEPT an anti join."""
         reject_other_clauses(query, ("this", "expression", "distinct", "with_", "by_name"))
         is_union, is_distinct = isinstance(query, exp.Union), query.args.get("distinct")
         if not (is_union or is_distinct):
             raise unsupported(f"{query.key.upper()} ALL", query.expression, "leave out ALL, or compare counts")
         sides = list(map(self.query, _operands(query)))
         columns, values = {}, {}
-        for name, given in _aligned(sides, query).items():
-            kind = self._common_type(name, given, query)
+        for name, exprs in _aligned(sides, query).items():
+            kind = self._common_type(name, exprs, query)
             columns[name] = self.translation.new_field(name, kind)
             values[columns[name]] = [
-                each if isinstance(each, exp.Column) and self.translation.types[each.name] == kind else cast(each, kind)
-                for each in given
+                expr if isinstance(expr, exp.Column) and self.translation.types[expr.name] == kind else cast(expr, kind)
+                for expr in exprs
             ]
         node: Node = Union([side.node for side in sides], values)
         if not is_union:
-            node = Computation(sides[0].node, {name: given[0] for name, given in values.items()})
+            node = Computation(sides[0].node, {name: exprs[0] for name, exprs in values.items()})
         if is_distinct:
             node = Aggregation(node, {name: field(name) for name in values}, {}, query)
         if not is_union:
-            same = [filled("a IS NOT DISTINCT FROM b", a=field(name), b=given[1]) for name, given in values.items()]
+            same = [filled("a IS NOT DISTINCT FROM b", a=field(name), b=exprs[1]) for name, exprs in values.items()]
             node = Join(node, sides[1].node, "anti" if isinstance(query, exp.Except) else "semi", same, query)
         return BoundQuery(node, columns)
 
     def _common_type(self, name: str, values: Sequence[exp.Expr], at: exp.Expr) -> DuckDBPyType:
-        kinds = [str(self.translation.types[each.name]) for each in values if isinstance(each, exp.Column)]
+        """Return the type that DuckDB gives a set operation's column, given its value on each side."""
+        kinds = [str(self.translation.types[value.name]) for value in values if isinstance(value, exp.Column)]
         query = " UNION ALL ".join(f"SELECT NULL::{kind}" for kind in kinds or ["INTEGER"])
         try:
             return self.translation.scalars.connection.sql(query).types[0]
@@ -121,7 +133,7 @@ class Binder:
 
 
 def _operands(query: exp.SetOperation) -> list[exp.Expr]:
-    """A chain of equal unions is one operation."""
+    """Return the queries that a set operation combines, flattening a chain of unions of the same kind."""
     left = query.this
     is_chain = isinstance(query, exp.Union) and isinstance(left, exp.Union)
     is_chain &= all(bool(left.args.get(name)) == bool(query.args.get(name)) for name in ("distinct", "by_name"))
@@ -129,21 +141,24 @@ def _operands(query: exp.SetOperation) -> list[exp.Expr]:
 
 
 def _aligned(sides: Sequence[BoundQuery], query: exp.SetOperation) -> dict[str, list[exp.Expr]]:
-    """Return each result column with its value in each side."""
-    values = [{name.lower(): _value(side.node, each) for name, each in side.columns.items()} for side in sides]
+    """Match the columns of a set operation's sides. Return each result column's value on each side."""
+    values = [{name.lower(): _value(side.node, source) for name, source in side.columns.items()} for side in sides]
     if query.args.get("by_name"):
         names: dict[str, str] = {}
         for name in (name for side in sides for name in side.columns):
             names.setdefault(name.lower(), name)
-        return {name: [each.get(key) or exp.null() for each in values] for key, name in names.items()}
+        return {name: [row.get(key) or exp.null() for row in values] for key, name in names.items()}
     if len(set(map(len, values))) > 1:
-        counts = " and ".join(str(len(each)) for each in values)
+        counts = " and ".join(str(len(row)) for row in values)
         raise SqlError(f"the queries need the same number of columns, but have {counts}", query.expression)
-    return {name: [list(each.values())[at] for each in values] for at, name in enumerate(sides[0].columns)}
+    return {name: [list(row.values())[at] for row in values] for at, name in enumerate(sides[0].columns)}
 
 
 def _value(node: Node, name: str) -> exp.Expr:
-    """A selected NULL takes the type of the other sides."""
+    """Return a reference to the field `name`, or a plain NULL if the field is a selected NULL.
+
+    In a set operation, a plain NULL takes the type of the other sides.
+    """
     while not isinstance(node, Computation) or name not in node.values:
         if not hasattr(node, "input"):
             return field(name)

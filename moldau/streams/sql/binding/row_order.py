@@ -1,4 +1,7 @@
-"""DuckDB passes on the order of ORDER BY ... LIMIT and of unnest. A view does not, so no call may rely on it."""
+"""Rejects calls that rely on an implicit row order.
+
+DuckDB preserves the order of `ORDER BY ... LIMIT` and of `unnest` for later calls, but a continuous query does not.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,10 @@ _OF_UNNEST = (
 
 
 def reject_implied_order(node: Node, calls: Iterable[Call]) -> None:
-    """`calls` read the rows of `node`, and no OVER clause orders them. Raises SqlError."""
+    """Raise SqlError if a call relies on the order in which `node` produces its rows.
+
+    Pass only calls that have no ORDER BY in an OVER clause.
+    """
     for call in calls:
         counts_rows = call.frame is not None and call.frame.text("kind").upper() == "ROWS"
         reads_order = (call.name in _READ_ORDER and not (call.order or call.is_distinct)) or counts_rows
@@ -30,6 +36,7 @@ def reject_implied_order(node: Node, calls: Iterable[Call]) -> None:
 
 
 def _lost_order(node: Node) -> str:
+    """Return advice for an error if DuckDB would keep the rows of `node` in order, and otherwise ""."""
     while isinstance(node, Computation | Filter | TimeWindows | Over):
         if isinstance(node, Over) and isinstance(node.at, exp.Limit | exp.Fetch):
             return _OF_LIMIT

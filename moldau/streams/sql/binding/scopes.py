@@ -1,4 +1,4 @@
-"""The names that an expression can use. As in DuckDB, their case does not matter."""
+"""Tracks the column names that an expression can use. As in DuckDB, names are case-insensitive."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ _NAMES_SHOWN = 30
 
 
 class Column(NamedTuple):
-    """`is_hidden`: not part of `*`. `is_merged`: USING has replaced it, so it is found only with its table's name."""
+    """A column that a query can name, and the field that holds its value.
+
+    A hidden column is not part of `*`. A merged column was replaced by USING, so it must be qualified with its table.
+    """
 
     name: str
     field: str
@@ -29,30 +32,36 @@ class Column(NamedTuple):
 
 @dataclass(frozen=True)
 class Scope:
-    """`outer` is that of the query around a subquery."""
+    """The columns that a query can name. In a subquery, `outer` is the scope of the enclosing query."""
 
     columns: Sequence[Column]
     outer: Scope | None = None
 
     def find(self, table: str, name: str, at: exp.Expr) -> Column | None:
-        found = [each for each in self.of_table(table) if each.name.lower() == name.lower()]
-        if len(found) > 1:
-            choices = " or ".join(f"{each.table}.{each.name}" for each in found if each.table)
+        matches = [column for column in self.of_table(table) if column.name.lower() == name.lower()]
+        if len(matches) > 1:
+            choices = " or ".join(f"{column.table}.{column.name}" for column in matches if column.table)
             raise SqlError(f"the column {name} is ambiguous: write {choices or 'an alias for each table'}", at)
-        return found[0] if found else None
+        return matches[0] if matches else None
 
     def of_table(self, table: str) -> list[Column]:
-        """Without a table, the columns that need none."""
-        return [each for each in self.columns if (each.table.lower() == table.lower() if table else not each.is_merged)]
+        """Return the columns of a table. If `table` is empty, return all columns that need no qualifier."""
+        return [
+            column
+            for column in self.columns
+            if (column.table.lower() == table.lower() if table else not column.is_merged)
+        ]
 
 
 @dataclass(frozen=True)
 class BoundQuery:
-    """`columns` has the field of each result column.
+    """A query whose names are resolved. `columns` maps each result column to its field.
 
-    A subquery's `correlations` are the conditions that use the query around it; `node` does not apply them. It
-    `is_single` if it has at most one row for each outer row. A correlated aggregate without GROUP BY has no row where
-    SQL has one, whose value is `when_empty`.
+    The other attributes are for subqueries. `correlations` holds the conditions that refer to the outer query; `node`
+    does not apply them. `is_single` means that there is at most one row for each outer row.
+
+    `when_empty` is the value of a correlated aggregate without GROUP BY if no row matches, such as 0 for `count`. It is
+    needed because `node` has no row in that case.
     """
 
     node: Node
@@ -63,18 +72,23 @@ class BoundQuery:
 
 
 class Rows(NamedTuple):
+    """A node, with the columns by which a query can refer to its fields."""
+
     node: Node
     columns: list[Column]
 
 
 class QueryBinder(Protocol):
-    """What a clause needs for the queries and tables inside it."""
+    """The interface through which a clause resolves the queries and tables inside it."""
 
     @property
     def translation(self) -> Translation: ...
 
     def with_versions(self) -> QueryBinder:
-        """Return the binder for the right side of ASOF JOIN, which sees through materialized views of keyed tables."""
+        """Return a binder for the right side of an ASOF JOIN, which needs earlier versions of rows.
+
+        This binder expands a materialized view of a keyed table into the view's query.
+        """
 
     def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery: ...
 
@@ -84,25 +98,26 @@ class QueryBinder(Protocol):
 
 
 def named(names: Iterable[str], fields: Iterable[str]) -> dict[str, str]:
-    """A repeated name gets a number, as in DuckDB's views."""
+    """Map column names to their fields. A repeated name gets a numeric suffix, as in DuckDB's views."""
     columns: dict[str, str] = {}
     taken: set[str] = set()
     for name, field in zip(names, fields, strict=True):
         choices = (f"{name}_{number}" if number else name for number in count())
-        free = next(each for each in choices if each.lower() not in taken)
+        free = next(choice for choice in choices if choice.lower() not in taken)
         columns[free] = field
         taken.add(free.lower())
     return columns
 
 
 def renamed(columns: dict[str, str], names: Sequence[str], at: exp.Expr) -> dict[str, str]:
-    """Give the first columns other names."""
+    """Return the columns with the first ones renamed to `names`."""
     if len(names) > len(columns):
         raise SqlError(f"{len(names)} names are given for {len(columns)} columns", at)
     return named([*names, *list(columns)[len(names) :]], columns.values())
 
 
 def unknown(what: str, name: str, known: Iterable[str], at: exp.Expr, advice: str = "") -> SqlError:
+    """Return the error for an unknown name, with a suggestion for what to write instead."""
     names = list(dict.fromkeys(known))
     close = get_close_matches(name, names, 1)
     shown = ", ".join(names[:_NAMES_SHOWN]) + ", ..." * (len(names) > _NAMES_SHOWN)

@@ -1,4 +1,4 @@
-"""Applies the clauses of one SELECT, in SQL's order."""
+"""Translates the clauses of one SELECT to nodes, in the order in which SQL evaluates them."""
 
 from __future__ import annotations
 
@@ -33,6 +33,8 @@ _ZERO_IF_EMPTY = ("count", "approx_count_distinct", "regr_count", "entropy")
 
 
 class SelectBinder:
+    """Translates one SELECT. The constructor resolves FROM and the selected columns; `bound` does the rest."""
+
     def __init__(self, binder: QueryBinder, select: exp.Select, outer: Scope | None) -> None:
         reject_other_clauses(select, (*_CLAUSES, "order", "limit", "offset"))
         self._select, self._translation = select, binder.translation
@@ -47,12 +49,13 @@ class SelectBinder:
         self._qualify = self._conditions("qualify")
         self._order = self._order_by()
         on = select.args["distinct"].args.get("on") if select.args.get("distinct") else None
-        self._distinct_on = [self._term(each) for each in on.expressions] if on else []
+        self._distinct_on = [self._term(term) for term in on.expressions] if on else []
         self._correlations: list[exp.Expr] = []
         self._is_single = False
         self._when_empty: exp.Expr | None = None
 
     def bound(self) -> BoundQuery:
+        """Apply the clauses from WHERE to LIMIT, and return the translated query."""
         self._rewrite(lambda value, _: self._uncorrelated(value))
         self._where()
         self._group()
@@ -70,60 +73,71 @@ class SelectBinder:
         return BoundQuery(self._rows.node, columns, self._correlations, self._is_single, self._when_empty)
 
     def _values(self) -> list[exp.Expr]:
-        ordered = [each.value for each in self._order]
+        """Return the expressions of the select list, QUALIFY, ORDER BY and DISTINCT ON."""
+        ordered = [term.value for term in self._order]
         return [*(item.value for item in self._items), *self._qualify, *ordered, *self._distinct_on]
 
     def _rewrite(self, change: Callable[[exp.Expr, str], exp.Expr]) -> None:
-        """Change the expressions that are evaluated after HAVING. `change` also gets the name of an item."""
+        """Apply `change` to each expression that is evaluated after HAVING.
+
+        The second argument of `change` is the name of the selected column, or "" for other expressions.
+        """
         self._items = [Item(name, change(value, name)) for name, value in self._items]
         self._qualify = [change(value, "") for value in self._qualify]
-        self._order = [each._replace(value=change(each.value, "")) for each in self._order]
+        self._order = [term._replace(value=change(term.value, "")) for term in self._order]
         self._distinct_on = [change(value, "") for value in self._distinct_on]
 
     def _conditions(self, clause: str, grouped: Sequence[str] | None = None) -> list[exp.Expr]:
-        given = self._select.args.get(clause)
-        return conjuncts(self._names.resolved(given.this, grouped)) if given else []
+        """Resolve a WHERE, HAVING or QUALIFY clause, and return the conditions that it combines with AND."""
+        parsed = self._select.args.get(clause)
+        return conjuncts(self._names.resolved(parsed.this, grouped)) if parsed else []
 
-    def _term(self, given: exp.Expr, *, prefers_items: bool = True) -> exp.Expr:
-        """Resolve a term of ORDER BY, DISTINCT ON or GROUP BY, which may be the number or the name of an item."""
-        given = bare(given)
-        if given.is_int:
-            if not 1 <= given.to_py() <= len(self._items):
-                raise SqlError(f"the number of a column must be from 1 to {len(self._items)}", given)
-            return self._items[int(given.to_py()) - 1].value
-        if prefers_items and isinstance(given, exp.Column) and not given.table:
-            name = given.name.lower()
+    def _term(self, term: exp.Expr, *, prefers_items: bool = True) -> exp.Expr:
+        """Resolve a term of ORDER BY, DISTINCT ON or GROUP BY. It may be a selected column's number or name."""
+        term = bare(term)
+        if term.is_int:
+            if not 1 <= term.to_py() <= len(self._items):
+                raise SqlError(f"the number of a column must be from 1 to {len(self._items)}", term)
+            return self._items[int(term.to_py()) - 1].value
+        if prefers_items and isinstance(term, exp.Column) and not term.table:
+            name = term.name.lower()
             same = [item.value for item in self._items if item.name.lower() == name]
             if name in self._names.aliases or len(same) == 1:
                 return self._names.aliases.get(name) or same[0]
-        return self._names.resolved(given)
+        return self._names.resolved(term)
 
     def _order_by(self) -> list[Ordering]:
-        given = orderings(self._select.args.get("order"))
-        if given and isinstance(given[0].value, exp.Var):  # ALL
-            return [given[0]._replace(value=item.value) for item in self._items]
-        return [each._replace(value=self._term(each.value)) for each in given]
+        terms = orderings(self._select.args.get("order"))
+        if terms and isinstance(terms[0].value, exp.Var):  # ALL
+            return [terms[0]._replace(value=item.value) for item in self._items]
+        return [term._replace(value=self._term(term.value)) for term in terms]
 
     def _uncorrelated(self, value: exp.Expr) -> exp.Expr:
+        """Return `value` unchanged. Raise SqlError if it uses a column of the outer query."""
         for column in value.find_all(exp.Column):
             if column.name not in self._own_fields:
                 raise unsupported("a column of the outer query here", column, "use it in the subquery's WHERE")
         return value
 
     def _keys(self) -> list[exp.Expr]:
-        """Return the fields by which a correlated subquery must keep the rows for different outer rows apart."""
+        """Return the fields that link a correlated subquery's rows to an outer row.
+
+        Groups and partitions in the subquery must include them, so that the rows for different outer rows stay apart.
+        """
         self._rows.node, self._correlations = correlation_keys(self._rows.node, self._correlations, self._translation)
-        return [each.this for each in self._correlations]
+        return [equality.this for equality in self._correlations]
 
     def _where(self) -> None:
-        own: list[exp.Expr] = []
+        """Apply WHERE. Conditions that use the outer query are set aside as correlations."""
+        local: list[exp.Expr] = []
         for condition in self._conditions("where"):
             reject_calls(condition, "WHERE")
-            (own if fields_in(condition) <= self._own_fields else self._correlations).append(condition)
-        self._rows.filter(own)
+            (local if fields_in(condition) <= self._own_fields else self._correlations).append(condition)
+        self._rows.filter(local)
         self._correlations = list(map(self._rows.joined, self._correlations))
 
     def _group(self) -> None:
+        """Apply GROUP BY, the aggregate functions and HAVING, if the query has any of them."""
         clause, having = self._select.args.get("group"), self._select.args.get("having")
         nodes = (node for value in self._values() for node in value.walk())
         if not (clause or having or any(is_aggregate(node) for node in nodes)):
@@ -134,13 +148,13 @@ class SelectBinder:
         for value in *self._keys(), *map(self._uncorrelated, groups):
             calls.add_group(value, labels.get(identity(value), "group"))
         self._rewrite(calls.replaced)
-        conditions = [calls.replaced(self._uncorrelated(each)) for each in self._conditions("having", [*calls.groups])]
+        conditions = [calls.replaced(self._uncorrelated(part)) for part in self._conditions("having", [*calls.groups])]
         for condition in conditions:
             reject_calls(condition, "HAVING")
         if not groups and not calls.calls:
             raise SqlError("this query has neither a group nor an aggregate: add one, or use WHERE", clause or having)
         reject_implied_order(self._rows.node, calls.calls.values())
-        at = clause if clause and clause.expressions else self._select  # GROUP BY ALL has no place
+        at = clause if clause and clause.expressions else self._select  # GROUP BY ALL has no source position
         self._rows.node = Aggregation(self._rows.node, calls.groups, calls.calls, at)
         self._rows.filter(conditions)
         self._is_single = not groups
@@ -148,16 +162,18 @@ class SelectBinder:
             self._when_empty = self._empty_result(calls)
 
     def _groups(self, clause: exp.Group) -> list[exp.Expr]:
+        """Return the resolved expressions of GROUP BY, with GROUP BY ALL expanded."""
         reject_other_clauses(clause, ("expressions", "all"))
         if sets := clause.find(exp.Rollup, exp.Cube, exp.GroupingSets):
             raise unsupported("ROLLUP, CUBE or GROUPING SETS", sets, "combine several groupings with UNION ALL")
         if clause.args.get("all") and not clause.expressions:
             plain = [item.value for item in self._items if first_call(item.value) is None]
             return [value for value in plain if value.find(exp.Column, SubqueryUse)]
-        lists = [each.expressions if isinstance(each, exp.Tuple) else [each] for each in clause.expressions]
-        return [self._term(each, prefers_items=False) for terms in lists for each in terms]
+        lists = [term.expressions if isinstance(term, exp.Tuple) else [term] for term in clause.expressions]
+        return [self._term(term, prefers_items=False) for terms in lists for term in terms]
 
     def _empty_result(self, calls: AggregateCalls) -> exp.Expr:
+        """Return the value that a correlated aggregate has for an outer row without matching rows."""
         value = self._items[0].value
         has_more = any(self._select.args.get(name) for name in ("having", "qualify", "limit", "offset"))
         if has_more or value.find(exp.Window, SubqueryUse) or not fields_in(value) <= set(calls.calls):
@@ -172,6 +188,7 @@ class SelectBinder:
         return value.transform(empty)
 
     def _unnest(self) -> None:
+        """Replace `unnest` in the selected expressions with a node that emits one row per item."""
         items: dict[object, str] = {}
 
         def replace(like: str, node: exp.Expr) -> exp.Expr:
@@ -187,18 +204,20 @@ class SelectBinder:
         self._rewrite(lambda value, like: value.transform(partial(replace, like)))
 
     def _distinct(self, fields: Sequence[str]) -> None:
+        """Apply DISTINCT as a grouping by `fields`, or DISTINCT ON as the first row of each partition."""
         if self._distinct_on:
             self._first_rows(self._distinct_on, 0, 1, self._select.args["distinct"])
         elif self._select.args.get("distinct"):
             selected = {identity(item.value): name for item, name in zip(self._items, fields, strict=True)}
-            for each in self._order:
-                if identity(each.value) not in selected:
-                    raise SqlError("with DISTINCT, ORDER BY can have only selected columns", each.value)
-            self._order = [each._replace(value=field(selected[identity(each.value)])) for each in self._order]
+            for term in self._order:
+                if identity(term.value) not in selected:
+                    raise SqlError("with DISTINCT, ORDER BY can have only selected columns", term.value)
+            self._order = [term._replace(value=field(selected[identity(term.value)])) for term in self._order]
             groups = {name: field(name) for name in (*(key.name for key in self._keys()), *fields)}
             self._rows.node = Aggregation(self._rows.node, groups, {}, self._select)
 
     def _limit(self) -> None:
+        """Apply ORDER BY, LIMIT and OFFSET. Reject an order without a limit, and a limit without an order."""
         limit, offset = self._select.args.get("limit"), self._select.args.get("offset")
         if not limit:
             if offset or (self._order and not self._distinct_on):
@@ -215,15 +234,17 @@ class SelectBinder:
         self._first_rows([], self._count(offset.expression, 0) if offset else 0, most, limit)
         self._is_single |= most == 1
 
-    def _count(self, given: exp.Expr, least: int) -> int:
-        if not given.is_int or given.to_py() < least:
-            raise SqlError(f"expected a number of rows, at least {least}", given)
-        return int(given.to_py())
+    def _count(self, literal: exp.Expr, least: int) -> int:
+        """Return the row count of LIMIT or OFFSET. Raise SqlError unless it is an integer of at least `least`."""
+        if not literal.is_int or literal.to_py() < least:
+            raise SqlError(f"expected a number of rows, at least {least}", literal)
+        return int(literal.to_py())
 
     def _first_rows(self, partition: Sequence[exp.Expr], skipped: int, most: int, at: exp.Expr) -> None:
+        """Keep up to `most` rows of each partition in the query's order, after skipping `skipped` rows."""
         number = self._translation.new_field("row_number", BIGINT)
         partition, calls = [*self._keys(), *map(bare, partition)], {number: Call("row_number", [], at)}
-        order = [each._replace(value=bare(each.value)) for each in self._order]
+        order = [term._replace(value=bare(term.value)) for term in self._order]
         self._rows.node = Over(self._rows.node, partition, order, calls, at, (number, skipped + most))
         if skipped:
             self._rows.node = Filter(self._rows.node, field(number) > skipped)

@@ -1,4 +1,4 @@
-"""Small operations on sqlglot's trees."""
+"""Provides helpers that inspect, compare and build sqlglot syntax trees."""
 
 from __future__ import annotations
 
@@ -28,34 +28,36 @@ def bare(node: exp.Expr) -> exp.Expr:
 
 
 def operand(node: exp.Expr) -> exp.Expr:
-    """Return a copy that can stand beside any operator."""
+    """Return a copy of an expression, in parentheses if needed, that is safe as an operand of any operator."""
     is_closed = isinstance(node, exp.Column | exp.Literal | exp.Paren | exp.Anonymous)
     return node.copy() if is_closed else exp.Paren(this=node.copy())
 
 
 def conjuncts(condition: exp.Expr) -> list[exp.Expr]:
+    """Split a condition into the parts that it combines with AND."""
     condition = bare(condition)
     if isinstance(condition, exp.And):
-        return [part for each in condition.flatten(unnest=False) for part in conjuncts(each)]
+        return [part for side in condition.flatten(unnest=False) for part in conjuncts(side)]
     return [condition]
 
 
 def identity(node: exp.Expr) -> object:
     """Return a value that is equal for equal expressions, however they are parenthesized."""
     node = bare(node)
-    return type(node), tuple((name, _argument(node, each)) for name, each in sorted(node.args.items()) if each)
+    return type(node), tuple((name, _argument(node, arg)) for name, arg in sorted(node.args.items()) if arg)
 
 
 def _argument(node: exp.Expr, value: object) -> object:
+    """Normalize one argument of a syntax node for `identity`. Names are compared in lower case."""
     if isinstance(value, list):
-        return tuple(_argument(node, each) for each in value)
+        return tuple(_argument(node, item) for item in value)
     if isinstance(value, str) and isinstance(node, exp.Anonymous | exp.Identifier | exp.Var | exp.WindowSpec):
         return value.lower()
     return identity(value) if isinstance(value, exp.Expr) else value
 
 
 def placed(node: exp.Expr, at: exp.Expr) -> exp.Expr:
-    """Give a generated node the place of a parsed one, for errors."""
+    """Copy the source position of `at` to a generated node, for error messages. Return the node."""
     if (start := start_of(at)) is not None:
         node.meta["start"] = start
     return node
@@ -64,17 +66,18 @@ def placed(node: exp.Expr, at: exp.Expr) -> exp.Expr:
 def filled(template: str, /, **values: exp.Expr) -> exp.Expr:
     """Parse an expression, and replace its columns with `values`."""
     return _unplaced(template).transform(
-        lambda each: operand(values[each.name]) if isinstance(each, exp.Column) else each
+        lambda node: operand(values[node.name]) if isinstance(node, exp.Column) else node
     )
 
 
 def cast(value: exp.Expr, kind: DuckDBPyType) -> exp.Expr:
-    found = _unplaced(f"CAST(NULL AS {kind})")
-    found.set("this", value.copy())
-    return found
+    tree = _unplaced(f"CAST(NULL AS {kind})")
+    tree.set("this", value.copy())
+    return tree
 
 
 def _unplaced(text: str) -> exp.Expr:
+    """Parse generated SQL, and remove the source positions, which do not refer to the user's text."""
     tree = parse(text)
     for node in tree.walk():
         node.meta.clear()
@@ -82,7 +85,7 @@ def _unplaced(text: str) -> exp.Expr:
 
 
 def reject_other_clauses(node: exp.Expr, known: Iterable[str]) -> None:
-    """A clause that nothing reads would be ignored silently."""
+    """Raise SqlError if `node` has a clause that is not in `known`, so that none is silently ignored."""
     for name, value in node.args.items():
         if value and name not in known:
             first = value[0] if isinstance(value, list) else value

@@ -1,4 +1,4 @@
-"""Chooses the steps for a node."""
+"""Dispatches each node of a query plan to the function that adds its DSL steps."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ _BUILDERS: dict[type[nodes.Node], Callable[[Any, set[str], Translation], Relatio
 
 
 def build(node: nodes.Node, needed: set[str], translation: Translation) -> Relation:
-    """What the DSL rejects becomes a `SqlError` at the node's place."""
+    """Add the DSL steps that compute the `needed` fields of a node, and return their relation.
+
+    An error of the DSL is raised as a `SqlError` with the node's source position.
+    """
     try:
         return _BUILDERS[type(node)](node, needed, translation)
     except SqlError:

@@ -1,4 +1,4 @@
-"""The steps that look at one row at a time."""
+"""Builds the SQL steps that process one row at a time, such as scans, filters and `unnest`."""
 
 from __future__ import annotations
 
@@ -35,16 +35,18 @@ def build_computation(node: Computation, needed: set[str], translation: Translat
 
 
 def build_lookup(node: Lookup, needed: set[str], translation: Translation) -> Relation:
+    """Build a subquery's rows for a join, with renamed fields. Raise SqlError if its key may repeat."""
     names = {old: new for old, new in node.names.items() if new in needed or old in node.key}
     relation = translation.build(node.input, names)
     if node.unproven is not None and (relation.key is None or not set(relation.key) <= set(node.key)):
         advice = "use an aggregate such as max(), or ORDER BY with LIMIT 1, or compare the whole primary key"
         raise SqlError(f"this subquery may have more than one row: {advice}", node.unproven)
     renamed = translation.selected(replace(relation, key=None), (), {new: field(old) for old, new in names.items()})
-    return replace(renamed, key=tuple(dict.fromkeys(names[each] for each in node.key)))
+    return replace(renamed, key=tuple(dict.fromkeys(names[name] for name in node.key)))
 
 
 def build_unnest(node: Unnest, needed: set[str], translation: Translation) -> Relation:
+    """Add the steps that emit one row for each item of a list, and return their relation."""
     relation = replace(translation.build(node.input, needed | fields_in(node.items)), key=None)
     items = translation.new_field("items", translation.type_of(node.items))
     relation = translation.selected(relation, needed, {items: node.items})
@@ -55,13 +57,13 @@ def build_unnest(node: Unnest, needed: set[str], translation: Translation) -> Re
 
 @dataclass(frozen=True)
 class _ItemRows:
-    """Gives a `row` for each item in the last field of a value."""
+    """A `flat_map` function that returns one `row` for each item of the list in a value's last field."""
 
     row: type
 
     __name__ = "unnest"
     keeps_fields = True  # see `column_origin`
-    python_functions = ()  # it calls none, so its results need not be stored for retractions
+    python_functions = ()  # it calls no user function, so its results need not be stored for retractions
 
     def __call__(self, value: Any) -> list[Any]:
         *others, items = msgspec.structs.astuple(value)

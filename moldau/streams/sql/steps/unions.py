@@ -1,4 +1,4 @@
-"""UNION ALL. If every input has a key, the result's key is the input's number together with that key."""
+"""Builds UNION ALL. If every input has a key, a result's key is the input's number plus that key."""
 
 from __future__ import annotations
 
@@ -18,15 +18,16 @@ T = TypeVar("T")
 
 
 def build_union(node: Union, needed: set[str], translation: Translation) -> Relation:
-    values = {name: each for name, each in node.values.items() if name in needed}
+    """Add the steps that give all inputs of UNION ALL the same fields and merge them."""
+    values = {name: exprs for name, exprs in node.values.items() if name in needed}
     inputs = [
-        translation.build(side, fields_in(*(each[index] for each in values.values())))
+        translation.build(side, fields_in(*(exprs[index] for exprs in values.values())))
         for index, side in enumerate(node.inputs)
     ]
-    key = _key_values(inputs, translation) if all(each.key is not None for each in inputs) else {}
+    key = _key_values(inputs, translation) if all(side.key is not None for side in inputs) else {}
     values = {**values, **key} or {translation.new_field("row", INTEGER): [exp.Literal.number(1)] * len(inputs)}
     sides = [
-        translation.selected(replace(side, key=None), (), {name: each[index] for name, each in values.items()})
+        translation.selected(replace(side, key=None), (), {name: exprs[index] for name, exprs in values.items()})
         for index, side in enumerate(inputs)
     ]
     first, *others = (side.stream for side in sides)
@@ -42,7 +43,10 @@ def build_union(node: Union, needed: set[str], translation: Translation) -> Rela
 
 
 def _key_values(inputs: Sequence[Relation], translation: Translation) -> dict[str, list[exp.Expr]]:
-    """Inputs share a field where their keys have the same type at the same position."""
+    """Return the key fields of a union, each with its expression for every input.
+
+    The first field is the input's number. Inputs share a field if their keys have the same type at the same position.
+    """
     numbers: list[exp.Expr] = [exp.Literal.number(index + 1) for index in range(len(inputs))]
     values = {translation.new_field("input", INTEGER): numbers}
     fields: dict[tuple[int, str], str] = {}
@@ -57,4 +61,5 @@ def _key_values(inputs: Sequence[Relation], translation: Translation) -> dict[st
 
 
 def _shared(mappings: Sequence[Mapping[str, T]]) -> dict[str, T]:
-    return {name: value for name, value in mappings[0].items() if all(each.get(name) == value for each in mappings)}
+    """Return the entries that all mappings have in common."""
+    return {name: value for name, value in mappings[0].items() if all(other.get(name) == value for other in mappings)}

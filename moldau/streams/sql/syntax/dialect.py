@@ -1,7 +1,7 @@
-"""sqlglot's DuckDB dialect, without the rewrites that translate between databases.
+"""Defines a variant of sqlglot's DuckDB dialect that omits the rewrites for other databases.
 
-DuckDB gets the text of our trees, so a tree must say what the user wrote. Function calls therefore stay anonymous, and
-JSON paths stay strings.
+The syntax trees are turned back into text for DuckDB, so a tree must preserve what the user wrote. Function calls
+therefore stay anonymous, and JSON paths stay strings.
 
 sqlglot has no public way to change a grammar rule. Like its own dialects, this one overrides private methods of the
 parser, so `pyproject.toml` pins sqlglot to one minor version.
@@ -29,20 +29,23 @@ _INTERVAL_STARTS = (TokenType.STRING, TokenType.NUMBER, TokenType.L_PAREN, Token
 
 
 class _ParseErrorAt(ParseError):
-    """sqlglot catches its own errors to backtrack."""
+    """A parse error with its index in the text. It must be a `ParseError`, so that sqlglot can backtrack."""
 
     index = 0
 
 
 class VerbatimParser(DuckDBParser):
+    """A DuckDB parser that keeps expressions as they were written, and records their source positions."""
+
     FUNCTIONS: ClassVar[Any] = {}
-    ARRAY_CONSTRUCTORS: ClassVar[Any] = {}  # by name, they would make a literal of `list(a)[1]`
+    ARRAY_CONSTRUCTORS: ClassVar[Any] = {}  # otherwise `list(a)[1]` would be parsed as an array literal
     SUPPORTS_MULTI_PART_INTERVAL_ADD = False
     LAMBDAS: ClassVar[Any] = {TokenType.FARROW: DuckDBParser.LAMBDAS[TokenType.FARROW]}  # `->` extracts JSON
     FUNCTION_PARSERS: ClassVar[Any] = {name: DuckDBParser.FUNCTION_PARSERS[name] for name in _WITH_KEYWORDS}
     FUNC_TOKENS: ClassVar[Any] = DuckDBParser.FUNC_TOKENS | {TokenType.SESSION, TokenType.APPLY}
 
     def raise_error(self, message: str, token: Any = None) -> NoReturn:
+        """Raise a syntax error at a token, without the parts of sqlglot's message that show its internals."""
         token = token or self._curr
         hint = "" if re.search(r"<class|<Token|Unexpected token", message) else f": {message[0].lower()}{message[1:]}"
         error = _ParseErrorAt(f"syntax error at {repr(token.text) if token else 'the end of the statement'}{hint}")
@@ -54,7 +57,10 @@ class VerbatimParser(DuckDBParser):
         self.raise_error("this statement is not supported", self._tokens[0])
 
     def _started(self, parse: Callable[..., Any], *args: Any, **options: Any) -> Any:
-        """sqlglot records only the places of names and literals."""
+        """Call a parsing method, and record where its node starts in the text.
+
+        sqlglot itself records only the positions of names and literals.
+        """
         token = self._curr
         node = parse(*args, **options)
         if node is not None and token:
@@ -65,7 +71,7 @@ class VerbatimParser(DuckDBParser):
         return self._started(super()._parse_unary, *args, **options)
 
     def _parse_type(self, *args: Any, **options: Any) -> Any:
-        """A name before a bracket is a column, even if it is also a type, as in `text[1]`. So is a lone `interval`."""
+        """Parse like sqlglot, but read a lone `interval` or a type name such as `text[1]` as a column."""
         if self._curr.token_type is TokenType.INTERVAL and self._next.token_type not in _INTERVAL_STARTS:
             return self._parse_id_var() if options.get("fallback_to_identifier") else self._parse_column()
         is_indexed = self._curr.token_type in self.TYPE_TOKENS and self._next.token_type is TokenType.L_BRACKET
@@ -74,6 +80,7 @@ class VerbatimParser(DuckDBParser):
         return super()._parse_type(*args, **options)
 
     def _parse_join(self, *args: Any, **options: Any) -> Any:
+        """Parse a join, and record whether it was written as a comma or as CROSS JOIN."""
         first = self._curr.token_type
         if join := self._started(super()._parse_join, *args, **options):
             join.meta.update(is_comma=first is TokenType.COMMA, is_cross=first is TokenType.CROSS)
@@ -83,41 +90,46 @@ class VerbatimParser(DuckDBParser):
         return self._started(super()._parse_select, *args, **options)
 
     def _parse_expression(self) -> exp.Expr | None:
+        """Parse an expression, and record its original text."""
         first = self._curr
         node = super()._parse_expression()
-        if node is not None and first:  # DuckDB names a column after it
+        if node is not None and first:  # DuckDB derives a column's default name from this text
             node.meta["text"] = self.sql[first.start : self._prev.end + 1]
         return node
 
     def _parse_extract(self) -> Any:
+        """Parse `extract(PART FROM time)` as a call of `date_part`."""
         part = self._parse_id_var(any_token=True)
         if part is None or not self._match(TokenType.FROM):
             self.raise_error("write extract(PART FROM time)")
         return exp.Anonymous(this="date_part", expressions=[exp.Literal.string(part.name), self._parse_disjunction()])
 
     def _parse_interval_span(self, this: exp.Expr, *args: Any, **options: Any) -> Any:
-        if this.is_string and re.search("[A-Za-z:]", this.name):  # it has its own units
+        if this.is_string and re.search("[A-Za-z:]", this.name):  # the string already contains its units
             return exp.Interval(this=this)
         return super()._parse_interval_span(this, *args, **options)
 
     def _parse_comprehension(self, this: exp.Expr | None) -> Any:
+        """Parse a list comprehension, so that its loop variables are not mistaken for columns."""
         node = super()._parse_comprehension(this)
         if node is not None:
-            parameters = [each for each in (node.expression, node.args.get("position")) if each]
+            parameters = [name for name in (node.expression, node.args.get("position")) if name]
             for part in "this", "condition":
                 node.set(part, self._replace_lambda(node.args.get(part), parameters))
         return node
 
     def _replace_lambda(self, node: exp.Expr | None, expressions: list[exp.Expr]) -> exp.Expr | None:
-        names = {each.name.lower() for each in expressions}
+        """Return a lambda's body with its parameters as plain identifiers instead of columns."""
+        names = {parameter.name.lower() for parameter in expressions}
 
-        def without_column(each: exp.Expr) -> exp.Expr:
-            is_parameter = isinstance(each, exp.Column) and each.parts[0].name.lower() in names
-            return dotted(each.parts) if isinstance(each, exp.Column) and is_parameter else each
+        def without_column(part: exp.Expr) -> exp.Expr:
+            is_parameter = isinstance(part, exp.Column) and part.parts[0].name.lower() in names
+            return dotted(part.parts) if isinstance(part, exp.Column) and is_parameter else part
 
         return node and node.transform(without_column)
 
     def _parse_map(self) -> Any:
+        """Parse a MAP constructor. Return None if `map` is the name of a column here."""
         if self._curr.token_type in (TokenType.L_PAREN, TokenType.L_BRACE):
             return super()._parse_map()
         self._retreat(self._index - 1)  # it is a column
@@ -130,7 +142,10 @@ class VerbatimParser(DuckDBParser):
         return self._parse_chained_call(super()._parse_bracket(this))
 
     def _parse_chained_call(self, node: exp.Expr | None) -> Any:
-        """In `a.round()` and `sum(a).round()`, sqlglot would take `a` for a schema."""
+        """Parse a method-style call that follows `node`, as in `a.round()` or `sum(a).round()`.
+
+        sqlglot would mistake `a` for the name of a schema.
+        """
         following = [token.token_type for token in self._tokens[self._index : self._index + 3 : 2]]
         if node is None or following != [TokenType.DOT, TokenType.L_PAREN]:
             return node
@@ -150,6 +165,7 @@ class VerbatimParser(DuckDBParser):
 
 
 def dotted(parts: Sequence[exp.Expr]) -> exp.Expr:
+    """Join expressions with dots, as in `a.b.c`."""
     return reduce(lambda left, right: exp.Dot(this=left, expression=right), (part.copy() for part in parts))
 
 
@@ -177,7 +193,7 @@ DIALECT = VerbatimDuckDB()
 
 
 def needs_parentheses(node: exp.Expr) -> bool:
-    """Whether DuckDB groups this operator and the one around it differently than sqlglot."""
+    """Return whether DuckDB and sqlglot disagree on the precedence of this operator and its parent."""
     parent, extractions = node.parent, (exp.JSONExtract, exp.JSONExtractScalar)
     if node.arg_key == "this" and isinstance(node, exp.JSONExtract):
         return isinstance(parent, exp.Binary | exp.Predicate) and not isinstance(parent, extractions)
@@ -208,7 +224,7 @@ def reporting(work: Callable[[], T]) -> T:
 
 
 def parse(text: str) -> exp.Expr:
-    """Parse one query or expression. Raises `SqlError`."""
+    """Parse one query or expression. Raise `SqlError` if it is not valid."""
     trees = [tree for tree in reporting(lambda: DIALECT.parser().parse(tokens_of(text), text)) if tree is not None]
     if len(trees) != 1:
         raise SqlError(f"expected one statement, but found {len(trees)}", len(text))

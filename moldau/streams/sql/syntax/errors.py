@@ -1,4 +1,4 @@
-"""The error for SQL that cannot be run. Does not import sqlglot."""
+"""Defines `SqlError`, and adds source positions to its messages. Does not import sqlglot."""
 
 from __future__ import annotations
 
@@ -36,8 +36,11 @@ class UnboundedStateWarning(UserWarning):
 
 
 def start_of(node: exp.Expr) -> int | None:
-    """Return the index in the text at which a node starts. For a generated node, that of the nearest parsed one."""
-    starts: list[int] = [each.meta["start"] for each in node.walk() if "start" in each.meta]
+    """Return the index in the SQL text at which a node starts, or None if it is unknown.
+
+    A generated node gets the position of its nearest ancestor that contains parsed text.
+    """
+    starts: list[int] = [part.meta["start"] for part in node.walk() if "start" in part.meta]
     if starts or node.parent is None:
         return min(starts, default=None)
     return start_of(node.parent)

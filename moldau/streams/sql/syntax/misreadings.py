@@ -1,4 +1,4 @@
-"""Finds queries of which sqlglot has lost a part, by comparing DuckDB's reading of the text and of our tree."""
+"""Detects queries that sqlglot misreads, by letting DuckDB parse the original and the regenerated text."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ def check_columns_kept(text: str, query: exp.Expr, connection: DuckDBPyConnectio
 
 
 def _column_uses(text: str, connection: DuckDBPyConnection) -> Counter[str] | None:
-    """Return None for text that DuckDB cannot parse, such as Flink's `tumble(TABLE bids, ...)`."""
+    """Count the references to each column in a query, as DuckDB parses it.
+
+    Return None for text that DuckDB cannot parse, such as Flink's `tumble(TABLE bids, ...)`.
+    """
     uses: Counter[str] = Counter()
 
     def count(node: dict[str, Any]) -> dict[str, Any]:

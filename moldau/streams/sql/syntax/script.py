@@ -29,14 +29,17 @@ _FOREIGN_CLAUSES = {
 
 
 def parse_script(text: str) -> list[Statement]:
-    """Queries are not parsed yet. `CREATE TABLE ... AS` and macros are plain statements. Raises `SqlError`."""
+    """Split a script into statements, and parse its declarations. Raise `SqlError` for a syntax error.
+
+    Queries, macros and `CREATE TABLE ... AS` are returned unparsed, as plain `Statement`s.
+    """
     parts = groupby(tokens_of(text), lambda token: token.token_type is TokenType.SEMICOLON)
     parser = _DeclarationParser(dialect=DIALECT)
     return [reporting(partial(parser.statement, list(tokens), text)) for is_gap, tokens in parts if not is_gap]
 
 
 def parse_query(statement: Statement) -> exp.Expr:
-    """The places in the result are those in the script."""
+    """Parse a statement as a query. The source positions in the tree refer to the whole script."""
     try:
         return parse(" " * statement.start + statement.text)
     except SqlError:
@@ -47,31 +50,37 @@ def parse_query(statement: Statement) -> exp.Expr:
 
 
 class _DeclarationParser(VerbatimParser):
+    """Parses CREATE TABLE, CREATE VIEW, CREATE FUNCTION and SET TimeZone."""
+
     def statement(self, tokens: list[Token], text: str) -> Statement:
+        """Parse the tokens of one statement. `text` is the whole script."""
         read: Any = _DeclarationParser._declaration
-        found: Any = self._parse(read, tokens, text)[0]
-        assert isinstance(found, Statement)
-        return found
+        parsed: Any = self._parse(read, tokens, text)[0]
+        assert isinstance(parsed, Statement)
+        return parsed
 
     def _declaration(self) -> Statement:
-        whole, found = self._remainder(), None
+        """Parse a CREATE or SET TimeZone statement. Return any other statement unparsed."""
+        whole, created = self._remainder(), None
         if self._match(TokenType.CREATE):
-            found = self._creation(whole)
+            created = self._creation(whole)
         elif self._match_text_seq("SET", "TIMEZONE") or self._match_text_seq("SET", "TIME", "ZONE"):
             self._match_texts(("=", "TO"))
             return SetTimeZone(whole.text, whole.start, self._name("a time zone"))
-        if found is None or isinstance(found, CreateView):
+        if created is None or isinstance(created, CreateView):
             self._retreat(len(self._tokens))
         elif self._curr:
             self.raise_error("expected ';'")
-        return found or whole
+        return created or whole
 
     def _remainder(self) -> Statement:
+        """Return the text from the current token to the end of the statement, without consuming it."""
         if not self._curr:
             self.raise_error("expected a query")
         return Statement(self.sql[self._curr.start : self._tokens[-1].end + 1], self._curr.start)
 
     def _creation(self, whole: Statement) -> Statement | None:
+        """Parse the table, view or function after CREATE. Return None for any other form of CREATE."""
         self._match_pair(TokenType.OR, TokenType.REPLACE)
         is_materialized = bool(self._match_text_seq("MATERIALIZED"))
         if not self._match_texts(("VIEW",) if is_materialized else ("VIEW", "TABLE", "FUNCTION")):
@@ -95,6 +104,7 @@ class _DeclarationParser(VerbatimParser):
         return CreateView(whole.text, whole.start, name, columns, self._remainder(), is_materialized, options)
 
     def _table(self, whole: Statement, name: str) -> CreateTable | None:
+        """Parse the columns and options of CREATE TABLE. Return None for `CREATE TABLE ... AS`."""
         columns: list[ColumnDeclaration] = []
         key: list[str] = []
         if self._match(TokenType.L_PAREN, advance=False):
@@ -109,6 +119,7 @@ class _DeclarationParser(VerbatimParser):
         return CreateTable(whole.text, whole.start, name, columns, key, options)
 
     def _table_element(self, columns: list[ColumnDeclaration], key: list[str]) -> None:
+        """Parse one column or PRIMARY KEY clause of CREATE TABLE, and add it to `columns` or `key`."""
         if self._match(TokenType.R_PAREN, advance=False) or self._primary_key(key):
             return
         if self._match_text_seq("WATERMARK", "FOR", advance=False):
@@ -118,7 +129,7 @@ class _DeclarationParser(VerbatimParser):
             raise SqlError(f"the column {name} is declared twice", start)
         first = self._curr
         if self._parse_types(schema=True) is None:
-            self.raise_error(f"expected the type of {name}; a computed column belongs into a view")
+            self.raise_error(f"expected the type of {name}; a computed column belongs in a view")
         kind, is_required = self.sql[first.start : self._prev.end + 1], False
         while self._curr and self._curr.token_type not in (TokenType.COMMA, TokenType.R_PAREN):
             if self._match_pair(TokenType.NOT, TokenType.NULL):
@@ -128,6 +139,7 @@ class _DeclarationParser(VerbatimParser):
         columns.append(ColumnDeclaration(name, kind, is_required, start))
 
     def _primary_key(self, key: list[str], column: str = "") -> bool:
+        """Parse PRIMARY KEY into `key` if it comes next, and return whether it did."""
         if not self._match(TokenType.PRIMARY_KEY):
             return False
         if key:
@@ -143,6 +155,7 @@ class _DeclarationParser(VerbatimParser):
         return options
 
     def _option(self, options: dict[str, Option]) -> None:
+        """Parse one `name = value` of a WITH clause, and add it to `options` as text."""
         if self._match(TokenType.R_PAREN, advance=False):
             return
         name, start = self._name("an option").lower(), self._prev.start
@@ -163,9 +176,10 @@ class _DeclarationParser(VerbatimParser):
         options[name] = Option(value, start)
 
     def _names(self) -> list[str]:
-        found: list[str] = []
-        self._parse_wrapped_csv(lambda: found.append(self._name("a column")))
-        return found
+        """Parse a list of column names in parentheses."""
+        names: list[str] = []
+        self._parse_wrapped_csv(lambda: names.append(self._name("a column")))
+        return names
 
     def _name(self, what: str) -> str:
         name = self._parse_id_var(any_token=True)

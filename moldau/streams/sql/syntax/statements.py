@@ -1,4 +1,4 @@
-"""The statements of a script. `start` is an index in its text."""
+"""Defines the parsed statements of a SQL script. Each `start` is an index into the script's text."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class Option(NamedTuple):
 
 
 class ColumnDeclaration(NamedTuple):
-    """`type` is its SQL text."""
+    """A column of CREATE TABLE. `type` is the SQL text of its type, and `is_required` means NOT NULL."""
 
     name: str
     type: str
@@ -27,7 +27,7 @@ class ColumnDeclaration(NamedTuple):
 
 @dataclass(frozen=True)
 class Statement:
-    """Also a statement of no other kind, such as a query."""
+    """Base class of statements. It is used directly for a statement that is not parsed yet, such as a query."""
 
     text: str
     start: int
@@ -35,7 +35,10 @@ class Statement:
 
 @dataclass(frozen=True)
 class CreateTable(Statement):
-    """Without `columns`, they come from the registry. The names of options are in lower case."""
+    """A CREATE TABLE statement.
+
+    If `columns` is empty, the columns come from the schema registry. The names of the options are in lower case.
+    """
 
     name: str
     columns: Sequence[ColumnDeclaration]
@@ -45,7 +48,7 @@ class CreateTable(Statement):
 
 @dataclass(frozen=True)
 class CreateView(Statement):
-    """`columns` rename those of the query."""
+    """A CREATE VIEW statement. `columns` holds new names for the query's columns."""
 
     name: str
     columns: Sequence[str]
@@ -56,7 +59,7 @@ class CreateView(Statement):
 
 @dataclass(frozen=True)
 class CreateFunction(Statement):
-    """`target` is MODULE:FUNCTION."""
+    """A CREATE FUNCTION statement. `target` names a Python function as MODULE:FUNCTION."""
 
     name: str
     target: str
@@ -68,10 +71,10 @@ class SetTimeZone(Statement):
 
 
 class WindowCall(NamedTuple):
-    """`tumble`, `hop` or `session` in FROM.
+    """A call of `tumble`, `hop` or `session` in FROM.
 
-    `source` is a table or a subquery, and `time` is None for processing time. `size` is a session's gap. Only `hop` has
-    a `slide`.
+    `source` is a table or a subquery, and `time` is None for processing time. For a session, `size` is the gap. Only
+    `hop` has a `slide`.
     """
 
     kind: str

@@ -16,7 +16,10 @@ def function_name(node: object) -> str:
 
 
 def window_call(table: exp.Table) -> WindowCall | None:
-    """Raises `SqlError` for wrong arguments. Flink's `TABLE(...)` and `DESCRIPTOR(...)` are accepted."""
+    """Parse a FROM item as a call of `tumble`, `hop` or `session`. Return None for any other item.
+
+    Flink's `TABLE(...)` and `DESCRIPTOR(...)` are accepted. Raise `SqlError` for wrong arguments.
+    """
     call = _unwrapped(table.this, "table")
     kind = function_name(call)
     if kind not in _PARAMETERS:
@@ -39,4 +42,5 @@ def window_call(table: exp.Table) -> WindowCall | None:
 
 
 def _unwrapped(node: exp.Expr, function: str) -> exp.Expr:
+    """Return the argument if `node` is a one-argument call of `function`, and otherwise `node`."""
     return node.expressions[0] if function_name(node) == function and len(node.expressions) == 1 else node

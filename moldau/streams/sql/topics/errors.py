@@ -1,4 +1,4 @@
-"""Errors of declared tables that callers handle."""
+"""Defines the errors of CREATE TABLE that callers can handle."""
 
 from __future__ import annotations
 

@@ -19,7 +19,10 @@ class FieldCheck:
         self._unreported = [column for column in columns if column not in key_columns]
 
     def __call__(self, value: Any) -> None:
-        """Raise ValueError for a change event, and warn of the first other record."""
+        """Check that a decoded value looks like a row of the table.
+
+        Raise ValueError for an unexpected change event. Warn, only once, if a value has none of the table's columns.
+        """
         if not value or not isinstance(value, dict):
             return
         if "op" in value and is_envelope(value) and not self._reads_events:

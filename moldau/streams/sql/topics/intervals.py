@@ -45,7 +45,7 @@ class Interval(NamedTuple):
         return (self.months * _MONTH_DAYS + self.days) * _DAY + self.micros
 
     def carried(self) -> str:
-        """Return it as `values.types` describes."""
+        """Return the interval as the DSL stores it: digits that sort by length, a space, and DuckDB's text."""
         years = int(self.months / 12)
         counts = {"year": years, "month": self.months - 12 * years, "day": self.days}
         parts = [f"{count} {unit}{'s' * (abs(count) != 1)}" for unit, count in counts.items() if count]
@@ -55,6 +55,7 @@ class Interval(NamedTuple):
 
 
 def clock_text(micros: int) -> str:
+    """Format microseconds as HH:MM:SS, with a fraction only if it is not zero."""
     seconds, fraction = divmod(micros, _SECOND)
     return f"{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}" + f".{fraction:06}".rstrip("0").rstrip(".")
 
@@ -65,7 +66,7 @@ def interval_of(span: timedelta) -> Interval:
 
 
 def parse_interval(text: str) -> Interval:
-    """Read "1 day 02:30:00", "90 minutes" or ISO 8601's "P1DT2H30M". Raises ValueError."""
+    """Parse "1 day 02:30:00", "90 minutes" or ISO 8601's "P1DT2H30M". Raise ValueError if it is invalid."""
     parts = dict.fromkeys(Interval._fields, Fraction(0))
     amounts = _amounts(text.strip().lower())
     if not amounts or any(unit not in _UNITS for _, unit in amounts):
@@ -82,7 +83,7 @@ def parse_interval(text: str) -> Interval:
 
 
 def _amounts(text: str) -> list[tuple[Fraction, str]]:
-    """Return the numbers with their units, or none if the text has another form."""
+    """Split an interval's text into (number, unit) pairs. Return an empty list if it is malformed."""
     if iso := _ISO.fullmatch(text):
         return _signed(iso, _ISO_UNITS)
     amounts, end = [], 0
@@ -95,5 +96,6 @@ def _amounts(text: str) -> list[tuple[Fraction, str]]:
 
 
 def _signed(match: re.Match[str], units: tuple[str, ...]) -> list[tuple[Fraction, str]]:
+    """Return a match's numbers with their units. The match's first group is the sign of all numbers."""
     sign = -1 if match[1] == "-" else 1
     return [(sign * Fraction(number), unit) for number, unit in zip(match.groups()[1:], units, strict=True) if number]

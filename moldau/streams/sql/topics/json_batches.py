@@ -1,4 +1,7 @@
-"""Reads whole batches of JSON rows faster than `SqlRows.row`, with the same result. Other batches are left to it."""
+"""Decodes whole batches of JSON rows, faster than `SqlRows.row` but with the same result.
+
+A batch that the fast paths cannot handle is decoded row by row.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ _ENVELOPE = ("schema", "payload")  # what Kafka Connect's JsonConverter may put 
 
 
 class DeclaredRows(Protocol):
-    """See `SqlRows`."""
+    """The part of `SqlRows` that the batch decoders use."""
 
     columns: Mapping[str, DuckDBPyType]
     attributes: Mapping[str, str]
@@ -44,7 +47,7 @@ class DeclaredRows(Protocol):
 
 
 def is_plain(kind: DuckDBPyType) -> bool:
-    """Whether the DSL carries a type as JSON has it."""
+    """Return whether JSON values of this SQL type can be used in the DSL without conversion."""
     return kind.id in (*INTEGERS, "double", "boolean", "varchar") and not is_json(kind)
 
 
@@ -53,10 +56,16 @@ def _integer_ranges(rows: DeclaredRows) -> dict[str, range]:
 
 
 def _has_batch_names(rows: DeclaredRows) -> bool:
+    """Return whether a table's column names allow batch decoding.
+
+    The names must need no escaping, and must not include both fields of a Kafka Connect envelope.
+    """
     return rows.has_plain_names and not {column.lower() for column in rows.columns} >= set(_ENVELOPE)
 
 
 class RowDecoder(RecordDecoder):
+    """Decodes record values to the rows of a SQL table, a whole batch at once if possible."""
+
     def __init__(self, rows: DeclaredRows, read: PayloadReader) -> None:
         super().__init__(self._row)
         self._rows = rows
@@ -73,7 +82,11 @@ class RowDecoder(RecordDecoder):
         return self._rows.row(payload)
 
     def decode_batch(self, records: RecordColumns) -> list[Any] | None:
-        """The class has no defaults, so it decodes only values that have every column under its exact name."""
+        """Decode all records at once, or return None if they must be decoded one by one.
+
+        This works only if every value is valid and has every column under its exact name, because the row class has no
+        defaults.
+        """
         if self._strict is None or (values := self._strict.decode_batch(records)) is None:
             return None
         for name, bounds in self._ranges.items():
@@ -85,9 +98,13 @@ class RowDecoder(RecordDecoder):
 
 
 class ColumnProjection:
-    """It tries the timestamps as text, and then as epoch milliseconds."""
+    """Reads some columns of a SQL table directly from a batch of JSON records, without creating rows.
+
+    Timestamps are first tried as text, and then as epoch milliseconds.
+    """
 
     def __init__(self, rows: DeclaredRows, needed: Sequence[str]) -> None:
+        """Prepare to read the `needed` fields. For an unsupported table, `read` always returns None."""
         self._needed = needed
         self._check_fields = rows.check_fields
         self._times = [rows.attributes[column] for column, kind in rows.columns.items() if kind.id in _TIMESTAMPS]
@@ -115,12 +132,14 @@ class ColumnProjection:
             ]
 
     def read(self, records: RecordColumns) -> dict[str, pl.Series] | None:
+        """Return the needed columns of a batch, or None if the records must be decoded one by one."""
         for projection in self._projections:
             if (spans := records.spans) is not None and (columns := projection.read(spans)) is not None:
                 return self._checked(columns) if self._starts_with_row(records) else None
         return None
 
     def _starts_with_row(self, records: RecordColumns) -> bool:
+        """Return whether the batch's first value looks like a row, and not like a change event."""
         try:
             for value in filter(None, records.slice(0, 1).values):
                 self._check_fields(json_payload(value)[0])
@@ -129,6 +148,7 @@ class ColumnProjection:
         return True
 
     def _checked(self, columns: dict[str, pl.Series]) -> dict[str, pl.Series] | None:
+        """Convert raw JSON columns to their declared types. Return None if any value does not fit."""
         for name, bounds in self._ranges.items():
             column = columns[name]
             if column.dtype == pl.Int64:
@@ -144,7 +164,7 @@ class ColumnProjection:
 
 
 def _parsed(texts: pl.Series, kind: DuckDBPyType) -> pl.Series | None:
-    """Return None unless all texts are in the usual notation, and fit the type."""
+    """Convert a text column to decimals, dates or UUIDs. Return None if any text is unusual or invalid."""
     if not texts.str.contains(f"^{_notation(kind)}$").all():
         return None
     if kind.id != "date":
@@ -154,6 +174,7 @@ def _parsed(texts: pl.Series, kind: DuckDBPyType) -> pl.Series | None:
 
 
 def _notation(kind: DuckDBPyType) -> str:
+    """Return a regular expression for the standard text of a DECIMAL, DATE or UUID value."""
     if kind.id == "decimal":
         precision, scale = precision_and_scale(kind)
         return rf"-?(0|[0-9]{{0,{precision - scale}}})(\.[0-9]{{0,{scale}}})?"
@@ -161,12 +182,13 @@ def _notation(kind: DuckDBPyType) -> str:
 
 
 def _flat_struct(rows: DeclaredRows, time: type) -> type:
+    """Return the Struct that describes a table's JSON to the kernel, with timestamps of the type `time`."""
     fields: list[Any] = []
     for column, kind in rows.columns.items():
         name = rows.attributes[column]
         python = time if kind.id in _TIMESTAMPS else _FROM_TEXT.get(kind.id, field_type(kind).python)
         fields.append((name, python) if column in rows.required else (name, python | None, None))
-    # An envelope's schema does not fit this field, so the kernel does not accept it.
+    # Declare one field of Kafka Connect's envelope as a string, so that the kernel rejects such envelopes.
     guard = next(name for name in _ENVELOPE if name not in map(str.lower, rows.columns))
     names = {attribute: column for column, attribute in rows.attributes.items()}
     return msgspec.defstruct("Flat", [*fields, (guard, str, "")], rename=names, kw_only=True)

@@ -1,4 +1,4 @@
-"""Reads the options of `WITH (...)`. Every error is a SqlError at its option."""
+"""Parses and validates the `WITH (...)` options of tables and views."""
 
 from __future__ import annotations
 
@@ -28,6 +28,8 @@ def _topic(text: str) -> str:
 
 
 def _one_of(*choices: str) -> Callable[[str], str]:
+    """Return a parser for an option that must be one of `choices`, in any case."""
+
     def parse(text: str) -> str:
         if text.lower() not in choices:
             raise ValueError(f"use {' or '.join(map(repr, choices))}")
@@ -58,9 +60,11 @@ def _optional_duration(text: str) -> timedelta | None:
 
 
 def _renames(text: str) -> tuple[DeclaredRename, ...]:
+    """Parse the `renames` option, which is a JSON array or a Python list of tuples."""
     try:
-        given = literal_eval(text) if text.startswith("[(") else msgspec.json.decode(text)  # errors suggest the first
-        return checked_renames(msgspec.convert(given, list[DeclaredRename]))
+        # Errors print the Python form.
+        items = literal_eval(text) if text.startswith("[(") else msgspec.json.decode(text)
+        return checked_renames(msgspec.convert(items, list[DeclaredRename]))
     except (msgspec.DecodeError, SyntaxError, RecursionError):
         raise ValueError('use a JSON array such as [["old", "new", 1700000000000]]') from None
 
@@ -89,7 +93,10 @@ VIEW_OPTIONS: Parsers = {
 
 
 def parsed_options(statement: CreateTable | CreateView, parsers: Parsers) -> dict[str, Any]:
-    """Return the options that are given, and always `topic`."""
+    """Parse a statement's WITH options. Raise SqlError for an unknown or invalid option.
+
+    The result always includes `topic`, which defaults to the name of the table or view.
+    """
     values = {}
     for name, (text, start) in statement.options.items():
         if name not in parsers:

@@ -1,6 +1,6 @@
-"""The columns of a table that declares none: the fields of its topic's latest registered schema.
+"""Derives a table's columns from its topic's latest registered schema, if the table declares none.
 
-What has no SQL type of its own, such as a union or a type that contains itself, is JSON.
+A type without a SQL counterpart, such as a union or a recursive type, becomes JSON.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from moldau.streams.sql.values.types import members
 _WAIT_S = 3.0
 _DEPTH_MAX = 12
 _JSON = DuckDBPyType("JSON")
-# By the names of Avro, JSON Schema, Protobuf, Kafka Connect and Debezium.
+# SQL types by their names in Avro, JSON Schema, Protobuf, Kafka Connect and Debezium.
 _TYPES = {
     name: kind
     for kind, names in {
@@ -59,7 +59,10 @@ _PROTOBUF_PACKAGES = ("google.protobuf", "google.type", "confluent.type")
 def registered_columns(
     statement: CreateTable, options: Mapping[str, Any], registry: SchemaCache | Mapping[str, str]
 ) -> tuple[str, CachedSchema, list[ColumnDeclaration]]:
-    """Return the topic's format, schema and columns. `registry` may be settings. Raises SqlError."""
+    """Read a topic's latest schema from the registry, and return its format, the schema and its columns.
+
+    `registry` is a schema cache, or the settings to create one. Raise SqlError if there is no usable schema.
+    """
     advice = f"declare the columns, as in CREATE TABLE {statement.name} (id BIGINT, name TEXT)"
     try:
         schema = _latest_schema(options["topic"], registry)
@@ -78,8 +81,8 @@ def registered_columns(
 
 def _latest_schema(topic: str, registry: SchemaCache | Mapping[str, str]) -> CachedSchema:
     if isinstance(registry, Mapping):
-        given = {name: value for name, value in registry.items() if is_serializer_setting(name)}
-        with closing(SchemaCache(SerializerSettings.parse(given, registry))) as cache:
+        settings = {name: value for name, value in registry.items() if is_serializer_setting(name)}
+        with closing(SchemaCache(SerializerSettings.parse(settings, registry))) as cache:
             return _latest_schema(topic, cache)
     subject = registry.settings.subject(topic, "", is_key=False)
     schema = wait_for_registry(lambda: registry.latest_if_any(subject, topic, fresh=True), timeout_s=_WAIT_S)
@@ -89,7 +92,7 @@ def _latest_schema(topic: str, registry: SchemaCache | Mapping[str, str]) -> Cac
 
 
 def schema_type(schema: CachedSchema) -> DuckDBPyType:
-    """Return the SQL type of a schema's values; for Protobuf, that of its first message."""
+    """Return the SQL type of a schema's values. For Protobuf, the schema's first message is used."""
     parsed: Any = schema.parsed
     if schema.kind == "AVRO":
         return _of_avro(parsed.type, ())
@@ -99,20 +102,24 @@ def schema_type(schema: CachedSchema) -> DuckDBPyType:
 
 
 def _scalar(column: ColumnType, *other_names: object) -> DuckDBPyType:
+    """Return the SQL type for a scalar's logical type name, or else for `other_names`, or else JSON."""
     if column.name == "Decimal" and column.scale is not None and 0 <= column.scale <= DECIMAL_DIGITS:
         return duckdb.decimal_type(DECIMAL_DIGITS, column.scale)
     return DuckDBPyType(next(filter(None, map(_TYPES.get, map(str, (column.name, *other_names)))), "JSON"))
 
 
 def _struct(fields: dict[str, DuckDBPyType]) -> DuckDBPyType:
+    """Return a STRUCT type with these fields, or JSON if there are none or two differ only in case."""
     return duckdb.struct_type(fields) if 0 < len(fields) == len(set(map(str.lower, fields))) else _JSON
 
 
 def _is_too_deep(part: object, within: tuple[object, ...]) -> bool:
+    """Return whether a schema type is recursive or nested too deeply, given the types that enclose it."""
     return len(within) >= _DEPTH_MAX or any(outer is part for outer in within)
 
 
 def _of_avro(kind: AvroType, within: tuple[object, ...]) -> DuckDBPyType:
+    """Return the SQL type for an Avro type. `within` holds the enclosing types."""
     column, inner = from_avro(kind, 0), (*within, kind)
     match kind:
         case _ if _is_too_deep(kind, within):
@@ -132,6 +139,7 @@ def _of_avro(kind: AvroType, within: tuple[object, ...]) -> DuckDBPyType:
 
 
 def _of_json_schema(node: Any, within: tuple[object, ...]) -> DuckDBPyType:
+    """Return the SQL type for a node of a JSON Schema. `within` holds the enclosing schemas."""
     if (node := only_branch(node)) is None or _is_too_deep(node.schema, within):
         return _JSON
     content, column, inner = node.schema, from_json_schema(node, 0), (*within, node.schema)
@@ -150,6 +158,7 @@ def _of_json_schema(node: Any, within: tuple[object, ...]) -> DuckDBPyType:
 
 
 def _of_message(message: Any, within: tuple[object, ...]) -> DuckDBPyType:
+    """Return the SQL type for a Protobuf message. `within` holds the enclosing messages."""
     if message.file.package in _PROTOBUF_PACKAGES and message.name in _TYPES:
         return DuckDBPyType(_TYPES[message.name])
     if _is_too_deep(message, within):
@@ -158,6 +167,7 @@ def _of_message(message: Any, within: tuple[object, ...]) -> DuckDBPyType:
 
 
 def _of_protobuf_field(field: Any, within: tuple[object, ...]) -> DuckDBPyType:
+    """Return the SQL type for a Protobuf field, including maps and repeated fields."""
     from moldau.serialization.schemas.protobuf.parser import is_repeated
 
     if (message := field.message_type) is None:

@@ -1,4 +1,4 @@
-"""Gives the result of a query its columns and its keys, for a topic or for Python."""
+"""Gives a query's rows their final column names and record keys, for a topic or a Python program."""
 
 from __future__ import annotations
 
@@ -17,10 +17,14 @@ from moldau.streams.sql.translation import Translation
 
 
 class QueryResult:
-    """`columns` has the field of each column. `stream` has values of `rows`, and is a table if the relation updates."""
+    """The output of a query, with its final column names and record keys.
+
+    `rows` describes the values of `stream`. If the rows can be updated, `stream` is a table.
+    """
 
     def __init__(self, relation: Relation, columns: Mapping[str, str], translation: Translation) -> None:
-        # These types are written as their texts, which keys and queries must use too.
+        """Add the steps that key the rows and select the output. `columns` maps each column to its field."""
+        # Enums and intervals are written as plain text, so keys and queries must use that text too.
         texts = {
             name: exp.cast(field(name), "TEXT")
             for name in (*columns.values(), *(relation.key or ()))
@@ -41,6 +45,6 @@ class QueryResult:
             self.stream = Table(add_materialized(self.stream._step, node, stream._register), stream._register)
 
     def attributes(self, fields: Iterable[str]) -> tuple[str, ...]:
-        """Return the names that fields have in the result, or none unless all of them are selected."""
+        """Return the result's attribute name for each field, or an empty tuple if any is not selected."""
         names = tuple(self._attributes.get(name, "") for name in fields)
         return names if all(names) else ()

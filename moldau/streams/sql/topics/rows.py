@@ -1,4 +1,4 @@
-"""The rows of a declared table or a view: their class, and their form in a topic."""
+"""Generates the row class of a SQL table or view, and converts its rows from and to a topic's format."""
 
 from __future__ import annotations
 
@@ -35,14 +35,15 @@ if TYPE_CHECKING:
     from moldau.serialization.schema_cache import CachedSchema
 
 _BINARY_KEY_BYTES = 4  # Java's int; a key with a schema id is longer
-_UNTYPED_TEXT = ("msgpack", "protobuf")  # a view writes JSON as text, and the reader gets no schema that says so
+_UNTYPED_TEXT = ("msgpack", "protobuf")  # in these formats, JSON is written as a string, and no schema marks it
 
 
 class SqlRows:
-    """A `RowFormat`, whose class is `value`. `required` are the NOT NULL columns.
+    """Converts the rows of a SQL table or view from and to their topic format; implements `RowFormat`.
 
-    `form` and `key_form` are the formats that are read. They decide whether a JSON column is inside a string.
-    `significant` are the columns in the fingerprint. Stored rows may lack the others.
+    `value` describes the generated row class, and `required` lists the NOT NULL columns. `form` and `key_form` are the
+    formats to read; they decide whether a JSON column arrives as a string. `significant` holds the columns that are
+    part of the fingerprint. Stored rows may lack the other columns.
     """
 
     def __init__(
@@ -57,6 +58,7 @@ class SqlRows:
         key_form: str = JSON,
         schema: CachedSchema | None = None,
     ) -> None:
+        """Generate the row class, and prepare a reader for each column."""
         self.schema = schema
         self.text_column = next(column for column in columns if column not in key_columns) if form == TEXT else None
         self.check_fields = FieldCheck(columns, key_columns)
@@ -86,9 +88,15 @@ class SqlRows:
         return repr((self.declared(self.significant), *self.options))
 
     def declared(self, columns: Collection[str]) -> str:
+        """Return the names and SQL types of the given columns as text, such as "id BIGINT, name VARCHAR"."""
         return ", ".join(f"{column} {kind}" for column, kind in self.columns.items() if column in columns)
 
     def key(self, payload: Payload) -> list[Any]:
+        """Return the values of the primary key columns in a record key. Raise ValueError if the key does not fit.
+
+        The key may be a single value, an array or an object. An object's fields are matched by name, or else by
+        position.
+        """
         key, types = payload
         if isinstance(key, msgspec.Raw):
             data = bytes(key)
@@ -114,15 +122,20 @@ class SqlRows:
         return _canonical([read(*part) for read, part in zip(self._key_readers.values(), parts, strict=True)])
 
     def _names_key_columns(self, key: Any) -> bool:
+        """Return whether `key` is an object whose fields are exactly the key columns, ignoring case."""
         return isinstance(key, dict) and sorted(map(folded, key)) == sorted(map(folded, self.key_columns))
 
     @cached_property
     def _has_document_key(self) -> bool:
+        """Whether the first key column is JSON or has a nested type."""
         kind = self.columns[self.key_columns[0]]
         return is_json(kind) or bool(members(kind))
 
     def _unformatted_key(self, payload: Payload) -> Payload:
-        """It is in the DSL's form, or it is JSON with the column's name, as Kafka Connect writes it."""
+        """Decode a record key for a table that has no `key_format`.
+
+        The key may be written as the DSL writes keys, or as Kafka Connect does: a JSON object with the column's name.
+        """
         data, types = plain_key(bytes(payload[0])), payload[1]
         is_binary = data is not None and data.startswith(b"\0") and len(data) >= _BINARY_KEY_BYTES
         if is_binary and [self.columns[column].id for column in self.key_columns] != ["blob"]:
@@ -134,21 +147,25 @@ class SqlRows:
             return data, types
         if kind != "varchar" or data.startswith(b"{"):
             with suppress(msgspec.DecodeError):
-                key, own = json_payload(data)
-                if own is not UNKNOWN_TYPE or kind not in ("varchar", "enum") or self._names_key_columns(key):
-                    return key, types if own is UNKNOWN_TYPE else own
+                key, stated = json_payload(data)
+                if stated is not UNKNOWN_TYPE or kind not in ("varchar", "enum") or self._names_key_columns(key):
+                    return key, types if stated is UNKNOWN_TYPE else stated
         return data.decode(), types
 
     def row(self, payload: Payload, key: Sequence[Any] = (), unchanged: Collection[str] = ()) -> Any:
+        """Build a row from a decoded value and its key columns. Raise ValueError if it is not a valid row.
+
+        The `unchanged` columns may be null despite NOT NULL, because they are filled in later.
+        """
         self.check_fields(payload[0])
         fields = read_fields(self._readers, *payload)
         if fields is None:
             raise ValueError("the value is JSON's null, not an object")
         for column, part in zip(self.key_columns, key, strict=False):
-            if (own := fields[column]) is not None and own != part and repr(own) != repr(part):  # NaN
+            if (cell := fields[column]) is not None and cell != part and repr(cell) != repr(part):  # repr handles NaN
                 raise ValueError(
-                    f"the primary key column {column} is {part!r:.60} in the record key, but {own!r:.60} in the value; "
-                    "check the order of PRIMARY KEY, and key_format"
+                    f"the primary key column {column} is {part!r:.60} in the record key, but {cell!r:.60} in the "
+                    "value; check the order of PRIMARY KEY, and key_format"
                 )
             fields[column] = part
         for column in self.required:
@@ -163,6 +180,7 @@ class SqlRows:
         return ColumnProjection(self, needed).read
 
     def captured_types(self) -> Mapping[str, mi.Type]:
+        """Return the type to which each column of a change event is converted before `row` reads it."""
         return {column: mi.type_info(_captured_type(kind)) for column, kind in self.columns.items()}
 
     def writers(self, target: Target) -> dict[str, ValueWriter]:
@@ -180,6 +198,7 @@ class SqlRows:
         return dump_json(self._written(row, self._json_writers))
 
     def json_fields(self) -> list[str]:
+        """Return the names of the JSON columns, and the paths of the JSON values inside other columns."""
         return [
             field
             for column, kind in self.columns.items()
@@ -187,18 +206,22 @@ class SqlRows:
         ]
 
     def queried(self, row: Any) -> dict[str, Any]:
+        """Return a row as a dict of Python values, as queries show it."""
         return self._written(row, self._python_writers)
 
     def typed_form(self, form: str) -> tuple[type, Callable[[Any], Any]]:
+        """Return the Struct for writing a format other than JSON, and a function that converts a row to it."""
         return self.struct_for(Target.PROTOBUF if form == "protobuf" else Target.TYPED)
 
     def struct_for(self, target: Target) -> tuple[type, Callable[[Any], Any]]:
+        """Return a Struct with the columns' types for `target`, and a function that converts a row to it."""
         writers = self.writers(target)
         annotations = {column: write.annotation for column, write in writers.items()}
         struct = row_type(self.value.type.__name__, annotations).type
         return struct, lambda row: struct(*self._written(row, writers).values())
 
     def _written(self, row: Any, writers: Mapping[str, ValueWriter]) -> dict[str, Any]:
+        """Return a row as a dict, with each column converted by its writer, if it has one."""
         fields = dict(zip(self.columns, astuple(row), strict=True))
         for column, write in writers.items():
             fields[column] = write(fields[column])
@@ -206,10 +229,12 @@ class SqlRows:
 
 
 def _canonical(key: Collection[Any]) -> list[Any]:
+    """Return the parts of a key with -0.0 replaced by 0.0, so that both give the same key."""
     return [0.0 if isinstance(part, float) and part == 0 else part for part in key]
 
 
 def _captured_type(kind: DuckDBPyType) -> Any:
+    """Return the Python type to which a change event's column of this SQL type is converted."""
     if kind.id in LISTS:
         return list[_captured_type(members(kind)["child"])]  # type: ignore[misc]
     if is_json(kind) or members(kind):

@@ -1,4 +1,4 @@
-"""The steps between the fields of a query and the classes of its inputs and results."""
+"""Builds the steps that convert between a query's fields and the classes of its inputs and results."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _HEADERS_TYPE = DuckDBPyType("MAP(VARCHAR, VARCHAR)")
 
 
 def _header_entries(cells: pl.Series) -> list[list[dict[str, str | None]]]:
-    """A name that occurs several times has its last value."""
+    """Convert each record's packed headers to the entries of a SQL map. For a repeated name, the last wins."""
     return [
         [
             {"key": name, "value": None if value is None else value.decode(errors="backslashreplace")}
@@ -49,7 +49,10 @@ RECORD_COLUMNS: Mapping[str, tuple[DuckDBPyType, Expr]] = {
 
 
 def selected_as(stream: Stream, result: ValueType, values: Mapping[str, str | Expr], declared: str = "") -> Stream:
-    """`Stream.select` with a given class. `values` has a field of the input or an expression for each of its fields."""
+    """Add a `select` step whose values have the given class, instead of a generated one.
+
+    `values` maps each field of `result` to an input field or an expression.
+    """
     passed = {name: value for name, value in values.items() if isinstance(value, str)}
     computed = {name: value for name, value in values.items() if not isinstance(value, str)}
     text = ", ".join(name if passed.get(name) == name else f"{name}={value}" for name, value in values.items())
@@ -67,7 +70,10 @@ def selected_fields(
 
 @dataclass
 class _Conversion:
-    """Only `columns` is part of the fingerprint, so that a new release needs no rebuild."""
+    """Wraps a function that converts rows, to keep its code out of the program's fingerprint.
+
+    Only the description in `columns` is fingerprinted, so a new release of Moldau needs no rebuild.
+    """
 
     columns: str
     convert: InitVar[Callable[[Any], Any]]
@@ -83,5 +89,5 @@ class _Conversion:
 
 
 def converted(stream: Stream, result: ValueType, columns: str, convert: Callable[[Any], Any]) -> Stream:
-    """`columns` describes the conversion."""
+    """Add a step that converts each row to the type `result`. `columns` is the step's fingerprint."""
     return stream._then(MapNode(_Conversion(columns, convert), many=False, is_builtin=True), result)

@@ -1,4 +1,4 @@
-"""Passes a stream of a Python program to a query, and the result of a query back."""
+"""Lets SQL read a stream of a Python program, and returns a query's result as such a stream."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from moldau.streams.sql.topics.value_writers import Target
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import sql_type
 
-_CARRIED = (FieldType.DATETIME, FieldType.DATE, FieldType.UUID)  # besides the exact types
+_CARRIED = (FieldType.DATETIME, FieldType.DATE, FieldType.UUID)  # SQL uses these and the exact types unconverted
 
 
 class StreamSource:
-    """A `Source` whose columns are the fields of a stream's values. Raises SqlError."""
+    """Presents a Python stream to SQL as a table, whose columns are the fields of the stream's values."""
 
     def __init__(self, stream: Stream, grace: timedelta) -> None:
         step = stream._step
@@ -46,6 +46,7 @@ class StreamSource:
         self.hidden_columns = {name: RECORD_COLUMNS[name][0] for name in hidden if name not in self.columns}
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
+        """Select the needed columns of the stream, and derive the relation's key and time fields."""
         step, fields = self._stream._step, {column: name for name, column in columns.items()}
         key = tuple(fields[column] for column in _group_columns(step))
         used = {name: column for name, column in columns.items() if name in needed or name in key}
@@ -68,22 +69,28 @@ class StreamSource:
         return Relation(stream, self._changes, key or None, times, grace=self._grace, grows=grows)
 
     def _carried(self, columns: list[str]) -> tuple[Stream, Mapping[str, str]]:
-        """Return a stream that has these columns as SQL's steps carry them, and their names in it."""
+        """Convert these columns to the representation that SQL steps use, if they need it.
+
+        Return the stream, and the name of each column in its values.
+        """
         value = self._stream._step.value
         kinds = {column: value.schema[column] for column in columns}
         if not value.is_dict and all(kind.is_exact or kind in _CARRIED for kind in kinds.values()):
             return self._stream, {column: column for column in columns}
         rows = SqlRows("Row", {column: self.columns[column] for column in columns})
 
-        def convert(given: Any) -> Any:
-            fields = value.as_dict(given)
+        def convert(row: Any) -> Any:
+            fields = value.as_dict(row)
             return rows.row(({name: _builtin(kind, fields.get(name)) for name, kind in kinds.items()}, UNKNOWN_TYPE))
 
         return converted(self._stream, rows.value, repr(rows), convert), rows.attributes
 
 
 def _builtin(kind: FieldType, value: Any) -> Any:
-    """Unlike `msgspec.to_builtins`, it ignores the encoded names and options of nested classes."""
+    """Convert a field's value to plain dicts, lists and scalars.
+
+    Unlike `msgspec.to_builtins`, this ignores the encoded names and options of nested classes.
+    """
     if value is None or value is msgspec.UNSET:
         return None
     if kind.fields:
@@ -98,18 +105,20 @@ def _builtin(kind: FieldType, value: Any) -> Any:
 
 
 def _changes(step: Step) -> Changes:
+    """Return how the records of a DSL step can change after they were emitted."""
     if not step.is_updating:
         return Changes.NONE
     return Changes.CORRECTIONS if step.has_event_time and step.becomes_final else Changes.UPDATES
 
 
 def _aggregation(step: Step) -> AggregationNode | None:
+    """Return the aggregation that a step computes, or None for a `reduce` or any other step."""
     what = getattr(step.what, "aggregation", step.what)
     return what if isinstance(what, AggregationNode) and not what.reduces else None
 
 
 def _group_columns(step: Step) -> list[str]:
-    """Return the fields that identify a result of an aggregation, or none for other records."""
+    """Return the fields that identify an aggregation's result, or an empty list for other steps."""
     if isinstance(step.what, FilterNode) and step.previous is not None and isinstance(step.what.predicate, Expr):
         return _group_columns(step.previous)
     if (aggregation := _aggregation(step)) is None:
@@ -118,7 +127,7 @@ def _group_columns(step: Step) -> list[str]:
 
 
 def _time_offsets(step: Step) -> dict[str, int]:
-    """Return what `Relation.times` has, as far as it is known."""
+    """Return the known event-time fields of a step, each with the milliseconds from it to the timestamp."""
     what, schema = step.what, step.value.schema
     if isinstance(what, SourceNode) and isinstance(what.timestamp, str):
         return {what.timestamp: 0} if schema.get(what.timestamp) in (FieldType.INT, FieldType.DATETIME) else {}
@@ -133,7 +142,7 @@ def _time_offsets(step: Step) -> dict[str, int]:
 
 
 def as_stream(relation: Relation, columns: Mapping[str, str], translation: Translation) -> Stream:
-    """Return a query's result with Python's types. `columns` has the field of each column."""
+    """Return a query's result as a stream with Python's types. `columns` maps each column to its field."""
     result = QueryResult(relation, columns, translation)
     struct, convert = result.rows.struct_for(Target.PYTHON)
     value = value_type(struct)

@@ -1,4 +1,4 @@
-"""`CREATE TABLE`: a topic as a stream of rows, or with a primary key as the newest row of each key."""
+"""Implements CREATE TABLE, which reads a topic as a stream of rows, or as a table if it has a primary key."""
 
 from __future__ import annotations
 
@@ -51,18 +51,22 @@ class TopicReader(Protocol):
 
 
 class DeclaredTable:
-    """A `Source`. The app reads the topic from the first use on, once for all views. Raises SqlError.
+    """A topic that CREATE TABLE has declared, as a `Source` for queries.
 
-    `options` has the arguments of `App.stream` or `App.table`, apart from `value` and `timestamp`.
-    `schemas` replaces the registry of the app's settings.
+    The topic is added to the app when a query first uses it, and is read once for all views. `options` holds the
+    arguments of `App.stream` or `App.table`, except `value` and `timestamp`.
     """
 
     def __init__(
         self, statement: CreateTable, app: TopicReader, scalars: Scalars, schemas: SchemaCache | None = None
     ) -> None:
+        """Validate the statement's columns and options. Raise SqlError if they are not valid.
+
+        If `schemas` is given, it is used instead of the registry in the app's settings.
+        """
         self._statement = statement
         self._app = app
-        self._streams: dict[str | None, Stream] = {}  # by the column with their time
+        self._streams: dict[str | None, Stream] = {}  # by time column
         self.options = parsed_options(statement, TABLE_OPTIONS)
         self._check_options()
         schema, declarations = (None, statement.columns) if statement.columns else self._registered_columns(schemas)
@@ -111,7 +115,7 @@ class DeclaredTable:
         return self._relation(self.stream(self._time_column(time_column, None)), columns, needed, translation)
 
     def stream(self, time_column: str | None) -> Stream:
-        """Return the stream or table with all columns, whose values are those of `rows`."""
+        """Return the DSL stream or table that reads the topic with this time column, adding it on first use."""
         if time_column not in self._streams:
             if "changes" in self.options and not self.primary_key:
                 text = "%s has no PRIMARY KEY, so each update adds a row, and deletes are ignored"
@@ -124,6 +128,7 @@ class DeclaredTable:
     def _relation(
         self, stream: Stream, columns: Mapping[str, str], needed: set[str], translation: Translation
     ) -> Relation:
+        """Select the needed columns and the primary key from the topic's stream, and return the relation."""
         fields = {column: name for name, column in columns.items()}
         key = tuple(fields[column] for column in self.primary_key)
         values = {name: self._value(column) for name, column in columns.items() if name in needed or name in key}
@@ -138,6 +143,7 @@ class DeclaredTable:
         )
 
     def _value(self, column: str) -> str | Expr:
+        """Return the row attribute of a declared column, or the expression for a metadata column."""
         if column in self.columns:
             return self.rows.attributes[column]
         # A keyed table's rows keep their records' times.
@@ -146,7 +152,7 @@ class DeclaredTable:
         return RECORD_COLUMNS[column][1]
 
     def _take_format(self) -> str:
-        """The DSL does not get TEXT, because `rows` reads it."""
+        """Return the table's format. Remove "text" from `options`, because `rows` handles it, not the DSL."""
         if (form := str(self.options.get("format", JSON))) == TEXT:
             if len(self._statement.columns) != len(self.primary_key) + 1 or "changes" in self.options:
                 reason = "format = 'text' needs one column besides the primary key, as in (line TEXT), and no changes"
@@ -155,6 +161,7 @@ class DeclaredTable:
         return form
 
     def _check_options(self) -> None:
+        """Raise SqlError for an option that does not apply to this kind of table."""
         is_keyed = bool(self._statement.primary_key)
         for name, option in self._statement.options.items():
             if name in (STREAM_OPTIONS if is_keyed else KEYED_OPTIONS):
@@ -164,6 +171,7 @@ class DeclaredTable:
                 raise SqlError(f"{name} needs changes = 'debezium'", option.start)
 
     def _registered_columns(self, schemas: SchemaCache | None) -> tuple[CachedSchema, list[ColumnDeclaration]]:
+        """Return the topic's registered schema and its columns, and set the format option to match."""
         from moldau.streams.sql.topics.registered_columns import registered_columns
 
         self.options["format"], schema, declarations = registered_columns(
@@ -172,6 +180,7 @@ class DeclaredTable:
         return schema, declarations
 
     def _column(self, name: str, start: int | None) -> str:
+        """Return the declared spelling of a column name. Raise SqlError if there is no such column."""
         for column in self.columns:
             if folded(column) == folded(name):
                 return column
@@ -179,7 +188,7 @@ class DeclaredTable:
         raise SqlError(f"{self._statement.name} has no column {name}; it has {', '.join(self.columns)}{advice}", start)
 
     def _time_column(self, name: str, start: int | None) -> str | None:
-        """Return None for `_timestamp`."""
+        """Check that a column can hold event time, and return its declared name, or None for `_timestamp`."""
         if folded(name) == TIMESTAMP and TIMESTAMP in self.hidden_columns:
             return None
         if not name.isidentifier() and folded(name) not in map(folded, self.columns):

@@ -1,4 +1,4 @@
-"""Converts a decoded value of any format to the form in which the DSL carries its SQL type.
+"""Converts decoded values of any format to the DSL's representation of their SQL types.
 
 FLOAT and DOUBLE round, and TIMESTAMP and TIMESTAMPTZ drop nanoseconds, as in DuckDB. A reader raises ValueError for any
 other value that its type cannot hold.
@@ -52,7 +52,7 @@ _ASCII_LOWER = {code: code + 32 for code in range(ord("A"), ord("Z") + 1)}
 
 
 def folded(name: str) -> str:
-    """Return a name as DuckDB compares it: only ASCII letters have a case."""
+    """Return a name in lower case, as DuckDB compares names. Only ASCII letters are changed."""
     return name.lower() if name.isascii() else name.translate(_ASCII_LOWER)
 
 
@@ -61,12 +61,17 @@ def is_json(kind: DuckDBPyType) -> bool:
 
 
 def integer_range(kind: DuckDBPyType) -> range:
+    """Return the values that a SQL integer type can hold, limited to signed 64-bit integers."""
     bits = _BITS.get(kind.id.removeprefix("u"), 64)
     return range(1 << min(bits, 63)) if kind.id.startswith("u") else range(-(1 << bits - 1), 1 << bits - 1)
 
 
 def value_reader(kind: DuckDBPyType, zone: tzinfo, *, has_json_text: bool = False) -> ValueReader:
-    """`zone` applies to a TIMESTAMPTZ that is written without one. `has_json_text`: JSON is inside a string."""
+    """Return a function that validates a decoded value and converts it for the SQL type `kind`.
+
+    `zone` applies to a TIMESTAMPTZ value that has no time zone. `has_json_text` means that JSON values arrive as
+    strings.
+    """
     inner = {name: value_reader(member, zone, has_json_text=has_json_text) for name, member in members(kind).items()}
     if kind.id in LISTS:
         return partial(_list, inner["child"], cast("int | None", dict(kind.children).get("size")))
@@ -78,7 +83,7 @@ def value_reader(kind: DuckDBPyType, zone: tzinfo, *, has_json_text: bool = Fals
 
 
 def _scalar_reader(kind: DuckDBPyType, zone: tzinfo) -> ValueReader:
-    """Most values need no conversion."""
+    """Return the reader for a scalar SQL type, with a fast path for values that need no conversion."""
     read = partial(_scalar, _conversion(kind, zone), str(kind))
     if kind.id in INTEGERS:
         bounds = integer_range(kind)
@@ -86,13 +91,16 @@ def _scalar_reader(kind: DuckDBPyType, zone: tzinfo) -> ValueReader:
         return lambda value, types: (
             value if type(value) is int and low <= value < high and types.name not in _ENCODED else read(value, types)
         )
-    if (own := _UNCONVERTED.get(kind.id)) is None:
+    if (cls := _UNCONVERTED.get(kind.id)) is None:
         return read
-    return lambda value, types: value if type(value) is own and types.name not in _ENCODED else read(value, types)
+    return lambda value, types: value if type(value) is cls and types.name not in _ENCODED else read(value, types)
 
 
 def read_fields(readers: Mapping[str, ValueReader], value: Any, types: ColumnType) -> dict[str, Any] | None:
-    """Read an object. A missing field is null, and an exact name takes precedence over one in another case."""
+    """Convert the fields of a decoded object, each with its reader.
+
+    A missing field is null. Names are matched case-insensitively, but an exact match takes precedence.
+    """
     if value is None:
         return None
     if not isinstance(value, dict):
@@ -111,10 +119,12 @@ def read_fields(readers: Mapping[str, ValueReader], value: Any, types: ColumnTyp
 
 @lru_cache(64)
 def _spellings(names: tuple[Any, ...]) -> dict[str, Any]:
+    """Map the case-folded form of each field name to its original spelling."""
     return {folded(str(name)): name for name in names}
 
 
 def _list(read: ValueReader, size: int | None, value: Any, types: ColumnType) -> list[Any] | None:
+    """Convert each item of a decoded array with `read`. If `size` is set, the array must have that length."""
     if value is None:
         return None
     if not isinstance(value, list | tuple) or size not in (None, len(value)):
@@ -123,6 +133,7 @@ def _list(read: ValueReader, size: int | None, value: Any, types: ColumnType) ->
 
 
 def _map(readers: Mapping[str, ValueReader], value: Any, types: ColumnType) -> list[Any] | None:
+    """Convert a decoded object, or a list of key-value entries, to the entries of a SQL MAP."""
     if isinstance(value, dict):
         entry = ColumnType(fields={"value": types.items or UNKNOWN_TYPE})
         value, types = [{"key": key, "value": item} for key, item in value.items()], ColumnType(items=entry)
@@ -133,6 +144,7 @@ def _map(readers: Mapping[str, ValueReader], value: Any, types: ColumnType) -> l
 
 
 def _json(has_json_text: bool, value: Any, types: ColumnType) -> str | None:
+    """Return the normalized JSON text for a value of a JSON column."""
     if value is None:
         return None
     is_text = (has_json_text or types.name in ("Json", "string")) and isinstance(value, str)
@@ -143,6 +155,7 @@ def _json(has_json_text: bool, value: Any, types: ColumnType) -> str | None:
 
 
 def _scalar(convert: Callable[[Any], Any], kind: str, value: Any, types: ColumnType) -> Any:
+    """Decode a scalar's logical type, if it has one, and convert it. Raise ValueError if it does not fit."""
     if value is None:
         return None
     try:
@@ -153,10 +166,12 @@ def _scalar(convert: Callable[[Any], Any], kind: str, value: Any, types: ColumnT
 
 
 def _shown(value: Any) -> str:
+    """Return a short text of a value for an error message."""
     return f"{value!s:.60}" if isinstance(value, Decimal | date) else f"{value!r:.60}"
 
 
 def _conversion(kind: DuckDBPyType, zone: tzinfo) -> Callable[[Any], Any]:
+    """Return the function that converts a non-null decoded value for a scalar SQL type."""
     if kind.id in (*INTEGERS, "null"):
         return partial(_integer, integer_range(kind))
     if kind.id == "decimal":
@@ -173,6 +188,7 @@ def _conversion(kind: DuckDBPyType, zone: tzinfo) -> Callable[[Any], Any]:
 
 
 def _integer(bounds: range, value: Any) -> int:
+    """Convert a value to an integer within `bounds`. A datetime becomes epoch milliseconds."""
     if isinstance(value, datetime):
         value = epoch_milliseconds(_timestamp(UTC, 1000, value))
     number = value if type(value) is int else Decimal(str(value))
@@ -184,6 +200,7 @@ def _integer(bounds: range, value: Any) -> int:
 
 
 def _decimal(exact: Context, unit: Decimal, value: Any) -> Decimal:
+    """Convert a value to a Decimal with the scale of `unit`. Raise ValueError instead of rounding."""
     number = Decimal(str(value))
     if not number.is_finite():
         raise ValueError("it is not finite")
@@ -203,6 +220,7 @@ def _double(value: Any) -> float:
 
 
 def _text(value: Any) -> str:
+    """Convert a value for a VARCHAR column. Numbers and nested values become their JSON text."""
     if isinstance(value, str | bytes):
         return value if isinstance(value, str) else value.decode()
     plain = named_floats(msgspec.to_builtins(value, builtin_types=(Decimal,)))
@@ -210,6 +228,10 @@ def _text(value: Any) -> str:
 
 
 def _timestamp(zone: tzinfo, unit_micros: int, value: Any) -> datetime:
+    """Convert ISO 8601 text, a date or epoch milliseconds to a datetime in UTC.
+
+    `zone` applies to a value without a time zone. Raise ValueError if the value is more precise than `unit_micros`.
+    """
     if unit_micros != 1:
         _check_nanoseconds(value)
     if isinstance(value, str) and not _EPOCH_TEXT.fullmatch(value):
@@ -220,7 +242,7 @@ def _timestamp(zone: tzinfo, unit_micros: int, value: Any) -> datetime:
         moment = EPOCH + timedelta(milliseconds=_integer(INT64, value))
     if moment.microsecond % unit_micros:
         raise ValueError("it has too many digits")
-    if moment.tzinfo is None:  # DuckDB takes the later instant where a change of the zone's offset leaves a choice
+    if moment.tzinfo is None:  # like DuckDB, take the later instant if a clock change makes the time ambiguous
         return max(moment.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
     return moment.astimezone(UTC)
 
@@ -243,6 +265,7 @@ def _date(value: Any) -> date:
 
 
 def _time(value: Any) -> str:
+    """Convert a time of day to DuckDB's text for a TIME value."""
     if value == "24:00:00":
         return str(value)
     _check_nanoseconds(value)

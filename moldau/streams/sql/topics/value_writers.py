@@ -1,4 +1,4 @@
-"""Converts a value from the form in which the DSL carries its SQL type: for JSON, for other formats, and for Python."""
+"""Converts SQL values from the DSL's representation to what JSON, other formats or Python code need."""
 
 from __future__ import annotations
 
@@ -44,7 +44,10 @@ class Target(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ValueWriter:
-    """`annotation` is the type of its results. `convert` is None if values stay as they are."""
+    """Converts the values of one SQL type for output.
+
+    `annotation` is the type of the converted values. `convert` is None if the values need no conversion.
+    """
 
     annotation: Any
     convert: Callable[[Any], Any] | None = None
@@ -74,6 +77,7 @@ def row_type(name: str, annotations: Mapping[str, Any], *, has_defaults: bool = 
 
 
 def _attributes(columns: Iterable[str]) -> list[str]:
+    """Return a Python attribute name for each column. An unusable name becomes `ColumnN`."""
     names = list(columns)
     for place, column in enumerate(names):
         if not column.isidentifier() or column.startswith("__"):
@@ -85,6 +89,7 @@ def _attributes(columns: Iterable[str]) -> list[str]:
 
 
 def value_writer(kind: DuckDBPyType, target: Target) -> ValueWriter:
+    """Return the writer that converts values of a SQL type for `target`."""
     inner = {name: value_writer(member, target) for name, member in members(kind).items()}
     if target is Target.PROTOBUF and kind.id in (*LISTS, "map"):
         items = {name: replace(write, takes_null=False) for name, write in inner.items()}
@@ -93,7 +98,7 @@ def value_writer(kind: DuckDBPyType, target: Target) -> ValueWriter:
 
 
 def json_paths(kind: DuckDBPyType, path: str) -> Iterator[str]:
-    """Yield where a value that is written at `path` has the type JSON, as `moldau.json.strings` names it."""
+    """Yield the paths of the JSON-typed parts of the value at `path`, for the header `moldau.json.strings`."""
     inner = members(kind)
     if is_json(kind):
         yield path
@@ -107,10 +112,12 @@ def json_paths(kind: DuckDBPyType, path: str) -> Iterator[str]:
 
 
 def _is_object_key(key_type: DuckDBPyType) -> bool:
+    """Return whether a MAP with keys of this type can be written as a JSON object."""
     return not members(key_type) and not is_json(key_type)
 
 
 def _writer(kind: DuckDBPyType, inner: Mapping[str, ValueWriter], target: Target) -> ValueWriter:
+    """Return the writer for a SQL type, given the writers for its members in `inner`."""
     if kind.id in LISTS:
         return _list_writer(inner["child"])
     if kind.id in STRUCTS:
@@ -132,6 +139,7 @@ def _list_writer(write: ValueWriter) -> ValueWriter:
 
 
 def _struct_writer(writers: Mapping[str, ValueWriter], target: Target) -> ValueWriter:
+    """Return the writer for a SQL STRUCT, which produces a Struct for typed formats and otherwise a dict."""
     annotations = {name: write.annotation | None for name, write in writers.items()}
     if target in (Target.TYPED, Target.PROTOBUF):
         struct = row_type("Fields", annotations).type
@@ -143,17 +151,20 @@ def _struct_writer(writers: Mapping[str, ValueWriter], target: Target) -> ValueW
 
 
 def _map_writer(key_type: DuckDBPyType, write: ValueWriter) -> ValueWriter:
+    """Return a writer that converts the entries of a SQL MAP to a dict with string keys."""
     name = partial(_key_text, value_writer(key_type, Target.JSON))
     annotation: Any = dict[str, write.item_annotation]  # type: ignore[name-defined]
     return ValueWriter(annotation, lambda entries: {name(entry["key"]): write(entry["value"]) for entry in entries})
 
 
 def _key_text(write: ValueWriter, key: Any) -> str:
+    """Return a map's key as the name of a JSON object's field."""
     text = dump_json(write(key))
     return str(load_json(text)) if text.startswith(b'"') else text.decode()
 
 
 def _json_writer(kind: DuckDBPyType) -> ValueWriter | None:
+    """Return the writer that prepares a scalar SQL value for JSON encoding."""
     conversions: dict[str, Callable[[Any], Any]] = {
         "double": named_floats,
         "float": lambda number: named_floats(float(str(np.float32(number)))),
@@ -165,6 +176,7 @@ def _json_writer(kind: DuckDBPyType) -> ValueWriter | None:
 
 
 def _typed_writer(kind: DuckDBPyType) -> ValueWriter | None:
+    """Return the writer for a DECIMAL or TIME in a typed format such as Avro, or None for other types."""
     if kind.id == "decimal":
         precision, scale = precision_and_scale(kind)
         return ValueWriter(Annotated[Decimal, msgspec.Meta(extra={"precision": precision, "scale": scale})])
@@ -172,6 +184,7 @@ def _typed_writer(kind: DuckDBPyType) -> ValueWriter | None:
 
 
 def _python_writer(kind: DuckDBPyType) -> ValueWriter | None:
+    """Return a writer that parses a JSON column for Python code, or None for other types."""
     return ValueWriter(Any, msgspec.json.decode) if is_json(kind) else None
 
 

@@ -1,4 +1,4 @@
-"""`CREATE MATERIALIZED VIEW`: writes the result of a query to a topic, and keeps it for queries."""
+"""Implements CREATE MATERIALIZED VIEW, which writes a query's result to a topic and keeps it for queries."""
 
 from __future__ import annotations
 
@@ -47,7 +47,10 @@ class WrittenTopics:
         self._check_tables()
 
     def add_view(self, statement: CreateView, relation: Relation) -> None:
-        """Call it after the view's query has read its tables."""
+        """Reserve a view's topic. Raise SqlError if another view or a table conflicts with it.
+
+        Call this after the view's query is built, so that the tables that it reads are known.
+        """
         options = parsed_options(statement, VIEW_OPTIONS)
         topic = options["topic"]
         if view := self._views.get(topic):
@@ -62,18 +65,25 @@ class WrittenTopics:
         self._check_tables()
 
     def _check_tables(self) -> None:
-        """A rebuild reaches a topic's reader only as corrections, which need an updating view and a primary key."""
+        """Raise SqlError if a table reads a view's topic and would keep outdated rows after a rebuild.
+
+        A rebuild reaches the topic's readers only as corrections. These need an updating view and a table with a
+        primary key.
+        """
         for table in self._tables:
             topic = table.options["topic"]
             if (view := self._views.get(topic)) and (topic in self.appended or not table.primary_key):
                 raise SqlError(
-                    f"a table over the topic of the view {view} would keep outdated rows after a rebuild, unless it "
-                    f"has a PRIMARY KEY and the view updates: select from {view} itself"
+                    f"a table over the topic of the view {view} would keep outdated rows after a rebuild: "
+                    f"select from {view} itself, or use an updating view and a table with a PRIMARY KEY"
                     + (f". {COMPUTED_TIME}" if table.time_column else "")
                 )
 
     def check_plan(self, plan: ExecutionPlan) -> None:
-        """Python may add outputs before or after a script."""
+        """Raise SqlError if Python code also writes to a view's topic.
+
+        This needs the complete plan, because Python may add outputs before or after a script.
+        """
         writers = Counter(step.what.topic for step in plan.steps if isinstance(step.what, SinkNode))
         for topic, view in self._views.items():
             if writers[topic] > 1:
@@ -81,7 +91,10 @@ class WrittenTopics:
 
 
 def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, str], translation: Translation) -> None:
-    """`columns` has the field of each of the view's columns. Raises SqlError."""
+    """Add the steps that write a view's rows to its topic and keep them for queries.
+
+    `columns` maps each column to its field. Raise SqlError if an option does not fit the view.
+    """
     options = parsed_options(statement, VIEW_OPTIONS)
     if options.pop("updating", False) and relation.changes is not Changes.UPDATES:
         relation = replace(relation, changes=Changes.UPDATES, times={}, windows={})
@@ -101,7 +114,11 @@ def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, 
 
 
 def _keep_for_queries(name: str, relation: Relation, result: QueryResult, keep: timedelta) -> None:
-    """A field that is a fixed time before the timestamp is the start of a tumbling or hopping window."""
+    """Add a step that keeps a view's recent rows for queries.
+
+    A field at a fixed distance before the timestamp is taken as the start of a tumbling or hopping window. That
+    distance gives the window's size.
+    """
     start_offset_ms = max(relation.times.values(), default=0) if relation.changes is Changes.CORRECTIONS else 0
     window_ms = start_offset_ms + 1 if start_offset_ms > 0 else None
     key = [field for field in relation.key or () if window_ms is None or field not in relation.times]
@@ -111,6 +128,7 @@ def _keep_for_queries(name: str, relation: Relation, result: QueryResult, keep: 
 
 
 def _check_format(rows: SqlRows, form: str, start: int) -> None:
+    """Raise SqlError if a view's rows cannot be written in the format `form`."""
     if form != JSON and not rows.has_plain_names:
         raise SqlError(f"a column's name has a character that {form} does not allow: rename it with AS", start)
     if form in REGISTRY_FORMATS:
@@ -121,6 +139,7 @@ def _check_format(rows: SqlRows, form: str, start: int) -> None:
 
 
 def _key_type(statement: CreateView, relation: Relation, columns: Mapping[str, str], result: QueryResult) -> Any:
+    """Check a view's `key_format` against its key columns, and return the `key_type` for `Stream.to`."""
     text, start = statement.options["key_format"]
     if not relation.key:
         raise SqlError("key_format needs a view with key columns, such as those of GROUP BY: remove the option", start)

@@ -1,1 +1,1 @@
-"""SQL types and scalar expressions, and their counterparts in the DSL."""
+"""Maps SQL's types and scalar expressions to their counterparts in the DSL."""

@@ -15,7 +15,7 @@ _CONFIG: dict[str, str | bool | int | float | list[str]] = {
     "python_enable_replacements": False,
 }
 
-# DuckDB's catalog does not tell these from the functions that depend only on the time zone.
+# Listed here because DuckDB's catalog does not distinguish them from functions that depend only on the time zone.
 CLOCK_FUNCTIONS = frozenset(
     {"ago", "now", "today", "transaction_timestamp", "get_current_time", "get_current_timestamp", "proctime"}
     | {"current_date", "current_time", "current_timestamp", "current_localtime", "current_localtimestamp"}
@@ -51,13 +51,14 @@ def is_aggregate(name: str) -> bool:
 
 
 def is_repeatable(name: str) -> bool:
-    """Whether the same arguments always give the same result."""
+    """Return whether a built-in function always gives the same result for the same arguments."""
     is_volatile = "VOLATILE" in _traits().get(name, ()) and name != "error"
     return not (is_volatile or name in CLOCK_FUNCTIONS or name in _SESSION_FUNCTIONS)
 
 
 @cache
 def _traits() -> dict[str, list[str | None]]:
+    """Return the kinds and stabilities of DuckDB's built-in functions, by function name."""
     query = "SELECT function_name, list(DISTINCT function_type) || list(DISTINCT stability) FROM duckdb_functions()"
     with connect() as connection:
         return dict(connection.execute(f"{query} GROUP BY ALL").fetchall())

@@ -1,4 +1,4 @@
-"""SQL text that converts between a SQL value and the form in which the DSL carries it; see `types`."""
+"""Generates the SQL that converts between SQL values and their representation in the DSL; see `types`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.values.types import INTEGERS, LISTS, LOCAL_TIMESTAMPS, members
 
 _DAY_MICROS = 86_400_000_000
-_INTERVAL_BIAS = 2 * 10**22  # added to its microseconds, it gives every interval 23 digits
+_INTERVAL_BIAS = 2 * 10**22  # added to an interval's microseconds, so that they always have 23 digits
 
 Conversion = Callable[[str, DuckDBPyType], str]
 
@@ -24,7 +24,10 @@ def quoted(name: str) -> str:
 
 
 def carried(value: str, kind: DuckDBPyType) -> str:
-    """Convert a SQL value, as far as `carried_column` does not."""
+    """Return SQL that converts `value` to the DSL's representation of the type `kind`.
+
+    Conversions that only widen a type are left to `carried_column`.
+    """
     if kind.id in (*INTEGERS, "null"):
         return f"CAST({value} AS BIGINT)"
     if kind.id in ("time", "time_ns"):
@@ -37,7 +40,7 @@ def carried(value: str, kind: DuckDBPyType) -> str:
 
 
 def restored(value: str, kind: DuckDBPyType) -> str:
-    """Convert a carried value to its SQL type."""
+    """Return SQL that converts `value` from the DSL's representation back to the SQL type `kind`."""
     if kind.id == "null":
         return "NULL"
     if kind.id in LOCAL_TIMESTAMPS:
@@ -48,7 +51,10 @@ def restored(value: str, kind: DuckDBPyType) -> str:
 
 
 def normalized(value: str, kind: DuckDBPyType) -> str:
-    """Convert a SQL value to an equal one in which intervals have no months, and less than 24 hours."""
+    """Return SQL for a value that equals `value`, but has each interval in a canonical form.
+
+    A canonical interval has no months, and its time part is less than 24 hours.
+    """
     if kind.id == "interval":
         micros = _microseconds(value)
         return f"(to_days(({micros} // {_DAY_MICROS})::INTEGER) + to_microseconds(({micros} % {_DAY_MICROS})::BIGINT))"
@@ -56,17 +62,18 @@ def normalized(value: str, kind: DuckDBPyType) -> str:
 
 
 def _microseconds(interval: str) -> str:
-    """SQL compares intervals as if each month had 30 days."""
+    """Return SQL for an interval's length in microseconds. As in comparisons, a month has 30 days."""
     days = f"year({interval})::HUGEINT * 360 + month({interval}) * 30 + day({interval})"
     return f"(((({days}) * 24 + hour({interval})) * 60 + minute({interval})) * 60000000 + microsecond({interval}))"
 
 
 def _assembled(value: str, kind: DuckDBPyType) -> str:
+    """Return SQL that casts `value` to `kind`. A map is built from the list of its entries."""
     return f"CAST(map_from_entries({value}) AS {kind})" if kind.id == "map" else f"CAST({value} AS {kind})"
 
 
 def _with_members(value: str, kind: DuckDBPyType, convert: Conversion) -> str:
-    """Convert the members of a nested value. A map is given and returned as the list of its entries."""
+    """Return SQL that converts each member of a nested value. A map is handled as a list of its entries."""
     inner = members(kind)
     if kind.id in LISTS:
         return f"list_transform({value}, lambda _item: {convert('_item', inner['child'])})"
@@ -76,6 +83,7 @@ def _with_members(value: str, kind: DuckDBPyType, convert: Conversion) -> str:
 
 
 def _struct(value: str, fields: dict[str, DuckDBPyType], convert: Conversion) -> str:
+    """Return SQL that rebuilds a STRUCT with `convert` applied to each field."""
     converted = (
         f"{quoted(name)} := {convert(f'struct_extract_at({value}, {number})', kind)}"
         for number, (name, kind) in enumerate(fields.items(), 1)
@@ -84,7 +92,7 @@ def _struct(value: str, fields: dict[str, DuckDBPyType], convert: Conversion) ->
 
 
 def carried_column(array: Any, kind: FieldType) -> pl.Series:
-    """Widen an Arrow array from DuckDB. Raises ValueError if that would change a value."""
+    """Convert an Arrow array from DuckDB to a column of type `kind`. Raise ValueError if a value would change."""
     return pl.Series(array.cast(arrow_type(kind)))
 
 

@@ -20,7 +20,7 @@ from moldau.streams.sql.values.catalog import reason_of
 from moldau.streams.sql.values.conversions import arrow_type, carried, carried_column, quoted, restored, to_arrow
 from moldau.streams.sql.values.types import field_type
 
-_EXPLAINED_FAILURES = 16  # of one batch; DuckDB's reason costs a query for each row
+_EXPLAINED_FAILURES = 16  # the most per batch, because getting DuckDB's reason takes one query per row
 _NOT_CARRIED = "INT64 when casting from source column _result"
 _NEVER_FAIL = (
     *(exp.Column, exp.Identifier, exp.Literal, exp.Null, exp.Boolean, exp.Paren),
@@ -29,6 +29,7 @@ _NEVER_FAIL = (
 
 
 def may_fail(value: exp.Expr) -> bool:
+    """Return whether evaluating an expression might raise an error for some row."""
     return not all(isinstance(node, _NEVER_FAIL) for node in value.walk())
 
 
@@ -46,7 +47,10 @@ def short_circuited(value: exp.Expr) -> exp.Expr:
 
 
 def _without_error_calls(value: exp.Expr) -> exp.Expr:
-    """TRY rejects `error(text)`. A cast to the type of NULL has the same type, and fails for the same rows."""
+    """Replace each `error(text)` call with a failing cast, because DuckDB's TRY rejects `error`.
+
+    The cast to the type of NULL has the same result type, and fails for the same rows.
+    """
     for call in reversed(list(value.find_all(exp.Anonymous))):
         if call.name.lower() == "error":
             call.replace(exp.var(f'CAST({sql_of(call.expressions[0])} AS "NULL")'))
@@ -69,7 +73,10 @@ class _Input:
 
 @dataclass(eq=False)
 class DuckDbFunction:
-    """A function for `map_columns`. Its fields are all that decides a result, and make up its fingerprint."""
+    """Evaluates a SQL expression in DuckDB for a batch of columns, as a function for `map_columns`.
+
+    The dataclass fields hold everything that determines a result, and form the function's fingerprint.
+    """
 
     connection: InitVar[duckdb.DuckDBPyConnection]
     value: InitVar[exp.Expr]
@@ -87,6 +94,7 @@ class DuckDbFunction:
         parameters: Mapping[str, DuckDBPyType],
         result: DuckDBPyType,
     ) -> None:
+        """Prepare one query that computes the results, and one that finds the rows that fail."""
         self._connection = connection
         self._kind = field_type(result)
         self._input = _Input(pa.schema({name: arrow_type(field_type(kind)) for name, kind in parameters.items()}))
@@ -99,11 +107,14 @@ class DuckDbFunction:
         self._failures_query = f"SELECT TRY(({tried}) IS NULL) IS NULL FROM {rows}"
 
     def __call__(self, *columns: pl.Series) -> pl.Series:
-        """Raises ValueError if any row fails."""
+        """Return the expression's value for each row. Raise ValueError if any row fails."""
         return carried_column(self._run(self._results_query, columns), self._kind)
 
     def find_failures(self, *columns: pl.Series) -> list[str | None]:
-        """Return the reason for each row that fails. Raises ValueError for what SQL's TRY cannot catch."""
+        """Return the reason why each row fails, or None for a row that does not.
+
+        Raise ValueError for an error that SQL's TRY cannot catch.
+        """
         reasons: list[str | None] = [None] * len(columns[0])
         positions = [0] if len(reasons) == 1 else pl.Series(self._run(self._failures_query, columns)).arg_true()
         explained = 0
@@ -129,6 +140,7 @@ class DuckDbFunction:
         return cursor.register("batch", self._input)
 
     def _run(self, query: str, columns: Sequence[pl.Series]) -> Any:
+        """Run a query over a batch of columns, and return its first column. Raise ValueError if it fails."""
         with self._lock:
             try:
                 self._input.table = pa.Table.from_arrays(list(map(to_arrow, columns)), schema=self._input.schema)

@@ -1,7 +1,10 @@
-"""Translates SQL operators to the DSL's own, where those give exactly DuckDB's result, and so saves a query per batch.
+"""Translates SQL expressions to the DSL's own operators, which saves one DuckDB query per batch.
 
-An expression is translated as a whole or not at all. Floats are only multiplied: polars divides by a constant with its
-reciprocal, and gives `0 - x` the wrong sign of zero. Only BIGINT overflows at the same values as the DSL's integers.
+An expression is translated as a whole or not at all, and only if the result is exactly what DuckDB would give.
+
+Float arithmetic is limited to multiplication, because polars divides by a constant using its reciprocal, and gives `0 -
+x` the wrong sign of zero. Integer `+`, `-` and `*` are limited to BIGINT, the only type that overflows at the same
+values as the DSL's integers.
 """
 
 from __future__ import annotations
@@ -47,11 +50,11 @@ _NODES_MAX = 100
 
 
 class _NotNative(Exception):
-    pass
+    """The expression has no exact DSL equivalent, so DuckDB must evaluate it."""
 
 
 class Constants(Protocol):
-    """What DuckDB knows before any record is read; see `Scalars`."""
+    """The part of `Scalars` that gives types and constant values before any record is read."""
 
     time_zone: str
 
@@ -63,7 +66,7 @@ class Constants(Protocol):
 
 
 def native(value: exp.Expr, types: Mapping[str, DuckDBPyType], scalars: Constants) -> Expr | None:
-    """Return None if DuckDB has to evaluate the expression, which must be valid."""
+    """Translate a valid SQL expression to DSL operators, or return None if DuckDB must evaluate it."""
     if sum(1 for _ in value.walk()) > _NODES_MAX or value.find(exp.Collate):
         return None
     try:
@@ -73,12 +76,13 @@ def native(value: exp.Expr, types: Mapping[str, DuckDBPyType], scalars: Constant
 
 
 def _require(condition: object) -> None:
+    """Abandon the translation to DSL operators unless `condition` holds."""
     if not condition:
         raise _NotNative
 
 
 def _is_untyped(value: exp.Expr) -> bool:
-    """Whether it is a literal that takes the type of the other operands."""
+    """Return whether `value` is a string or NULL literal, which takes the type of the other operands."""
     return value.is_string or isinstance(value, exp.Null)
 
 
@@ -89,6 +93,7 @@ class _Translator:
         self._branches = 0
 
     def translated(self, value: exp.Expr) -> Expr:
+        """Return the DSL equivalent of a SQL expression. Raise `_NotNative` if there is no exact one."""
         if isinstance(value, exp.Column):
             return col(value.name)
         if isinstance(value, exp.Paren):
@@ -117,25 +122,28 @@ class _Translator:
         return self._scalars.type_of(value, self._types)
 
     def _as(self, value: exp.Expr, kind: DuckDBPyType) -> Expr:
+        """Translate `value` and convert it to the type `kind`. Raise `_NotNative` for an unsupported cast."""
         if not fields_in(value):
             return self._scalars.literal(value, kind)
-        given, result = self._type(value), self.translated(value)
-        if given.id in _UP_TO_BIGINT and kind.id == "double":
+        source, result = self._type(value), self.translated(value)
+        if source.id in _UP_TO_BIGINT and kind.id == "double":
             return result.cast(float)
-        if given.id in SIGNED_INTEGERS and kind.id in SIGNED_INTEGERS:
-            _require(kind.id == "bigint" or SIGNED_INTEGERS.index(given.id) <= SIGNED_INTEGERS.index(kind.id))
-        elif {given.id, kind.id} == set(_TIMESTAMPS):
+        if source.id in SIGNED_INTEGERS and kind.id in SIGNED_INTEGERS:
+            _require(kind.id == "bigint" or SIGNED_INTEGERS.index(source.id) <= SIGNED_INTEGERS.index(kind.id))
+        elif {source.id, kind.id} == set(_TIMESTAMPS):
             _require(self._scalars.time_zone == "UTC")
         else:
-            _require(str(given) == str(kind) or (given.id, kind.id) == ("float", "double"))
+            _require(str(source) == str(kind) or (source.id, kind.id) == ("float", "double"))
         return result
 
     def _branch(self, condition: Expr, result: object, otherwise: Expr) -> Expr:
+        """Return a conditional expression. Raise `_NotNative` if the expression has too many branches."""
         self._branches += 1
         _require(self._branches <= _BRANCHES_MAX)
         return when(condition).then(result).otherwise(otherwise)
 
     def _condition(self, value: exp.Expr, kind: DuckDBPyType) -> Expr:
+        """Translate a boolean SQL expression: NOT, AND, OR, IS, BETWEEN, IN or a comparison."""
         match value:
             case exp.Not():
                 return ~self._as(value.this, kind)
@@ -177,6 +185,7 @@ class _Translator:
         return [self._as(operand, kinds[0] if _is_untyped(operand) else self._type(operand)) for operand in operands]
 
     def _arithmetic(self, value: exp.Expr, kind: DuckDBPyType) -> Expr:
+        """Translate `+`, `-` or `*` with the result type `kind`, if the DSL computes it exactly like DuckDB."""
         apply, left, right = _ARITHMETIC[type(value)], value.this, value.expression
         if kind.id in _TIMESTAMPS:
             _require(not fields_in(right) and self._type(right).id == "interval")
@@ -193,6 +202,7 @@ class _Translator:
         return apply(self._as(left, kind), self._as(right, kind))
 
     def _division_operands(self, value: exp.Expr) -> tuple[Expr, int]:
+        """Return the dividend and divisor of an integer `//` or `%`. The divisor must be a positive constant."""
         kind = self._type(value)
         _require(kind.id in SIGNED_INTEGERS and not fields_in(value.expression))
         divisor = self._scalars.literal(value.expression, kind).value
@@ -200,13 +210,18 @@ class _Translator:
         return self._as(value.this, kind), divisor
 
     def _division(self, value: exp.Expr) -> Expr:
-        """SQL rounds the quotient toward zero, and the DSL rounds it down."""
+        """Translate an integer `//` or `%`.
+
+        A negative dividend needs a correction, because SQL rounds the quotient toward zero, while the DSL rounds it
+        down.
+        """
         dividend, divisor = self._division_operands(value)
         if isinstance(value, exp.Mod):
             return self._branch(dividend < 0, dividend % -divisor, dividend % divisor)
         return self._branch(dividend < 0, dividend + (divisor - 1), dividend) // divisor
 
     def _case(self, value: exp.Case, kind: DuckDBPyType) -> Expr:
+        """Translate a CASE expression to nested `when` expressions."""
         result = self._as(value.args.get("default") or exp.null(), kind)
         for case in reversed(value.args["ifs"]):
             if value.this is None:
@@ -218,6 +233,7 @@ class _Translator:
         return result
 
     def _call(self, name: str, arguments: Sequence[exp.Expr], kind: DuckDBPyType) -> Expr:
+        """Translate a call of `epoch_ms`, `coalesce` or `ifnull`. Raise `_NotNative` for other functions."""
         if name == "epoch_ms" and self._type(arguments[0]).id in _UP_TO_BIGINT:
             return self.translated(arguments[0]).cast(datetime)
         _require(name in ("coalesce", "ifnull"))
@@ -229,7 +245,10 @@ class _Translator:
 
 
 def _is_short_number(kind: DuckDBPyType) -> bool:
-    """Whether it is exact, and has a common decimal type with all other such types."""
+    """Return whether `kind` is a signed integer or a decimal that fits into DECIMAL(38, 18).
+
+    Any two such types can be compared without rounding.
+    """
     if kind.id != "decimal":
         return kind.id in _UP_TO_BIGINT
     precision, scale = precision_and_scale(kind)

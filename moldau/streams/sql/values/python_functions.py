@@ -22,7 +22,10 @@ _TYPES = "int, float, str, bool, bytes, datetime, date, Decimal, UUID, an Enum, 
 
 
 def register_function(connection: duckdb.DuckDBPyConnection, name: str, function: Callable[..., Any]) -> None:
-    """A NULL argument gives NULL without a call, unless its annotation allows None. Raises SqlError without a place."""
+    """Register an annotated Python function with DuckDB. Raise SqlError if SQL cannot call it.
+
+    If an argument is NULL and its annotation does not allow None, the result is NULL and the function is not called.
+    """
     if not name.isidentifier():
         raise SqlError(f"{name!r} cannot be the name of a function: define it with def, and annotate its types")
     if is_built_in(name.lower()):
@@ -33,6 +36,7 @@ def register_function(connection: duckdb.DuckDBPyConnection, name: str, function
     required = [index for index, hint in enumerate(parameters.values()) if without_none(hint) == hint]
 
     def call(*arrays: Any) -> Any:
+        """Call the function for each row of the Arrow arrays, and return the results as an Arrow array."""
         columns = [
             kind.from_cells(carried_column(array, kind).to_list()) for kind, array in zip(kinds, arrays, strict=True)
         ]
@@ -52,7 +56,7 @@ def register_function(connection: duckdb.DuckDBPyConnection, name: str, function
         connection.create_function(
             name.lower(),
             call,
-            [HUGEINT if kind is FieldType.INT else sql_type(kind) for kind in kinds],  # the type of a sum
+            [HUGEINT if kind is FieldType.INT else sql_type(kind) for kind in kinds],  # HUGEINT also accepts sums
             sql_type(result),
             type=PythonUDFType.ARROW,
             null_handling=FunctionNullHandling.SPECIAL,
@@ -62,15 +66,15 @@ def register_function(connection: duckdb.DuckDBPyConnection, name: str, function
 
 
 def parameter_types(name: str, function: Callable[..., Any]) -> list[str]:
-    """Describe how arguments are passed. The function's own fingerprint omits annotations."""
+    """Describe the type of each parameter for the fingerprint, which otherwise omits annotations."""
     hints = _annotations(name, function)[0].values()
     return [f"{field_type(hint).value}{'' if without_none(hint) == hint else ' or null'}" for hint in hints]
 
 
 def _annotations(name: str, function: Callable[..., Any]) -> tuple[dict[str, Any], Any]:
-    """Return the types of the positional parameters, and that of the result."""
+    """Return the annotations of a function's positional parameters, and its return annotation."""
     if inspect.iscoroutinefunction(function):
-        raise SqlError(f"{name} is async, so SQL cannot call it: use map_async() in a Python program")
+        raise SqlError(f"{name} is async, so SQL cannot call it: pass it to map() in a Python program")
     try:
         signature = inspect.signature(function, eval_str=True)
     except (TypeError, ValueError, NameError, AttributeError) as error:
@@ -87,6 +91,7 @@ def _annotations(name: str, function: Callable[..., Any]) -> tuple[dict[str, Any
 
 
 def _checked_type(subject: str, annotation: Any) -> FieldType:
+    """Return the field type of a parameter or result annotation. Raise SqlError if SQL cannot use it."""
     kind = field_type(annotation)
     if not kind.has_column or kind is FieldType.ANY:
         raise SqlError(f"{subject} must be annotated with {_TYPES}")

@@ -32,9 +32,10 @@ _REASON_LINES_MAX = 10  # DuckDB lists every overload of an operator
 
 
 class Scalars:
-    """The time zone and the Python functions of a script. `types` always has the type of each field.
+    """Type-checks, evaluates and compiles scalar SQL expressions, with a script's time zone and functions.
 
-    The methods raise SqlError. A compiled expression keeps the time zone that was set at the time.
+    In all methods, `types` maps each field to its SQL type, and an invalid expression raises SqlError. A compiled
+    expression keeps the time zone that was set when it was compiled.
     """
 
     def __init__(self) -> None:
@@ -78,6 +79,7 @@ class Scalars:
         raise SqlError(reason if len(lines) <= _REASON_LINES_MAX else lines[0], culprit)
 
     def _bind(self, value: exp.Expr, types: Types) -> DuckDBPyType:
+        """Ask DuckDB for the type of an expression without evaluating it, and cache the result."""
         names = sorted(fields_in(value) & types.keys())
         query = f"SELECT {sql_of(_without_arrows(value))}"
         if names:
@@ -88,6 +90,7 @@ class Scalars:
         return self._bound[query]
 
     def _fails_with(self, reason: str, value: exp.Expr, types: Types) -> bool:
+        """Return whether DuckDB rejects `value` with the error message `reason`."""
         try:
             self._bind(value, types)
         except duckdb.Error as error:
@@ -95,7 +98,7 @@ class Scalars:
         return False
 
     def compiled(self, value: exp.Expr, types: Types) -> Expr:
-        """Return a DSL expression of the `field_type` of the expression's type."""
+        """Compile a SQL expression to a DSL expression. It uses DSL operators if possible, and otherwise DuckDB."""
         value = value.unnest()
         if isinstance(value, exp.Column) and value.name in types:
             return col(value.name)
@@ -110,7 +113,10 @@ class Scalars:
         return self._call(value, types) if translated is None else translated
 
     def _check_compared_strings(self, value: exp.Expr, types: Types) -> None:
-        """A string that is no valid time or number would otherwise make every record fail."""
+        """Raise SqlError if a string literal cannot be cast to the type of the value that it is compared with.
+
+        Such a comparison would otherwise make every record fail.
+        """
         for comparison in value.find_all(exp.EQ, exp.NEQ, exp.LT, exp.LTE, exp.GT, exp.GTE, exp.Between):
             tested, *others = comparison.iter_expressions()
             if comparison.find_ancestor(exp.Lambda, exp.Comprehension, exp.Anonymous):  # variables, or TRY
@@ -120,6 +126,7 @@ class Scalars:
                     self._evaluated(string, f"CAST(CAST(_value AS {kind}) AS VARCHAR)")
 
     def _call(self, value: exp.Expr, types: Types) -> ColumnFunctionExpr:
+        """Return a DSL expression that lets DuckDB evaluate `value` for each batch."""
         kind = self.type_of(value, types)
         carrier, text = _field_type(kind, value), _readable(value)
         parameters = {name: types[name] for name in sorted(fields_in(value))}
@@ -128,7 +135,7 @@ class Scalars:
         signature += [hint for name in called for hint in parameter_types(name, self._functions[name])]
         functions = [self._functions[name] for name in called]
         function = DuckDbFunction(self.connection, value, parameters, kind, text, signature, self.time_zone, functions)
-        text += "" if self.time_zone == "UTC" else f" in {self.time_zone}"  # the shape of state has its keys' texts
+        text += "" if self.time_zone == "UTC" else f" in {self.time_zone}"  # stored state is checked against this text
         return ColumnFunctionExpr("sql", tuple(map(col, parameters)), function, carrier, text, function.find_failures)
 
     def literal(self, value: exp.Expr, kind: DuckDBPyType) -> LiteralExpr:
@@ -142,7 +149,7 @@ class Scalars:
         return LiteralExpr(result) if carrier.is_exact and result is not None else TypedLiteralExpr(result, carrier)
 
     def constant(self, value: exp.Expr) -> Any:
-        """Return the value of an expression as the DSL carries it, but an INTERVAL as a timedelta."""
+        """Evaluate a constant expression to its value in the DSL. An INTERVAL becomes a timedelta."""
         if fields_in(value):
             raise SqlError("a constant is needed here, not a column", value)
         _check_functions(value)
@@ -156,25 +163,29 @@ class Scalars:
         return None if micros is None else timedelta(microseconds=micros)
 
     def _evaluated(self, value: exp.Expr, result: str) -> Any:
+        """Evaluate the SQL text `result`, in which `_value` is the constant `value`. Return an Arrow array."""
         try:
             return self.connection.sql(f"SELECT {result} FROM (SELECT ({sql_of(value)}) AS _value)").to_arrow_table()[0]
         except (duckdb.Error, OSError) as error:
             raise SqlError(catalog.reason_of(error), value) from None
 
     def equality_key(self, value: exp.Expr, types: Types) -> exp.Expr:
-        """Return an equal expression to group or join by. It is `value` itself unless that holds intervals."""
+        """Return an expression to group or join by in place of `value`.
+
+        Equal intervals can have different texts, so they are normalized. Any other value is returned unchanged.
+        """
         kind = self.type_of(value, types)
         return _applied(normalized("value", kind), value) if "interval" in type_ids(kind) else value
 
     def sort_key(self, value: exp.Expr, types: Types) -> exp.Expr:
-        """Return an expression whose carried values have the order and the ties that `value` has in SQL."""
+        """Return an expression that the DSL sorts exactly as SQL sorts `value`, including ties."""
         key = self.equality_key(value, types)
         if not members(self.type_of(value, types)):
             return key
         return _applied("CASE WHEN value IS NOT NULL THEN hex(create_sort_key(value, 'ASC NULLS LAST')) END", key)
 
     def applied(self, sql: str, argument: Expr, kind: DuckDBPyType) -> Expr:
-        """Compile SQL text in which the column `value` is a DSL expression that carries a `kind`."""
+        """Apply SQL text to a DSL expression. The text refers to `argument`, of the type `kind`, as `value`."""
         call = self._call(parse(sql), {"value": kind})
         return replace(call, of=(argument,), text=f"{argument!r}.sql({call.text!r})")
 
@@ -185,19 +196,21 @@ class Scalars:
         return time if _is_epoch(kind) else time.cast(int)
 
     def from_milliseconds(self, milliseconds: Expr, kind: DuckDBPyType) -> Expr:
-        """The inverse of `to_milliseconds`."""
+        """Convert epoch milliseconds to a timestamp, a date or an integer of the SQL type `kind`."""
         if kind.id == "date":
             return milliseconds.cast(datetime).dt.date()
         return milliseconds if _is_epoch(kind) else milliseconds.cast(datetime)
 
 
 def _is_epoch(kind: DuckDBPyType) -> bool:
+    """Return True for an integer type and False for a timestamp type. Raise SqlError for other types."""
     if kind.id not in INTEGERS and field_type(kind) is not FieldType.DATETIME:
         raise SqlError(f"a time must be TIMESTAMPTZ, TIMESTAMP or BIGINT with epoch milliseconds, not {kind}: cast it")
     return kind.id in INTEGERS
 
 
 def _field_type(kind: DuckDBPyType, at: exp.Expr) -> FieldType:
+    """Return the DSL type for a SQL type. Raise SqlError at the node `at` if there is none."""
     try:
         return field_type(kind)
     except SqlError as error:
@@ -205,7 +218,10 @@ def _field_type(kind: DuckDBPyType, at: exp.Expr) -> FieldType:
 
 
 def _applied(template: str, value: exp.Expr) -> exp.Expr:
-    """Return the template with `value` for each of its columns. Its own positions would mislead in errors."""
+    """Parse a SQL template, and substitute `value` for each column named "value".
+
+    The template's source positions are removed, because they would be misleading in errors.
+    """
     result = parse(template)
     for node in list(result.walk()):
         node.meta.pop("start", None)
@@ -215,7 +231,7 @@ def _applied(template: str, value: exp.Expr) -> exp.Expr:
 
 
 def _readable(value: exp.Expr) -> str:
-    """Return the text without quotes around fields."""
+    """Return the SQL text of an expression, without quotes around its fields."""
     value = value.copy()
     for node in value.walk():
         if isinstance(node, exp.Column):
@@ -224,7 +240,10 @@ def _readable(value: exp.Expr) -> str:
 
 
 def _check_functions(value: exp.Expr) -> None:
-    """A retraction or a replay computes the expression again, and must get the same single value."""
+    """Raise SqlError if an expression calls a function that is not deterministic or not scalar.
+
+    A retraction or a replay computes the expression again, and must get the same single value.
+    """
     for call in value.find_all(exp.Anonymous, *_CLOCK_KEYWORDS):
         name = call.name.lower() if isinstance(call, exp.Anonymous) else sql_of(call).lower()
         is_age = name == "age" and len(call.expressions) == 1
@@ -243,7 +262,10 @@ def _check_functions(value: exp.Expr) -> None:
 
 
 def _without_arrows(value: exp.Expr) -> exp.Paren:
-    """In an argument, DuckDB first takes `->` for a lambda, and then does not find its column among the groups."""
+    """Return a copy of an expression with each `->` replaced by a call of `json_extract`.
+
+    Inside a function's argument, DuckDB first reads `->` as a lambda, and then fails to find its column in GROUP BY.
+    """
     whole = exp.Paren(this=value.copy())
     for arrow in list(whole.find_all(exp.JSONExtract)):
         arrow.replace(exp.Anonymous(this="json_extract", expressions=[arrow.this, arrow.expression]))

@@ -1,4 +1,4 @@
-"""The DSL types that carry SQL's types between steps. They are stored in state and internal topics.
+"""Maps SQL types to the DSL types that represent ("carry") them in steps, state and internal topics.
 
     integers of any width    int; a value beyond 64 bits fails
     FLOAT, DOUBLE            float; a FLOAT is widened exactly
@@ -10,8 +10,8 @@
     STRUCT, TUPLE            TypedDict
     MAP                      list of TypedDicts with `key` and `value`
 
-They are equal and ordered as in SQL, with two exceptions, for which `Scalars` has `equality_key` and `sort_key`: equal
-intervals can have different texts, and SQL sorts a NULL inside a nested value last.
+These values compare and sort as in SQL, with two exceptions. Equal intervals can have different texts, and SQL sorts a
+NULL inside a nested value last. `Scalars.equality_key` and `Scalars.sort_key` handle these cases.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ _FIELD_TYPES: dict[str, FieldType] = {
 
 
 def field_type(kind: DuckDBPyType) -> FieldType:
-    """Return the DSL type that carries a SQL type. Raises SqlError, without a place, if there is none."""
+    """Return the DSL type that represents a SQL type. Raise SqlError if there is none."""
     if kind.id in _FIELD_TYPES:
         return _FIELD_TYPES[kind.id]
     if kind.id == "decimal":
@@ -82,7 +82,10 @@ def _struct_type(fields: tuple[tuple[str, FieldType], ...]) -> FieldType:
 
 
 def sql_type(kind: FieldType, annotation: Any = None) -> DuckDBPyType:
-    """Return the SQL type for a field of a Python program. `annotation` decides if expressions cannot use the field."""
+    """Return the SQL type for a field of a Python program.
+
+    If DSL expressions do not support the field's type, the SQL type is chosen from `annotation`, and defaults to JSON.
+    """
     if kind in _SQL_TYPES:
         return _SQL_TYPES[kind]
     if kind.family == "decimal":
@@ -120,7 +123,7 @@ def members(kind: DuckDBPyType) -> dict[str, DuckDBPyType]:
 
 
 def type_ids(kind: DuckDBPyType) -> Iterator[str]:
-    """Yield the id of a type, and those of its members at any depth."""
+    """Yield the id of a type, and the ids of its members at any depth."""
     yield kind.id
     for member in members(kind).values():
         yield from type_ids(member)

@@ -1,1 +1,1 @@
-"""GROUP BY, the aggregate functions, and time windows."""
+"""Translates GROUP BY, the aggregate functions and time windows to the DSL."""

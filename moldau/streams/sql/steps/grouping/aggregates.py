@@ -1,6 +1,6 @@
 """Translates each aggregate function to an expression over the DSL's aggregates.
 
-A function that the DSL cannot update step by step stores its values, and DuckDB aggregates their list.
+If the DSL cannot compute a function incrementally, the values are stored in a list, which DuckDB aggregates.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ def translate_call(name: str, call: Call, columns: AggregateColumns) -> exp.Expr
 
 
 def _from_list(call: AggregateCall) -> exp.Expr:
+    """Translate an aggregate by collecting its values in a list, which DuckDB then aggregates."""
     for index in range(1, len(call.arguments)):
         call.constant(index)
     arguments = [call.values(), exp.Literal.string(call.function), *(option.copy() for option in call.arguments[1:])]
@@ -51,6 +52,7 @@ def _as_double(call: AggregateCall, value: exp.Expr) -> exp.Expr:
 
 
 def _count(call: AggregateCall) -> exp.Expr:
+    """Translate SQL's `count`, with or without DISTINCT, to a DSL aggregate."""
     if call.is_distinct:
         return call.column(dsl.count_distinct(call.comparable(call.value)))
     counts_rows = not call.arguments or isinstance(call.value, exp.Literal)
@@ -58,6 +60,7 @@ def _count(call: AggregateCall) -> exp.Expr:
 
 
 def _sum(call: AggregateCall) -> exp.Expr:
+    """Translate SQL's `sum` or `count_if` to a DSL aggregate."""
     if call.is_distinct:
         return _from_list(call)
     value = call.value if call.type_id in NUMBERS else formula("CAST(x AS BIGINT)", x=call.value)
@@ -66,12 +69,14 @@ def _sum(call: AggregateCall) -> exp.Expr:
 
 
 def _average(call: AggregateCall) -> exp.Expr:
+    """Translate SQL's `avg` to a DSL aggregate."""
     if call.is_distinct or call.type_id not in NUMBERS:
         return _from_list(call)
     return call.column(dsl.mean(call.input(_as_double(call, call.value) if call.type_id in FLOATS else call.value)))
 
 
 def _list_size(call: AggregateCall, index: int) -> int:
+    """Return the validated `n` of a call such as `max(x, n)`, which is the argument at `index`."""
     if call.is_distinct:
         raise call.error(f"{call.function} with a number of values cannot have DISTINCT: use SELECT DISTINCT before it")
     size = call.constant(index)
@@ -81,6 +86,7 @@ def _list_size(call: AggregateCall, index: int) -> int:
 
 
 def _extreme(call: AggregateCall, *, is_highest: bool) -> exp.Expr:
+    """Translate `min` or `max`, including the form that returns a list of n values."""
     value = call.value
     if len(call.arguments) > 1:
         return _null_if_empty(call.best(value, call.comparable(value), _list_size(call, 1), is_highest=is_highest))
@@ -92,8 +98,9 @@ def _extreme(call: AggregateCall, *, is_highest: bool) -> exp.Expr:
 
 
 def _at_extreme(call: AggregateCall, *, is_highest: bool, keeps_nulls: bool = False) -> exp.Expr:
+    """Translate `arg_min` or `arg_max`, which return a value from the row with the lowest or highest rank."""
     value, by = call.value, call.arguments[1]
-    if call.order:  # it decides between ties
+    if call.order:  # ORDER BY breaks ties
         value = formula("CASE WHEN y IS NOT NULL THEN x END", x=boxed(value) if keeps_nulls else value, y=by)
         rank, is_highest = call.sort_key([Ordering(by, is_highest, has_nulls_first=False), *call.order]), False
     else:
@@ -104,6 +111,8 @@ def _at_extreme(call: AggregateCall, *, is_highest: bool, keeps_nulls: bool = Fa
 
 
 def _in_order(call: AggregateCall, *, is_last: bool, keeps_nulls: bool = True) -> exp.Expr:
+    """Translate `first`, `last` or `any_value`. Rows are ordered by ORDER BY, event time, or else value."""
+
     def picked(value: exp.Expr) -> exp.Expr:
         if call.has_event_time and not call.order:
             return call.column((dsl.last if is_last else dsl.first)(call.input(value)), call.type_of(value))
@@ -112,40 +121,46 @@ def _in_order(call: AggregateCall, *, is_last: bool, keeps_nulls: bool = True) -
 
     if not keeps_nulls:
         return picked(call.value)
-    # Unlike a boxed value, two plain columns need no Python object for each record.
+    # Track nulls in a second column. Wrapping each value in a list would need a Python object per record.
     return formula("CASE WHEN y THEN x END", x=picked(call.value), y=picked(formula("x IS NOT NULL", x=call.value)))
 
 
 def _list(call: AggregateCall) -> exp.Expr:
+    """Translate SQL's `list`, which keeps nulls, and is null for an empty group."""
     return _null_if_empty(call.values(with_nulls=True))
 
 
 def _quantile_at(call: AggregateCall, fraction: float) -> exp.Expr:
+    """Add the aggregates for one exact or approximate quantile, and return an expression for its value."""
     of = call.input(_as_double(call, call.value))
     if call.function != "approx_quantile":
         return call.column(dsl.quantile(of, fraction, nan_is_largest=True), DOUBLE)
     estimate = call.column(dsl.approx_quantile(of, fraction), DOUBLE)
-    # The estimate may be beyond the values, and so beyond their type.
+    # Clamp the estimate to the range of the values, because it could otherwise overflow their type.
     low, high = call.column(dsl.min(of), DOUBLE), call.column(dsl.max(of), DOUBLE)
     return formula("CASE WHEN x < low THEN low WHEN x > high THEN high ELSE x END", x=estimate, low=low, high=high)
 
 
 def _quantile(call: AggregateCall) -> exp.Expr:
-    given = call.constant(1) if len(call.arguments) > 1 else 0.5
-    fractions = given if isinstance(given, list) else [given]
+    """Translate `median`, `quantile_cont` or `approx_quantile`, for one fraction or a list of them."""
+    argument = call.constant(1) if len(call.arguments) > 1 else 0.5
+    fractions = argument if isinstance(argument, list) else [argument]
     types = NUMBERS if call.function == "approx_quantile" else NUMBERS - {"decimal", "float"}  # DuckDB rounds those
     are_plain = bool(fractions) and all(isinstance(part, int | float | Decimal) and part >= 0 for part in fractions)
     if call.is_distinct or call.type_id not in types or not are_plain:
         return _from_list(call)
     results = [_quantile_at(call, float(fraction)) for fraction in fractions]
-    if not isinstance(given, list):
+    if not isinstance(argument, list):
         return results[0]
     listed = exp.Anonymous(this="list_value", expressions=results)
     return formula("CASE WHEN x IS NOT NULL THEN y END", x=results[0], y=listed)
 
 
 def _statistic(text: str, call: AggregateCall) -> exp.Expr:
-    """A function of two arguments takes y first, and ignores the rows in which either is null."""
+    """Translate a variance, covariance or regression aggregate whose formula is `text`.
+
+    An aggregate with two arguments takes y first, and ignores the rows in which either argument is null.
+    """
     if call.is_distinct and len(call.arguments) == 1:
         return _from_list(call)
     if call.is_distinct:
@@ -174,7 +189,10 @@ def _statistic(text: str, call: AggregateCall) -> exp.Expr:
 
 
 def _composed(text: str, call: AggregateCall) -> exp.Expr:
-    """For DuckDB's macros. `text` has aggregates of the arguments x and y."""
+    """Translate an aggregate that DuckDB defines as a macro over other aggregates.
+
+    `text` is the macro's body, in which x and y stand for the arguments.
+    """
 
     def translated(node: exp.Expr) -> exp.Expr:
         is_aggregate = isinstance(node, exp.Anonymous) and node.name in AGGREGATES

@@ -28,6 +28,7 @@ _FEW_VALUES = ("boolean", "enum", "tinyint", "utinyint", "smallint", "usmallint"
 
 
 def build_aggregation(node: Aggregation, needed: set[str], translation: Translation) -> Relation:
+    """Add the steps of a GROUP BY, computing only the `needed` aggregates, and return its relation."""
     calls = {name: call for name, call in node.calls.items() if name in needed}
     source, window = grouped_input(node, {name for call in calls.values() for name in call.fields}, translation)
     if window is not None and window.by_clock and source.changes is Changes.UPDATES:
@@ -52,7 +53,7 @@ def build_aggregation(node: Aggregation, needed: set[str], translation: Translat
 
 
 def _groups(groups: Mapping[str, exp.Expr], columns: AggregateColumns) -> tuple[dict[str, Expr], dict[str, exp.Expr]]:
-    """Return the groups for the DSL, and each one's value in the results."""
+    """Return the keys for the DSL's `group_by`, and an expression for each key's value in the results."""
     by: dict[str, Expr] = {}
     results: dict[str, exp.Expr] = {}
     for name, value in groups.items():
@@ -67,7 +68,10 @@ def _groups(groups: Mapping[str, exp.Expr], columns: AggregateColumns) -> tuple[
 
 
 def _with_exact_times(closing: GroupWindow, columns: AggregateColumns) -> GroupWindow:
-    """A session's bounds follow from its rows' times, which may have microseconds."""
+    """Add aggregates for a session's first and last time, so that its bounds keep their microseconds.
+
+    Other windows, and sessions over integers or dates, are returned unchanged.
+    """
     if not isinstance(closing.window, Session) or closing.time is None:
         return closing
     kind = columns.translation.type_of(closing.time)
@@ -82,6 +86,7 @@ def _with_exact_times(closing: GroupWindow, columns: AggregateColumns) -> GroupW
 def _aggregated(
     source: Relation, by: Mapping[str, Expr], columns: AggregateColumns, window: GroupWindow | None
 ) -> Stream:
+    """Add the DSL steps that compute the inputs, group them and aggregate them. Return the results."""
     translation, stream = columns.translation, source.stream
     if not set(columns.inputs) <= set(source.fields):
         stream = translation.selected(replace(source, key=None), (), dict(sorted(columns.inputs.items()))).stream
@@ -97,6 +102,10 @@ def _aggregated(
 def _with_bounds(
     table: Stream, results: Mapping[str, exp.Expr], closing: GroupWindow, translation: Translation
 ) -> Relation:
+    """Return the results of a windowed aggregation, with the window bounds as SQL fields.
+
+    The relation also records how each bound relates to the record's timestamp, for later windows and joins.
+    """
     bounds = {
         name: translation.scalars.from_milliseconds(bound + offset if offset else bound, translation.types[name])
         for bound, offsets in ((col(WINDOW_START), closing.starts), (col(WINDOW_END), closing.ends))
@@ -124,6 +133,7 @@ def _with_bounds(
 
 
 def _warn_of_growth(node: Aggregation, source: Relation, columns: AggregateColumns) -> None:
+    """Warn if the state of an aggregation without windows can grow without bound."""
     translation = columns.translation
     has_many_groups = any(
         fields_in(value) and translation.types[name].id not in _FEW_VALUES for name, value in node.groups.items()

@@ -1,4 +1,4 @@
-"""One call of an aggregate function, and the building blocks of its translation."""
+"""Provides the building blocks for translating one SQL aggregate call to DSL aggregates."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from moldau.streams.sql.values.types import INTEGERS, TIMESTAMPTZ
 
 FLOATS = {"float", "double"}
 NUMBERS = {*INTEGERS, *FLOATS, "decimal"}
-# The DSL's aggregates compare these as DuckDB does. For other types they get DuckDB's sort keys.
+# The DSL's aggregates compare these types as DuckDB does. Other types are compared by DuckDB's sort keys.
 COMPARABLE = {*NUMBERS, "varchar", "blob", "boolean", "date", "timestamp", TIMESTAMPTZ}
 
 
 class AggregateCall:
-    """`name` is the field of the result."""
+    """One SQL aggregate call, with methods that add DSL aggregates for it. `name` is its result's field."""
 
     def __init__(self, name: str, call: Call, columns: AggregateColumns) -> None:
         self.function = call.name
@@ -62,13 +62,19 @@ class AggregateCall:
         return self._columns.translation.scalars.constant(self.arguments[index])
 
     def input(self, value: exp.Expr) -> Expr:
-        """Return the field that has a value. It is not computed for rows that FILTER rejects, so they cannot fail."""
+        """Return an input field of the aggregation that holds `value`.
+
+        The value is not computed for rows that FILTER rejects, so those rows cannot fail.
+        """
         if self._call.where is not None and not isinstance(value, exp.Column):
             value = formula("CASE WHEN x THEN y END", x=self._call.where, y=value)
         return self._columns.input(value)
 
     def column(self, aggregate: Aggregate, kind: DuckDBPyType | None = None) -> exp.Column:
-        """Add an aggregate over the rows that FILTER selects. By default, it has the type of the result."""
+        """Add an aggregate over the rows that FILTER selects, and return its field.
+
+        `kind` is the field's type, and defaults to the call's result type.
+        """
         if (where := self._call.where) is not None:
             is_boolean = self.type_of(where).id == "boolean"
             condition = self._columns.input(where if is_boolean else formula("CAST(x AS BOOLEAN)", x=where))
@@ -76,7 +82,7 @@ class AggregateCall:
         return self._columns.add(aggregate, self.result_type if kind is None else kind)
 
     def sort_key(self, order: Sequence[Ordering]) -> Expr:
-        """Return bytes that are never null, and ascend in this order."""
+        """Return a binary field that sorts the rows in the given order, and is never null."""
         arguments: list[exp.Expr] = []
         for value, is_descending, has_nulls_first in order:
             direction = f"{'DESC' if is_descending else 'ASC'} NULLS {'FIRST' if has_nulls_first else 'LAST'}"
@@ -84,14 +90,20 @@ class AggregateCall:
         return self.input(exp.Anonymous(this="create_sort_key", expressions=arguments))
 
     def comparable(self, value: exp.Expr) -> Expr:
-        """Return a field with the order, the equality and the nulls of a value. It is never NaN."""
+        """Return a field that the DSL sorts and compares in the way that DuckDB compares `value`.
+
+        The field is null where the value is null, and is never NaN.
+        """
         if self.type_of(value).id in COMPARABLE - FLOATS:
             return self.input(value)
         value = self._columns.equality_key(value)
         return self.input(formula("CASE WHEN x IS NOT NULL THEN create_sort_key(x, 'ASC NULLS LAST') END", x=value))
 
     def best(self, value: exp.Expr, by: Expr, size: int = 1, *, is_highest: bool) -> exp.Column:
-        """Return a list of the values that rank best. Rows in which `value` or `by` is null are left out."""
+        """Return a field that lists the `size` values with the highest or lowest `by`.
+
+        Rows in which `value` or `by` is null are left out.
+        """
         aggregate = (top if is_highest else bottom)(size, self.input(value), by=by)
         return self.column(aggregate, list_type(self.type_of(value)))
 
@@ -109,5 +121,5 @@ class AggregateCall:
 
 
 def boxed(value: exp.Expr) -> exp.Expr:
-    """Return a list of one value. The DSL's aggregates ignore null, but not such a list."""
+    """Wrap a value in a one-item list, so that the DSL's aggregates do not ignore it if it is null."""
     return formula("list_value(x)", x=value)

@@ -23,7 +23,7 @@ def formula(text: str, **operands: exp.Expr) -> exp.Expr:
 
     def filled(node: exp.Expr) -> exp.Expr:
         if not isinstance(node, exp.Column):
-            node.meta.pop("start", None)  # it is no place in the user's text
+            node.meta.pop("start", None)  # the position does not refer to the user's text
             return node
         operand = operands[node.name].copy()
         return operand if isinstance(operand, exp.Column) else exp.Paren(this=operand)
@@ -32,7 +32,10 @@ def formula(text: str, **operands: exp.Expr) -> exp.Expr:
 
 
 class AggregateColumns:
-    """`inputs` are computed before the aggregation, where a failure belongs to one record."""
+    """Collects the DSL aggregates of one GROUP BY and their input fields, without duplicates.
+
+    `inputs` are computed before the aggregation, so that a failure can be attributed to one record.
+    """
 
     def __init__(self, translation: Translation, *, has_event_time: bool) -> None:
         self.translation = translation
@@ -43,7 +46,7 @@ class AggregateColumns:
         self._aggregates_by_text: dict[str, str] = {}
 
     def input(self, value: exp.Expr) -> Expr:
-        """Return the field that has a value."""
+        """Return the input field that holds `value`, adding it on first use."""
         text = sql_of(value)
         if text not in self._inputs_by_text:
             name = value.name
@@ -58,7 +61,10 @@ class AggregateColumns:
         return self.translation.scalars.equality_key(value, self.translation.types)
 
     def add(self, aggregate: Aggregate, kind: DuckDBPyType) -> exp.Column:
-        """Return the field with an aggregate's result. Its name has no alias, so a new one keeps the state."""
+        """Return the field with an aggregate's result, adding the aggregate on first use.
+
+        The field's name does not depend on the SQL alias, so changing the alias keeps the stored state.
+        """
         text = f"{aggregate!r} {kind}"
         if text not in self._aggregates_by_text:
             name = self.translation.new_field(f"{aggregate.kind}_{crc32(text.encode()):08x}", kind)
@@ -66,5 +72,5 @@ class AggregateColumns:
         return field(self._aggregates_by_text[text])
 
     def column_for(self, name: str) -> str:
-        """Return a field's name among the DSL's results."""
+        """Return the name for a group field in the DSL's results, avoiding the names that the DSL adds."""
         return self.translation.new_field(name, self.translation.types[name]) if name in _ADDED_BY_DSL else name

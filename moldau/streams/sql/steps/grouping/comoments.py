@@ -1,4 +1,7 @@
-"""The accumulator for variance, covariance and regression. It is exact, so a retraction leaves no rounding error."""
+"""Defines the accumulator for variance, covariance and regression.
+
+Its arithmetic is exact, so a retraction leaves no rounding error.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,10 @@ from typing import NamedTuple
 
 
 class ProductSums(NamedTuple):
-    """Stored as a JSON array. `x` and `y` are in units of 2 ** -bits, and `xy` in the square of that unit."""
+    """The exact sums of x, y and x * y over a group's rows, stored as a JSON array.
+
+    `x` and `y` are in units of 2 ** -bits, and `xy` is in the square of that unit.
+    """
 
     rows: int = 0
     not_finite: int = 0
@@ -21,7 +27,10 @@ class ProductSums(NamedTuple):
 
 @dataclass(frozen=True)
 class Comoment:
-    """The sum of (x - mean of x) * (y - mean of y). A value is the pair, or one float that is both x and y."""
+    """Accumulates the sum of (x - mean of x) * (y - mean of y).
+
+    Each value is a pair (x, y), or one float that is both x and y.
+    """
 
     def create(self) -> ProductSums:
         return ProductSums()
@@ -33,6 +42,7 @@ class Comoment:
         return self.merge(state, _sums_of(value, -1))
 
     def merge(self, state: ProductSums, other: ProductSums) -> ProductSums:
+        """Add two states, after scaling both to the finer of their units."""
         fine, coarse = (state, other) if state.bits >= other.bits else (other, state)
         shift = fine.bits - coarse.bits
         return ProductSums(
@@ -45,6 +55,7 @@ class Comoment:
         )
 
     def result(self, state: ProductSums) -> float | None:
+        """Return the sum of the products of deviations, None without rows, or NaN if a value is not finite."""
         if state.rows <= 0:
             return None
         if state.not_finite:
@@ -57,6 +68,7 @@ class Comoment:
 
 
 def _sums_of(value: float | Sequence[float], sign: int) -> ProductSums:
+    """Return the exact sums for a single value. `sign` is 1 to add the value, or -1 to retract it."""
     first, second = (value, value) if isinstance(value, float | int) else value
     if not (math.isfinite(first) and math.isfinite(second)):
         return ProductSums(sign, sign)

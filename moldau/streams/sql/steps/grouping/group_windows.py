@@ -1,8 +1,9 @@
 """Builds the input of a GROUP BY, and finds the DSL window that closes its groups.
 
-Usually that is the query's own window, and the bounds are computed once for each result. If the rows need their bounds,
-or if the window's time is not exactly their timestamp, the bounds are ordinary groups. The DSL window then only covers
-the timestamps of each group, and results from the other windows that overlap them are discarded.
+Usually the DSL window is the query's own window, and the bounds are computed once for each result. This does not work
+if single rows need their bounds, or if the window's time differs from the rows' timestamp. The bounds are then ordinary
+group keys, and the DSL window is made wide enough to cover the timestamps of each group. Results from other,
+overlapping DSL windows are discarded.
 """
 
 from __future__ import annotations
@@ -24,10 +25,13 @@ RowStep = Computation | Filter
 
 @dataclass(frozen=True)
 class GroupWindow:
-    """`starts` and `ends`: fields that are this many milliseconds after that bound of the DSL window.
+    """The DSL window that closes the groups of a GROUP BY, and its relation to the query's fields.
 
-    `groups`: those that the DSL needs. `checked`: one of them that must equal its value in `starts`. `deferred`: the
-    steps that read only bounds, and run after the aggregation. `time`: that of the query's own window.
+    - `groups` holds the keys by which the DSL must still group.
+    - `starts` and `ends` map fields to their offset in milliseconds from the start or end of the DSL window.
+    - `checked` names a key that must equal the value derived from `starts`. Other results are discarded.
+    - `deferred` holds the steps that read only window bounds, and run after the aggregation.
+    - `time` is the time argument of the query's own window.
     """
 
     window: Tumbling | Hopping | Session
@@ -41,13 +45,17 @@ class GroupWindow:
 
 
 def with_steps(node: Node, steps: Sequence[RowStep]) -> Node:
+    """Return `node` followed by copies of the given filters and computations."""
     for step in steps:
         node = replace(step, input=node)
     return node
 
 
 def grouped_input(node: Aggregation, read: set[str], translation: Translation) -> tuple[Relation, GroupWindow | None]:
-    """`read`: the fields of the aggregate functions."""
+    """Build the input of a GROUP BY. Return it with the window that closes the groups, or with None.
+
+    `read` holds the fields that the aggregate functions read.
+    """
     needed = read | fields_in(*node.groups.values())
     source, steps = node.input, list[RowStep]()
     while isinstance(source, RowStep):
@@ -60,10 +68,12 @@ def grouped_input(node: Aggregation, read: set[str], translation: Translation) -
 
 
 def _column_groups(node: Aggregation) -> dict[str, str]:
+    """Return the input field of each group key that is a plain column."""
     return {name: value.name for name, value in node.groups.items() if isinstance(value, exp.Column)}
 
 
 def _inherited_window(node: Aggregation, relation: Relation) -> GroupWindow | None:
+    """Return a tumbling window if a group key is a bound of the input's own windows, and otherwise None."""
     known = relation.windows
     bounds = {name: known[column] for name, column in _column_groups(node).items() if column in known}
     if not bounds:
@@ -75,7 +85,7 @@ def _inherited_window(node: Aggregation, relation: Relation) -> GroupWindow | No
 
 
 def _grouped_bounds(node: Aggregation, source: TimeWindows, steps: Sequence[RowStep]) -> dict[str, str]:
-    """Return the bound for each group that is one, perhaps under another name."""
+    """Map each group key that is a window bound, possibly renamed, to the field of that bound."""
     bounds = {source.start: source.start, source.end: source.end}
     for step in steps:
         for name, value in step.values.items() if isinstance(step, Computation) else ():
@@ -85,7 +95,7 @@ def _grouped_bounds(node: Aggregation, source: TimeWindows, steps: Sequence[RowS
 
 
 def _fields_before(steps: Sequence[RowStep], needed: set[str]) -> set[str]:
-    """Return what the steps read, to filter and to provide `needed`."""
+    """Return the input fields that `steps` need to apply their filters and to provide `needed`."""
     for step in reversed(steps):
         if isinstance(step, Filter):
             needed = needed | fields_in(step.condition)
@@ -98,7 +108,10 @@ def _fields_before(steps: Sequence[RowStep], needed: set[str]) -> set[str]:
 def _direct_groups(
     node: Aggregation, source: TimeWindows, steps: Sequence[RowStep], read: set[str]
 ) -> dict[str, exp.Expr] | None:
-    """Return the groups that do not follow from the bounds, or None if single rows need their bounds."""
+    """Return the group keys that do not depend on the window bounds.
+
+    Return None if the bounds are needed for single rows, and so cannot be computed after the aggregation.
+    """
     plain = set(source.input.fields)
     groups = {name: value for name, value in node.groups.items() if fields_in(value) <= plain}
     later = fields_in(*(value for name, value in node.groups.items() if name not in groups))
@@ -108,6 +121,11 @@ def _direct_groups(
 def _windowed_input(
     node: Aggregation, source: TimeWindows, steps: Sequence[RowStep], read: set[str], translation: Translation
 ) -> tuple[Relation, GroupWindow | None]:
+    """Build the input of a GROUP BY over `tumble`, `hop` or `session`, and choose its DSL window.
+
+    The query's window is used directly if possible. Otherwise each row gets its bounds, and the DSL window only closes
+    the groups. The window is None if the query's time is unrelated to event time.
+    """
     window, needed = window_of(source, translation), read | fields_in(*node.groups.values())
     relation = translation.build(source.input, _fields_before(steps, needed) | fields_in(source.time))
     delay_ms = timestamp_delay_ms(source, window, relation)

@@ -1,4 +1,4 @@
-"""Adds the bounds of `tumble` and `hop` to rows, where no aggregation takes the windows directly."""
+"""Adds the window bounds of `tumble` and `hop` to each row, if no aggregation computes them."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ from moldau.streams.sql.translation import Translation
 
 
 class _BuiltSource:
+    """Presents an already built relation as a table that a `Scan` can read."""
+
     def __init__(self, relation: Relation) -> None:
         self.columns = self.hidden_columns = dict[str, DuckDBPyType]()
         self._relation = relation
@@ -33,6 +35,7 @@ def as_node(relation: Relation) -> Node:
 
 
 def window_of(node: TimeWindows, translation: Translation) -> Tumbling | Hopping | Session:
+    """Return the DSL window for a call of `tumble`, `hop` or `session`."""
     size = _duration(node.size, translation)
     slide = size if node.slide is None else _duration(node.slide, translation)
     if node.kind == "session":
@@ -46,6 +49,7 @@ def window_of(node: TimeWindows, translation: Translation) -> Tumbling | Hopping
 
 
 def _duration(value: exp.Expr, translation: Translation) -> timedelta:
+    """Evaluate a window's size or slide. Raise SqlError unless it is a constant, positive duration."""
     if fields_in(value) or translation.type_of(value).id not in ("interval", "varchar"):
         raise SqlError("a window needs a constant duration, such as INTERVAL '1 minute'", value)
     duration: timedelta | None = translation.scalars.constant(formula("CAST(x AS INTERVAL)", x=value))
@@ -59,7 +63,7 @@ def slide_ms(window: Tumbling | Hopping) -> int:
 
 
 def timestamp_delay_ms(node: TimeWindows, window: Tumbling | Hopping | Session, relation: Relation) -> int | None:
-    """Return how much later than the windows' time the records' timestamps are, or None if they are unrelated.
+    """Return the milliseconds from a window's time column to the record timestamp, or None if unrelated.
 
     A difference that never crosses a window's bound counts as 0.
     """
@@ -79,6 +83,7 @@ def timestamp_delay_ms(node: TimeWindows, window: Tumbling | Hopping | Session, 
 
 
 def build_time_windows(node: TimeWindows, needed: set[str], translation: Translation) -> Relation:
+    """Add the steps that give each row its window bounds. `hop` repeats a row for each of its windows."""
     window, kept = window_of(node, translation), needed - {node.start, node.end}
     if isinstance(window, Session) or node.time is None:
         raise SqlError(
@@ -109,5 +114,5 @@ def build_time_windows(node: TimeWindows, needed: set[str], translation: Transla
     relation = replace(translation.selected(relation, kept, bounds), key=key)
     if isinstance(window, Hopping) or not is_aligned:
         return relation
-    own = {name: WindowBound(window.size_ms, offset) for name, offset in offsets.items()}
-    return replace(relation, windows={**relation.windows, **own})
+    added = {name: WindowBound(window.size_ms, offset) for name, offset in offsets.items()}
+    return replace(relation, windows={**relation.windows, **added})

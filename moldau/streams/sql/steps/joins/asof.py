@@ -47,29 +47,38 @@ _AS_STREAM = "or declare the table without PRIMARY KEY, so that each record is a
 
 
 class _Match(NamedTuple):
-    """`guard`: a left row that does not meet it has no partner."""
+    """The conditions of an ASOF JOIN: its equalities, and the one inequality in `order`.
+
+    `guard` combines the conditions that read only the left side. A left row that fails it has no partner.
+    """
 
     equalities: list[Comparison]
     order: Comparison
     guard: Expr | None
 
     def guarded(self, keys: list[Expr]) -> list[Expr]:
+        """Return the left join keys, changed so that a row that fails the guard gets a null key."""
         return keys if self.guard is None else [when(self.guard).then(keys[0]), *keys[1:]]
 
 
 class _KeyedScan(NamedTuple):
-    """`columns` has the table's column for each field that is one."""
+    """A read of a table with a primary key, possibly followed by filters and computations.
+
+    `columns` maps each field that is an unchanged column to that column. `filter` is a condition on non-key columns, if
+    there is one.
+    """
 
     table: DeclaredTable
     columns: Mapping[str, str]
     filter: exp.Expr | None = None
 
     def column(self, value: exp.Expr) -> str | None:
+        """Return the table column that `value` refers to, or None if it is not a plain column."""
         return self.columns.get(value.name) if isinstance(value, exp.Column) else None
 
 
 class _Versions:
-    """A `Source` for a keyed table whose versions have the times in `time_column`."""
+    """A `Source` that reads a keyed table with its history. Each row is valid from `time_column` on."""
 
     def __init__(self, table: DeclaredTable, time_column: str) -> None:
         self.columns, self.hidden_columns = table.columns, table.hidden_columns
@@ -80,6 +89,11 @@ class _Versions:
 
 
 def build_asof_join(node: Join, needed: set[str], translation: Translation) -> Relation:
+    """Add the steps of an ASOF JOIN, and return its relation.
+
+    If the right side is a keyed table, the join looks up the table's history. Otherwise it becomes the DSL's as-of
+    join, which can discard old rows only if it compares the event times of both sides.
+    """
     if node.kind not in ("inner", "left"):
         raise SqlError("ASOF RIGHT JOIN and ASOF FULL JOIN are not supported: use ASOF LEFT JOIN", node.at)
     match, right_node = _match(node, translation)
@@ -128,12 +142,16 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
 
 
 def _is_python_table(relation: Relation) -> bool:
+    """Return whether the rows come from a topic's table that was declared in Python instead of SQL."""
     table = topic_table(relation.stream._step)
     return table is not None and row_format(table.value.type) is None
 
 
 def _match(node: Join, translation: Translation) -> tuple[_Match, Node]:
-    """Also return the right side, with the conditions that read only it."""
+    """Split the conditions of an ASOF JOIN into equalities, one inequality and one-sided conditions.
+
+    Also return the right side, filtered by the conditions that read only that side.
+    """
     equalities, others = split_conditions(node, translation)
     order, guards, right = None, [], node.right
     for condition in others:
@@ -153,18 +171,19 @@ def _match(node: Join, translation: Translation) -> tuple[_Match, Node]:
 
 
 def _looks_back(order: Comparison, translation: Translation) -> bool:
-    """Whether it asks for a right time field that is before a left one."""
+    """Return whether the inequality is `left >= right` or `left > right` on two comparable time fields."""
     left, right = uncast(order.left), uncast(order.right)
     are_fields = isinstance(left, exp.Column) and isinstance(right, exp.Column)
     return are_fields and order.operator.startswith(">") and is_same_clock(left.name, right.name, translation)
 
 
 def has_versions(node: Node) -> bool:
-    """Return whether the node only filters and computes the rows of a keyed table."""
+    """Return whether the node reads a keyed table through nothing but filters and computations."""
     return _keyed_scan(node) is not None
 
 
 def _keyed_scan(node: Node) -> _KeyedScan | None:
+    """Describe the keyed table that `node` reads through only filters and computations, or return None."""
     if isinstance(node, Scan) and isinstance(node.source, DeclaredTable) and node.source.primary_key:
         return _KeyedScan(node.source, node.columns)
     if not isinstance(node, Computation | Filter) or (scan := _keyed_scan(node.input)) is None:
@@ -177,6 +196,7 @@ def _keyed_scan(node: Node) -> _KeyedScan | None:
 
 
 def _with_source(node: Node, source: _Versions) -> Node:
+    """Return a copy of a chain of filters and computations in which the scan reads `source`."""
     if isinstance(node, Scan):
         return replace(node, source=source)
     assert isinstance(node, Computation | Filter)
@@ -184,7 +204,10 @@ def _with_source(node: Node, source: _Versions) -> Node:
 
 
 def _version_time(order: Comparison, left: Relation, scan: _KeyedScan, translation: Translation) -> str:
-    """Return the table's column that says from when a version counts."""
+    """Return the table column that holds the time from which a row version is valid.
+
+    Raise SqlError unless the ASOF JOIN compares that column with the left side's event time.
+    """
     column = scan.column(uncast(order.right))
     if column is None or not _looks_back(order, translation) or uncast(order.left).name not in left.times:
         raise SqlError(
@@ -200,6 +223,7 @@ def _version_time(order: Comparison, left: Relation, scan: _KeyedScan, translati
 def _look_up(
     node: Join, match: _Match, left: Relation, right: Relation, scan: _KeyedScan, translation: Translation
 ) -> Relation:
+    """Build an ASOF JOIN as a lookup by primary key in the history of a keyed table."""
     order, table = match.order, scan.table
     if scan.filter is not None:
         raise SqlError(
@@ -212,7 +236,8 @@ def _look_up(
             f"value of that column's type: move other conditions to WHERE, {_AS_STREAM}",
             node.at,
         )
-    lag = timedelta(milliseconds=max(0, left.times[uncast(order.left).name]))  # of a window's start
+    # A window's start is earlier than its timestamp.
+    lag = timedelta(milliseconds=max(0, left.times[uncast(order.left).name]))
     stream = left.stream.join(
         right.stream,
         match.guarded(_record_key([values[column] for column in table.primary_key], translation)),
@@ -226,7 +251,7 @@ def _look_up(
 
 
 def _lookup_time(order: Comparison, scan: _KeyedScan, translation: Translation) -> Expr:
-    """Return the latest time of a version that meets the inequality."""
+    """Return an expression for the latest version time that satisfies an ASOF JOIN's inequality."""
     left = uncast(order.left)
     time, is_epoch = translation.compiled(left), field_type(translation.type_of(left)) is FieldType.INT
     if order.operator == ">":
@@ -236,7 +261,10 @@ def _lookup_time(order: Comparison, scan: _KeyedScan, translation: Translation) 
 
 
 def _record_key(values: list[exp.Expr], translation: Translation) -> list[Expr]:
-    """Return the parts of a declared table's key, in which a single text is escaped if it looks like the NULL group."""
+    """Compile primary key values to the parts of a declared table's record key.
+
+    A single text or binary value is escaped if it looks like the key that stands for NULL.
+    """
     kinds = [field_type(translation.type_of(value)) for value in values]
     if FieldType.FLOAT in kinds:
         raise SqlError(f"a key of floats cannot be looked up: use DECIMAL, {_AS_STREAM}", values[0])

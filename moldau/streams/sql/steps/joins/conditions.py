@@ -30,7 +30,7 @@ _MIRRORED = str.maketrans("<>", "><")
 
 
 class Comparison(NamedTuple):
-    """Compares a value of the left side with one of the right side. They are cast so that the DSL can compare them."""
+    """A join condition that compares a left value with a right value, both cast to a common type."""
 
     left: exp.Expr
     operator: str
@@ -55,6 +55,7 @@ def split_conditions(node: Join, translation: Translation) -> tuple[list[Compari
 
 
 def comparison_of(condition: exp.Expr, node: Join, translation: Translation) -> Comparison | None:
+    """Return a join condition as a `Comparison` of the two sides, or None if it has another form."""
     if type(condition) not in OPERATORS or condition.find(exp.Any, exp.All):
         return None
     left, operator, right = condition.this.unnest(), OPERATORS[type(condition)], condition.expression.unnest()
@@ -75,7 +76,7 @@ def comparison_of(condition: exp.Expr, node: Join, translation: Translation) -> 
 
 
 def reads_only(value: exp.Expr, fields: Iterable[str]) -> bool:
-    """A constant reads no side."""
+    """Return whether `value` reads at least one field, and no field outside `fields`."""
     return bool(read := fields_in(value)) and read.issubset(fields)
 
 
@@ -99,19 +100,22 @@ def _common_type(left: exp.Expr, right: exp.Expr, translation: Translation) -> D
 
 
 def uncast(value: exp.Expr) -> exp.Expr:
-    """Remove the cast that `comparison_of` has added. Unlike one of the user, it is not part of a condition."""
+    """Remove a cast that `comparison_of` added. Unlike a user's cast, such a cast has no parent node."""
     return value.this if isinstance(value, exp.Cast) and value.parent is None else value
 
 
 def join_keys(equalities: Sequence[Comparison], translation: Translation) -> tuple[list[Expr], list[Expr]]:
-    """Return `on` and `right_on`. Without equalities, all rows have the same key."""
+    """Return the left and right join keys for the DSL. Without equalities, all rows get the same key."""
     left = [_key(equality.left, equality.operator, translation) for equality in equalities]
     right = [_key(equality.right, equality.operator, translation) for equality in equalities]
     return left or [lit(0)], right or [lit(0)]
 
 
 def _key(value: exp.Expr, operator: str, translation: Translation) -> Expr:
-    """In a list, a null is equal to a null, and the DSL accepts a float."""
+    """Compile one side of an equality to a part of a DSL join key.
+
+    The value is wrapped in a list if nulls must match each other, or if it is a float, which the DSL rejects as a key.
+    """
     value = translation.scalars.equality_key(value, translation.types)
     if operator == NULL_SAFE:
         value = filled("[v]", v=value)
@@ -121,4 +125,5 @@ def _key(value: exp.Expr, operator: str, translation: Translation) -> Expr:
 
 
 def all_of(conditions: Sequence[exp.Expr], translation: Translation) -> Expr | None:
+    """Compile the conditions, combined with AND. Return None if there are none."""
     return translation.compiled(exp.and_(*conditions)) if conditions else None

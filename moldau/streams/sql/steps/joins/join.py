@@ -1,5 +1,6 @@
-"""Chooses the DSL's join for a join of SQL.
+"""Translates a SQL join to the kind of DSL join that suits it.
 
+SQL join                                    DSL join
 ASOF                                        see `asof`
 the conditions bound the event times        `join(window=...)` or `join(within=...)`
 an inner join of rows that never change     `join(ttl=None)`
@@ -31,7 +32,11 @@ _GROWTH = (
 
 
 def build_join(node: Join, needed: set[str], translation: Translation) -> Relation:
-    if node.is_asof and node.kind not in LEFT_ONLY:  # a nearest row exists exactly if any row does
+    """Add the steps of a SQL join, and return its relation.
+
+    The DSL join depends on whether the conditions bound the event times, and on whether the inputs can be updated.
+    """
+    if node.is_asof and node.kind not in LEFT_ONLY:  # a semi or anti join only asks whether any row matches
         return build_asof_join(node, needed, translation)
     equalities, others = split_conditions(node, translation)
     left, right = (translation.build(side, needed | fields_in(*node.conditions)) for side in (node.left, node.right))
@@ -61,7 +66,10 @@ def build_join(node: Join, needed: set[str], translation: Translation) -> Relati
 def _bound(
     node: Join, equalities: list[Comparison], left: Relation, right: Relation, translation: Translation
 ) -> tuple[dict[str, Any], list[Comparison]]:
-    """Return the arguments of `Stream.join` that bound the times, if any, and the equalities that remain its key."""
+    """Derive a time bound from a join's conditions.
+
+    Return the arguments for `Stream.join`, which are empty without a bound, and the equalities that remain as its key.
+    """
     grace = max(left.grace, right.grace) or None
     sizes = [window_size(equality, left, right) for equality in equalities]
     if size_ms := min(filter(None, sizes), default=None):
@@ -73,7 +81,11 @@ def _bound(
 
 
 def _join_in_time(node: Join, needed: set[str], left: Relation, right: Relation, options: dict[str, Any]) -> Relation:
-    """Results take the time of a side that they always have. It is the left, unless only the right's time is used."""
+    """Add a join of two streams with a time bound, and return its relation.
+
+    If later steps use the time fields of a side that is present in every result, the results get that side's timestamp.
+    The left side is preferred. Otherwise the results get the later timestamp.
+    """
     names = {"inner": ["left", "right"], "right": ["right"], "outer": []}.get(node.kind, ["left"])
     sides = {name: left if name == "left" else right for name in names}
     used = (name for name, side in sides.items() if needed & {*side.times, *side.windows})
@@ -89,6 +101,7 @@ def _join_in_time(node: Join, needed: set[str], left: Relation, right: Relation,
 def _result_key(
     node: Join, equalities: Sequence[Comparison], left: Relation, right: Relation
 ) -> tuple[str, ...] | None:
+    """Return the fields that identify a row of a join's result, or None if rows may repeat."""
     if node.kind in LEFT_ONLY:
         return left.key
     # In a full join, an unmatched row of each side may have NULL in all key fields.
@@ -102,7 +115,7 @@ def _result_key(
 
 
 def _is_unique(side: Relation, values: Sequence[exp.Expr]) -> bool:
-    """Whether the values determine the side's key. One bound of a window determines the other."""
+    """Return whether `values` identify at most one row of `side`. One window bound implies the other."""
     names = {value.name for value in values if isinstance(value, exp.Column)}
     sizes = {bound.size_ms for name, bound in side.windows.items() if name in names}
     names.update(name for name, bound in side.windows.items() if bound.size_ms in sizes)

@@ -24,11 +24,11 @@ _HOUR_MS = 3_600_000
 _DAY_MS = 24 * _HOUR_MS
 _MONTH_SLACK_MS = 3 * _DAY_MS  # a month counts as 30 days
 _CLOCK_CHANGE_MS = 3 * _HOUR_MS
-_REACH_MAX_MS = 1000 * 365 * _DAY_MS  # anything wider is no bound
+_REACH_MAX_MS = 1000 * 365 * _DAY_MS  # a wider bound counts as no bound
 
 
 class _Sum(NamedTuple):
-    """Fields with their signs, plus a constant that may be off by `slack_ms`."""
+    """A linear expression: fields with their signs, plus a constant that may be off by `slack_ms`."""
 
     terms: tuple[tuple[str, int], ...] = ()
     constant_ms: Fraction = Fraction(0)
@@ -40,7 +40,7 @@ class _Sum(NamedTuple):
 
 
 def window_size(equality: Comparison, left: Relation, right: Relation) -> int | None:
-    """Return the size in milliseconds if the equality says exactly that both records are in one tumbling window."""
+    """Return the window size in ms if the equality means "in the same tumbling window", or else None."""
     if not (isinstance(equality.left, exp.Column) and isinstance(equality.right, exp.Column)):
         return None
     bound = left.windows.get(equality.left.name)
@@ -50,7 +50,10 @@ def window_size(equality: Comparison, left: Relation, right: Relation) -> int | 
 def time_bound(
     conditions: Sequence[exp.Expr], left: Relation, right: Relation, translation: Translation
 ) -> tuple[int, int] | None:
-    """Return how many milliseconds the right record can be before and after the left one, if both are limited."""
+    """Return how many milliseconds the right record of a pair can be before and after the left one.
+
+    Return None unless the conditions limit both directions.
+    """
     sums = [
         total
         for condition in chain.from_iterable(map(conjuncts, conditions))
@@ -63,7 +66,7 @@ def time_bound(
 
 
 def is_same_clock(first: str, second: str, translation: Translation) -> bool:
-    """Whether SQL compares two time fields as their epoch milliseconds compare."""
+    """Return whether SQL orders two time fields in the same way as their epoch milliseconds."""
     ids = {translation.types[first].id, translation.types[second].id}
     if ids.issubset(INTEGERS) or ids.issubset(LOCAL_TIMESTAMPS) or ids == {TIMESTAMPTZ}:
         return True
@@ -71,7 +74,7 @@ def is_same_clock(first: str, second: str, translation: Translation) -> bool:
 
 
 def _orderings(condition: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:
-    """Yield pairs of values of which the condition implies that the first is at most the second."""
+    """Yield each pair of expressions (a, b) for which the condition implies a <= b."""
     operator, pairs = OPERATORS.get(type(condition)), []
     if isinstance(condition, exp.Between) and not condition.args.get("symmetric"):
         pairs = [(condition.args["low"], condition.this), (condition.this, condition.args["high"])]
@@ -88,6 +91,7 @@ def _orderings(condition: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:
 
 
 def _sum(value: exp.Expr, translation: Translation) -> _Sum | None:
+    """Convert an expression to a sum of signed fields and a constant, or return None if it is not one."""
     value = value.unnest()
     if isinstance(value, exp.Column):
         return _Sum(((value.name, 1),))
@@ -101,6 +105,7 @@ def _sum(value: exp.Expr, translation: Translation) -> _Sum | None:
 
 
 def _constant(value: exp.Expr, translation: Translation) -> _Sum | None:
+    """Convert a constant number or interval to a `_Sum` in milliseconds. Return None for other values."""
     kind, scalars = translation.type_of(value), translation.scalars
     if kind.id in (*INTEGERS, "decimal"):
         number = scalars.constant(exp.cast(value, "TEXT"))
@@ -112,14 +117,18 @@ def _constant(value: exp.Expr, translation: Translation) -> _Sum | None:
     if micros is None:
         return None
     slack_ms = abs(12 * years + months) * _MONTH_SLACK_MS
-    # Outside UTC, days follow the calendar. So does the difference of two times that are about a day apart.
+    # Outside UTC, a clock change alters the length of a day. This also affects the difference of two times that are
+    # about a day apart.
     if scalars.time_zone != "UTC" and (days or abs(micros) // 1000 > _DAY_MS - _CLOCK_CHANGE_MS):
         slack_ms += _CLOCK_CHANGE_MS
     return _Sum((), Fraction(micros, 1000), slack_ms)
 
 
 def _leads(sums: Sequence[_Sum], later: Relation, earlier: Relation, translation: Translation) -> Iterator[int]:
-    """Yield limits for the timestamp of `later` minus that of `earlier`. Each sum is at most 0."""
+    """Yield upper limits, in milliseconds, for how far the timestamp of `later` exceeds that of `earlier`.
+
+    Each of `sums` is known to be at most 0.
+    """
     for total in sums:
         if sorted(sign for _, sign in total.terms) != [-1, 1]:
             continue
@@ -130,7 +139,7 @@ def _leads(sums: Sequence[_Sum], later: Relation, earlier: Relation, translation
 
 
 def _offsets(relation: Relation, name: str) -> range | None:
-    """Return the possible values of the record's timestamp minus a field."""
+    """Return the range of the record's timestamp minus the field `name`, or None if they are unrelated."""
     if name in relation.times:
         return range(relation.times[name], relation.times[name] + 1)
     if bound := relation.windows.get(name):

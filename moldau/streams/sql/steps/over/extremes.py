@@ -1,4 +1,4 @@
-"""Turns `x = max(x) OVER (...)` into a top 1 with ties, which stores only the winners instead of every row."""
+"""Rewrites `x = max(x) OVER (...)` as a ranking, so that only the top rows need to be stored."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from moldau.streams.sql.translation import Translation
 
 
 def as_top_rows(node: Filter, translation: Translation) -> Node | None:
-    """Return None for any other filter."""
+    """Rewrite a filter `x = max(x) OVER (...)`, or the same with `min`, as the rows of rank 1.
+
+    Return None for any other filter.
+    """
     over, condition = node.input, node.condition
     if not isinstance(over, Over) or not isinstance(condition, exp.EQ) or over.order or len(over.calls) != 1:
         return None

@@ -21,6 +21,7 @@ _EXCLUSIONS = {"CURRENT ROW": "row", "TIES": "ties", "GROUP": "group"}
 
 
 def frame_of(call: Call, order: Sequence[Ordering], translation: Translation) -> Frame:
+    """Return the DSL frame for a window function's OVER clause, or SQL's default frame if it has none."""
     if (spec := call.frame) is None:
         return UP_TO_PEERS if order else WHOLE
     unit = spec.text("kind").lower()
@@ -38,6 +39,7 @@ def frame_of(call: Call, order: Sequence[Ordering], translation: Translation) ->
 
 
 def whole_number(value: exp.Expr, translation: Translation) -> int:
+    """Evaluate a constant expression as an integer. Raise SqlError if it is NULL."""
     number: int | None = translation.scalars.constant(formula("CAST(x AS BIGINT)", x=value))
     if number is None:
         raise SqlError("a number is needed here, not NULL", value)
@@ -45,6 +47,7 @@ def whole_number(value: exp.Expr, translation: Translation) -> int:
 
 
 def _distance(bound: exp.Expr, order: exp.Expr, translation: Translation) -> Offset | None:
+    """Evaluate the offset of a RANGE frame, in a form that suits the type of the sort key `order`."""
     scalars, kind = translation.scalars, translation.type_of(order).id
     if kind == "float":
         raise SqlError("RANGE over a FLOAT is not supported: cast it to DOUBLE", order)

@@ -23,7 +23,10 @@ from moldau.streams.sql.translation import Translation
 
 
 class WindowColumns(AggregateColumns):
-    """Collects the `functions` of one step, and the `inputs` that they read. `frame` is that of the current call."""
+    """Collects the DSL window functions of one step, and the inputs that they read.
+
+    `frame` is the frame of the call that is being translated.
+    """
 
     def __init__(self, translation: Translation, order: Sequence[Ordering]) -> None:
         super().__init__(translation, has_event_time=True)  # `first` and `last` follow the frame's order
@@ -45,11 +48,12 @@ class WindowColumns(AggregateColumns):
         return WINDOW_FUNCTIONS[call.name](name, call, self)
 
     def add(self, aggregate: Aggregate, kind: DuckDBPyType) -> exp.Column:
+        """Add an aggregate that runs over the current frame, and return its field."""
         name = self.translation.new_field(aggregate.kind, kind)
         return self.add_function(name, dsl.running(aggregate, self.frame), kind)
 
     def add_function(self, name: str, function: dsl.WindowFunction, kind: DuckDBPyType = BIGINT) -> exp.Column:
-        """Return the field with a function's result. It is `name` if that is free and has this type."""
+        """Add a window function and return its field. The field is `name` if that is unused and has this type."""
         if name in self.functions or self.translation.types[name] != kind:
             name = self.translation.new_field(f"{name}_{function.kind}", kind)
         self.functions[name] = function
@@ -73,7 +77,7 @@ def _cume_dist(name: str, _call: Call, columns: WindowColumns) -> exp.Expr:
 
 
 def _ntile(name: str, call: Call, columns: WindowColumns) -> exp.Expr:
-    """The first `n % k` buckets have one row more than the others."""
+    """Translate `ntile(k)`. With n rows, the first `n % k` buckets have one more row than the others."""
     return formula(
         "1 + CASE WHEN x <= (n % k) * (n // k + 1) THEN (x - 1) // (n // k + 1) ELSE (x - 1 - n % k) // (n // k) END",
         x=columns.add_function(name, dsl.row_number()),
@@ -83,6 +87,7 @@ def _ntile(name: str, call: Call, columns: WindowColumns) -> exp.Expr:
 
 
 def _neighbour(direction: int, name: str, call: Call, columns: WindowColumns) -> exp.Expr:
+    """Translate `lag` (direction -1) or `lead` (direction 1), with its optional offset and default."""
     value, *options = call.arguments
     kind = columns.translation.types[name]
     offset = direction * (whole_number(options[0], columns.translation) if options else 1)
@@ -94,11 +99,12 @@ def _neighbour(direction: int, name: str, call: Call, columns: WindowColumns) ->
     default = formula(f"CAST(x AS {kind})", x=options[1])
     if call.ignores_nulls:
         return formula("coalesce(x, y)", x=result, y=default)
-    found = columns.add_count(name, Frame(offset, offset))
-    return formula("CASE WHEN n > 0 THEN x ELSE y END", n=found, x=result, y=default)
+    rows = columns.add_count(name, Frame(offset, offset))
+    return formula("CASE WHEN n > 0 THEN x ELSE y END", n=rows, x=result, y=default)
 
 
 def _value_at(place: int | None, name: str, call: Call, columns: WindowColumns) -> exp.Expr:
+    """Translate `first_value` (place 1), `last_value` (place -1) or `nth_value` (place None)."""
     place = place or _positive(call.arguments[1], columns.translation)
     function = dsl.nth_value(columns.input(call.arguments[0]), place, columns.frame, ignore_nulls=call.ignores_nulls)
     return columns.add_function(name, function, columns.translation.types[name])

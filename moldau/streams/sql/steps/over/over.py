@@ -20,6 +20,7 @@ from moldau.streams.sql.translation import Translation
 
 
 def build_over(node: Over, needed: set[str], translation: Translation) -> Relation:
+    """Add the steps for the needed window functions of one OVER clause, and return their relation."""
     names = [name for name in node.calls if name in needed or (node.limit and name == node.limit[0])]
     if not names:
         return translation.build(node.input, needed)
@@ -31,6 +32,11 @@ def build_over(node: Over, needed: set[str], translation: Translation) -> Relati
 
 
 def _with_functions(node: Over, columns: WindowColumns, needed: set[str], translation: Translation) -> Relation:
+    """Build the input of an OVER clause, and add the `over` step that computes `columns`.
+
+    Rows wait for the watermark if they are partitioned by a window or ordered by event time. Otherwise the result is an
+    updating table.
+    """
     partition, functions = _partition(node, columns), columns.functions.values()
     order = [
         SortKey(columns.input(translation.scalars.sort_key(value, translation.types)), is_descending, has_nulls_first)
@@ -68,18 +74,23 @@ def _with_functions(node: Over, columns: WindowColumns, needed: set[str], transl
 
 
 def _partition(node: Over, columns: WindowColumns) -> list[str]:
+    """Return the input fields that hold the values of PARTITION BY."""
     inputs = [columns.input(columns.equality_key(value)) for value in node.partition]
     return list(dict.fromkeys(name for input in inputs for name in fields_of(input)))
 
 
 def _window(partition: Sequence[str], source: Relation) -> Tumbling | None:
-    """Return a window that has all rows of a partition. Rows with the same time share a millisecond."""
+    """Return a tumbling window that contains all rows of each SQL partition, or None if there is none.
+
+    Window results that are partitioned by their exact time get a window of one millisecond.
+    """
     sizes_ms = [source.windows[name].size_ms for name in partition if name in source.windows]
     sizes_ms = sizes_ms or [1 for name in partition if name in source.times and source.changes is Changes.CORRECTIONS]
     return tumbling(timedelta(milliseconds=min(sizes_ms))) if sizes_ms else None
 
 
 def _follows_time(node: Over, functions: Collection[WindowFunction], source: Relation) -> bool:
+    """Return whether the window functions can be computed in event-time order, as the watermark advances."""
     if not node.order or any(map(looks_ahead, functions)):
         return False
     # A limit bounds the state by itself, so records are dropped as late only if their table has a grace period.
@@ -90,7 +101,7 @@ def _follows_time(node: Over, functions: Collection[WindowFunction], source: Rel
 
 
 def _growth(node: Over, functions: Collection[WindowFunction], *, keeps_few: bool, is_ordered_by_time: bool) -> str:
-    """Return the advice for a step without windows whose input grows, or "" if its state does not."""
+    """Return advice on limiting the state of an unwindowed OVER step, or "" if its state is bounded."""
     by_window = "add the window_start of tumble(...), or of an aggregated hop(...), to PARTITION BY"
     if not keeps_few and not is_ordered_by_time:
         by_time = "" if node.limit else "order by the table's timestamp and read only earlier rows, or "
@@ -101,7 +112,11 @@ def _growth(node: Over, functions: Collection[WindowFunction], *, keeps_few: boo
 
 
 def _key(node: Over, partition: Sequence[str], needed: set[str], relation: Relation) -> tuple[str, ...] | None:
-    """A ranking is keyed by its places if the query shows them. Otherwise rows keep their key, if they have one."""
+    """Return the fields that identify a row after an OVER step, or None if rows may repeat.
+
+    A top-1 by `row_number` is keyed by its partition. A top-N is keyed by partition and row number, if the query uses
+    the number or the rows have no key. All other rows keep their key.
+    """
     if node.limit is None or node.calls[node.limit[0]].name != "row_number":
         return relation.key
     number, maximum = node.limit
