@@ -11,7 +11,13 @@ from typing import TYPE_CHECKING
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.executors import do_nothing
 from moldau.core.server.dispatch.services import BrokerServices, ClientIdentity
-from moldau.core.server.quotas.client_quotas import ClientMeters, ClientQuotaManager, MutationQuota, QuotaIdentity
+from moldau.core.server.quotas.client_quotas import (
+    ClientMeters,
+    ClientQuotaManager,
+    MutationQuota,
+    QuotaIdentity,
+    identity_of,
+)
 from moldau.core.server.tenant_limits.mutations import TenantMutationQuota
 
 if TYPE_CHECKING:
@@ -22,8 +28,6 @@ if TYPE_CHECKING:
     from moldau.core.server.authentication.sasl_authenticator import SaslAuthenticator
     from moldau.core.server.config.broker_config import BrokerConfig
     from moldau.security.acl import Authorizer
-
-CLIENT_ID_MAX = 1000  # quotas track thousands of client ids, so their length is capped
 
 # A denied access: operation, resource type, resource name.
 Denial = tuple[int, int, str]
@@ -100,7 +104,7 @@ class RequestContext(ClientIdentity):
     @property
     def quota_identity(self) -> QuotaIdentity:
         """The user name and client id, for quotas."""
-        return self.principal.partition(":")[2], (self.client_id or "")[:CLIENT_ID_MAX]
+        return identity_of(self.principal, self.client_id)
 
     def client(self, quotas: ClientQuotaManager) -> ClientMeters:
         """Return this client's quota meters, reusing them while the client and the quotas are unchanged."""

@@ -34,6 +34,7 @@ from moldau.core.server.quotas.rates import QuotaConfig, TokenBucket, WindowedRa
 from moldau.security.tenants.tenant import Tenant, tenant_of_principal
 
 METERS_MAX = 10_000  # above this, idle meters are dropped; if most are active, all meters are dropped
+CLIENT_ID_MAX = 1000  # quotas track thousands of client ids, so their length is capped
 UNLIMITED = float(1 << 62)
 
 K = TypeVar("K")
@@ -47,6 +48,11 @@ QuotaLimit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and 
 QuotaLevel = tuple[tuple[tuple[str, str | None], ...], tuple[str | None, str | None]]
 
 EXCEEDED = Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED)
+
+
+def identity_of(principal: str, client_id: str | None) -> QuotaIdentity:
+    """Return the user name and the capped client id by which quotas are found and measured."""
+    return principal.partition(":")[2], (client_id or "")[:CLIENT_ID_MAX]
 
 
 class MutationQuota:
@@ -94,7 +100,7 @@ class ClientMeters:
         self.epoch = quotas.epoch
         self.principal = principal
         self.client_id = client_id
-        self.quota_identity = principal.partition(":")[2], client_id or ""
+        self.quota_identity = identity_of(principal, client_id)
 
     def begin(self, request: Any, size: int, lately_ms: int) -> RequestStart | None:
         """Apply quotas before a request is handled: charge a Produce, or cap the size of a Fetch.

@@ -7,11 +7,14 @@ from typing import Any, cast
 
 import pytest
 
+from moldau.core.base.clock import SystemClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.server.config.broker_config import ListenerAddress
 from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.quotas.client_quotas import ClientQuotaManager
+from moldau.core.server.quotas.rates import QuotaConfig
 from tests.support.metadata.images import with_brokers, with_topics
 
 IMAGE = with_topics(NewTopic("orders", 2))
@@ -32,6 +35,14 @@ def test_quotas_remember_names_of_a_bounded_length() -> None:
     ctx = context()
     ctx.principal, ctx.client_id = "User:alice", "x" * 30_000
     assert ctx.quota_identity == ("alice", "x" * 1000)
+
+
+def test_a_long_client_id_is_capped_in_its_meters_which_are_still_reused() -> None:
+    ctx, quotas = context(clock=SystemClock()), ClientQuotaManager(QuotaConfig())
+    ctx.principal, ctx.client_id = "User:alice", "x" * 30_000
+    meters = ctx.client(quotas)
+    assert meters.quota_identity == ctx.quota_identity
+    assert ctx.client(quotas) is meters
 
 
 @pytest.mark.parametrize(
