@@ -161,17 +161,13 @@ class TenantAccount:
         self._log_unsized(now_ms)
         self._forget_storage_decision()
         usage = self.current_usage()
-        if usage == before and not (
-            before.produce_bytes_per_second or before.fetch_bytes_per_second or before.request_percentage
-        ):
+        had_traffic = before.produce_bytes_per_second or before.fetch_bytes_per_second or before.request_percentage
+        if usage == before and not had_traffic:
             return False
         # Each rate is the mean of the last interval and of the rate before it.
-        usage.produce_bytes_per_second = int(
-            (before.produce_bytes_per_second + (usage.bytes_in - before.bytes_in) / elapsed_s) / 2
-        )
-        usage.fetch_bytes_per_second = int(
-            (before.fetch_bytes_per_second + (usage.bytes_out - before.bytes_out) / elapsed_s) / 2
-        )
+        produced, fetched = usage.bytes_in - before.bytes_in, usage.bytes_out - before.bytes_out
+        usage.produce_bytes_per_second = int((before.produce_bytes_per_second + produced / elapsed_s) / 2)
+        usage.fetch_bytes_per_second = int((before.fetch_bytes_per_second + fetched / elapsed_s) / 2)
         percentage = (usage.request_time_ns - before.request_time_ns) / NS_PER_PERCENT / elapsed_s
         usage.request_percentage = int((before.request_percentage + percentage) * 50) / 100
         self.usage = usage
@@ -310,9 +306,8 @@ class TenantAccount:
         reached = self.blocked or self._too_many_ids(self._producer_ids.writing)
         self.rejected(reached)
         # Producers retry REQUEST_TIMED_OUT until their delivery timeout, and give up on POLICY_VIOLATION.
-        return reached.refusal(
-            ErrorCode.REQUEST_TIMED_OUT if reached.setting == MAX_PRODUCE else ErrorCode.POLICY_VIOLATION
-        )
+        code = ErrorCode.REQUEST_TIMED_OUT if reached.setting == MAX_PRODUCE else ErrorCode.POLICY_VIOLATION
+        return reached.refusal(code)
 
     def add_dead_letters(self, size: int) -> str | None:
         """Charge a batch of dead letters to the tenant, or return an error message if a limit rejects it."""

@@ -107,9 +107,8 @@ class UsageExchange:
             if changed <= since:
                 break
             entries.append(DescribeConfigsResourceResult(key, msgspec.json.encode(usage).decode(), read_only=True))
-        result = DescribeConfigsResult(
-            ErrorCode.NONE, "", USAGE_RESOURCE, f"{self._incarnation}:{self._serial}", entries
-        )
+        next_cursor = f"{self._incarnation}:{self._serial}"
+        result = DescribeConfigsResult(ErrorCode.NONE, "", USAGE_RESOURCE, next_cursor, entries)
         return DescribeConfigsResponse(results=[result])
 
     # -- asking
@@ -160,14 +159,8 @@ class UsageExchange:
         for key, usage in reported.items():
             old = peer.usage.get(key, _NOTHING) if continues else usage
             peer.usage[key] = usage
-            self._learned(
-                key,
-                (
-                    usage.bytes_in - old.bytes_in,
-                    usage.bytes_out - old.bytes_out,
-                    usage.request_time_ns - old.request_time_ns,
-                ),
-            )
+            produced, fetched = usage.bytes_in - old.bytes_in, usage.bytes_out - old.bytes_out
+            self._learned(key, (produced, fetched, usage.request_time_ns - old.request_time_ns))
         return None
 
     def _forget(self, peer: _Peer) -> None:

@@ -174,14 +174,17 @@ def then(scope: TenantScope, answer: Any, change: Callable[[Any], Any]) -> Any:
     return change(answer.value) if answer.done else MappedResponse(scope, answer, lambda _scope, value: change(value))
 
 
+def rewriting(change: MessageMapper) -> Step:
+    """Return a step that serves the request unchanged, and applies `change(scope, response)` to the response."""
+    return lambda scope, request, serve: then(scope, serve(request), partial(change, scope))
+
+
 def _not_for_tenants(api: ApiSpec, ctx: RequestContext, request: Any, version: int) -> Any:
     """Reject and audit a request to an API that tenants may not use."""
     trail = ctx.services.audit
     if trail is not None and trail.watches_denials:
-        denied = [
-            {"operation": word(AclOperation.ALL), "resource": word(AclResourceType.CLUSTER), "name": CLUSTER_NAME}
-        ]
-        trail.denied(ctx.client_host, {**peer_fields(ctx), "request": api.name, "denied": denied})
+        denied = {"operation": word(AclOperation.ALL), "resource": word(AclResourceType.CLUSTER), "name": CLUSTER_NAME}
+        trail.denied(ctx.client_host, {**peer_fields(ctx), "request": api.name, "denied": [denied]})
     return rejection(api, request, version, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, NOT_FOR_TENANTS)
 
 

@@ -7,27 +7,22 @@ A table exists only while a connection uses it, and its endpoints are created on
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from copy import copy
 from weakref import WeakValueDictionary
 
-from moldau.core.protocol.api_keys import ApiSpec
-from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable, Handler
+from moldau.core.server.dispatch.api_registry import ApiEndpoint, DispatchTable
 from moldau.core.server.dispatch.services import BrokerServices
 from moldau.core.server.tenants.declarations import map_endpoint
 from moldau.core.server.tenants.view import SortedTopics, TenantView
 from moldau.security.tenants.tenant import Tenant, tenant_of_principal
 
-# Wraps the handler of one API for one tenant, below the mapping: it sees stored names.
-TenantWrapper = Callable[[ApiSpec, TenantView, Handler], Handler]
-
 
 class TenantDispatchTable(DispatchTable):
-    __slots__ = ("__weakref__", "_everybody", "_wrappers", "view")
+    __slots__ = ("__weakref__", "_everybody", "view")
 
-    def __init__(self, everybody: DispatchTable, view: TenantView, wrappers: list[TenantWrapper]) -> None:
+    def __init__(self, everybody: DispatchTable, view: TenantView) -> None:
         self._everybody = everybody
-        self._wrappers = wrappers
         self.view = view
         self.kind = everybody.kind
         self.apis = everybody.apis
@@ -39,8 +34,6 @@ class TenantDispatchTable(DispatchTable):
         if shared is None:
             return None
         endpoint = copy(shared)
-        for wrap in self._wrappers:
-            endpoint.handle = wrap(endpoint.api, self.view, endpoint.handle)
         map_endpoint(endpoint, self.view)
         self.ready[key << 16 | version] = endpoint
         return endpoint
@@ -59,10 +52,9 @@ class TenantDispatchTable(DispatchTable):
 
 
 class TenantTables:
-    """The tables of the tenants that are connected to this broker. Add `wrappers` before the listeners open."""
+    """The tables of the tenants that are connected to this broker."""
 
     def __init__(self, everybody: DispatchTable, services: BrokerServices) -> None:
-        self.wrappers: list[TenantWrapper] = []
         self._everybody = everybody
         self._services = services
         self._topics = SortedTopics()
@@ -74,7 +66,7 @@ class TenantTables:
         table = self._tables.get((tenant.name, tenant.id))
         if table is None:
             view = TenantView(self._services, tenant, self._topics)
-            table = self._tables[tenant.name, tenant.id] = TenantDispatchTable(self._everybody, view, self.wrappers)
+            table = self._tables[tenant.name, tenant.id] = TenantDispatchTable(self._everybody, view)
         return table
 
     def update(self, tenants: Mapping[str, Tenant], before: Mapping[str, Tenant]) -> None:

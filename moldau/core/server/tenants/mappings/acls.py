@@ -11,7 +11,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.create_acls import AclCreation, AclCreationResult, CreateAclsRequest
 from moldau.core.protocol.messages.delete_acls import DeleteAclsRequest, DeleteAclsResponse
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest, DescribeAclsResponse
-from moldau.core.server.tenants.declarations import Serve, declare, then
+from moldau.core.server.tenants.declarations import Serve, declare, rewriting
 from moldau.core.server.tenants.fields import PLAIN, PRINCIPAL, FieldKind, changed
 from moldau.core.server.tenants.partial_requests import rejecting
 from moldau.core.server.tenants.scope import STRING_BYTES_MAX, TenantScope, fitting
@@ -61,23 +61,15 @@ def _own_rows(scope: TenantScope, rows: list[Any]) -> list[Any]:
     ]
 
 
-def _describe(scope: TenantScope, request: DescribeAclsRequest, serve: Serve) -> Any:
-    """Serve a tenant's DescribeAcls, and convert the resources to the tenant's view."""
-
-    def own(answer: DescribeAclsResponse) -> DescribeAclsResponse:
-        return changed(answer, resources=_own_rows(scope, answer.resources))
-
-    return then(scope, serve(request), own)
+def _own_described(scope: TenantScope, answer: DescribeAclsResponse) -> DescribeAclsResponse:
+    """Convert the described ACLs' resources to the tenant's view."""
+    return changed(answer, resources=_own_rows(scope, answer.resources))
 
 
-def _delete(scope: TenantScope, request: DeleteAclsRequest, serve: Serve) -> Any:
-    """Serve a tenant's DeleteAcls, and convert the deleted ACLs' resources to the tenant's view."""
-
-    def own(answer: DeleteAclsResponse) -> DeleteAclsResponse:
-        results = [changed(row, matching_acls=_own_rows(scope, row.matching_acls)) for row in answer.filter_results]
-        return changed(answer, filter_results=results)
-
-    return then(scope, serve(request), own)
+def _own_deleted(scope: TenantScope, answer: DeleteAclsResponse) -> DeleteAclsResponse:
+    """Convert the deleted ACLs' resources to the tenant's view."""
+    results = [changed(row, matching_acls=_own_rows(scope, row.matching_acls)) for row in answer.filter_results]
+    return changed(answer, filter_results=results)
 
 
 declare(
@@ -92,12 +84,12 @@ declare(
     plain="resource_name host host_filter",
     request={"resource_name_filter": FILTER_NAME, "principal_filter": PRINCIPAL},
     response={"resources.acls.principal": PRINCIPAL},
-    inside=_describe,
+    inside=rewriting(_own_described),
 )
 declare(
     DeleteAclsRequest,
     plain="resource_name host host_filter",
     request={"filters.resource_name_filter": FILTER_NAME, "filters.principal_filter": PRINCIPAL},
     response={"filter_results.matching_acls.principal": PRINCIPAL},
-    inside=_delete,
+    inside=rewriting(_own_deleted),
 )

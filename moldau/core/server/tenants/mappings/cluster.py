@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest
 from moldau.core.protocol.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
 from moldau.core.protocol.messages.alter_replica_log_dirs import AlterReplicaLogDirsRequest
@@ -19,28 +17,24 @@ from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequest
 from moldau.core.protocol.messages.update_features import UpdateFeaturesRequest
 from moldau.core.protocol.messages.write_txn_markers import WriteTxnMarkersRequest
-from moldau.core.server.tenants.declarations import Serve, declare, reject, then
+from moldau.core.server.tenants.declarations import declare, reject, rewriting
 from moldau.core.server.tenants.fields import PLAIN, changed
 from moldau.core.server.tenants.scope import TenantScope
 
 UNKNOWN_BYTES = -1
 
 
-def _without_disk_space(scope: TenantScope, request: DescribeLogDirsRequest, serve: Serve) -> Any:
-    """Serve DescribeLogDirs without the disk space, which would reveal how much other tenants write."""
-
-    def hide(answer: DescribeLogDirsResponse) -> DescribeLogDirsResponse:
-        results = [changed(row, total_bytes=UNKNOWN_BYTES, usable_bytes=UNKNOWN_BYTES) for row in answer.results]
-        return changed(answer, results=results)
-
-    return then(scope, serve(request), hide)
+def _without_disk_space(_scope: TenantScope, answer: DescribeLogDirsResponse) -> DescribeLogDirsResponse:
+    """Hide the disk space, which would reveal how much other tenants write."""
+    results = [changed(row, total_bytes=UNKNOWN_BYTES, usable_bytes=UNKNOWN_BYTES) for row in answer.results]
+    return changed(answer, results=results)
 
 
 declare(ApiVersionsRequest, plain="client_software_name client_software_version name")
 declare(SaslHandshakeRequest, plain="mechanism mechanisms")
 declare(SaslAuthenticateRequest, plain="auth_bytes", response={"error_message": PLAIN})  # logins use full names
 declare(DescribeClusterRequest, plain="host rack")
-declare(DescribeLogDirsRequest, plain="log_dir", outside=_without_disk_space)
+declare(DescribeLogDirsRequest, plain="log_dir", outside=rewriting(_without_disk_space))
 declare(ListPartitionReassignmentsRequest, plain="balancer")  # it stays empty for a tenant
 
 reject(

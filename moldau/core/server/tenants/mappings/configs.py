@@ -22,7 +22,7 @@ from moldau.core.protocol.messages.describe_configs import (
 )
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsResourceResult as ConfigEntry
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest
-from moldau.core.server.tenants.declarations import NOT_FOR_TENANTS, Serve, Step, declare, then
+from moldau.core.server.tenants.declarations import NOT_FOR_TENANTS, Step, declare, rewriting
 from moldau.core.server.tenants.fields import GROUP, PLAIN, TOPIC, FieldKind, changed, depending_on, unless_empty
 from moldau.core.server.tenants.partial_requests import rejecting
 from moldau.core.server.tenants.scope import STRING_BYTES_MAX, TenantScope
@@ -93,13 +93,9 @@ def _is_describable(scope: TenantScope, resource: Any) -> bool:
     return resource.resource_type in (*_ALTERABLE, ResourceType.BROKER)
 
 
-def _describe(scope: TenantScope, request: DescribeConfigsRequest, serve: Serve) -> Any:
-    """Serve a tenant's DescribeConfigs, and hide the settings that it may not see."""
-
-    def own(answer: DescribeConfigsResponse) -> DescribeConfigsResponse:
-        return changed(answer, results=[_own_result(scope, result) for result in answer.results])
-
-    return then(scope, serve(request), own)
+def _own_settings(scope: TenantScope, answer: DescribeConfigsResponse) -> DescribeConfigsResponse:
+    """Hide the described settings that a tenant may not see."""
+    return changed(answer, results=[_own_result(scope, result) for result in answer.results])
 
 
 def _own_result(scope: TenantScope, result: DescribeConfigsResult) -> DescribeConfigsResult:
@@ -156,7 +152,7 @@ declare(
     request={"resources.resource_name": RESOURCE},
     response={"results.resource_name": RESOURCE},
     outside=_only("results", DescribeConfigsResult, _is_describable),
-    inside=_describe,
+    inside=rewriting(_own_settings),
 )
 for _request in (alter_configs.AlterConfigsRequest, incremental_alter_configs.IncrementalAlterConfigsRequest):
     declare(
