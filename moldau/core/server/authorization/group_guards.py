@@ -96,7 +96,16 @@ def offset_fetch(handler: Handler, ctx: RequestContext, request: OffsetFetchRequ
     ask = AccessCheck(ctx)
     if version < SEVERAL_SINCE:
         return _fetch_one(handler, ctx, request, version, ask)
-    answers = gather_pending([_fetch_group(handler, ctx, request, version, ask, group) for group in request.groups])
+
+    def fetch_group(group: OffsetFetchRequestGroup) -> Any:
+        if not ask.group(AclOperation.DESCRIBE, group.group_id):
+            return OffsetFetchResponseGroup(group.group_id, error_code=DENIED)
+        alone = OffsetFetchRequest(groups=[group], require_stable=request.require_stable)
+        return _fetch_topics(
+            ctx, ask, group, lambda: map_pending(handler(ctx, alone, version), lambda answer: answer.groups[0])
+        )
+
+    answers = gather_pending([fetch_group(group) for group in request.groups])
     return map_pending(answers, lambda groups: OffsetFetchResponse(groups=groups))
 
 
@@ -111,23 +120,6 @@ def _fetch_one(
         add_denied_topics(answer, type(request), request.topics or [], DENIED, **NO_OFFSET)
         return answer
     return _fetch_topics(ctx, ask, request, lambda: handler(ctx, request, version))
-
-
-def _fetch_group(
-    handler: Handler,
-    ctx: RequestContext,
-    request: OffsetFetchRequest,
-    version: int,
-    ask: AccessCheck,
-    group: OffsetFetchRequestGroup,
-) -> Any:
-    """Authorize and serve one group of an OffsetFetch."""
-    if not ask.group(AclOperation.DESCRIBE, group.group_id):
-        return OffsetFetchResponseGroup(group.group_id, error_code=DENIED)
-    alone = OffsetFetchRequest(groups=[group], require_stable=request.require_stable)
-    return _fetch_topics(
-        ctx, ask, group, lambda: map_pending(handler(ctx, alone, version), lambda answer: answer.groups[0])
-    )
 
 
 def _fetch_topics(ctx: RequestContext, ask: AccessCheck, asked: Any, fetch: Any) -> Any:
@@ -227,9 +219,8 @@ def describe_groups(handler: Handler, ctx: RequestContext, request: DescribeGrou
                     member.member_metadata = b""
                 if owner is not None and ctx.tenant is None:
                     member.member_assignment = with_stored_names(member.member_assignment, ctx.image, owner)
-                if not _may_read(
-                    ask, member.member_assignment, ConsumerProtocolAssignment, prefix if ctx.tenant else ""
-                ):
+                missing_prefix = prefix if ctx.tenant else ""
+                if not _may_read(ask, member.member_assignment, ConsumerProtocolAssignment, missing_prefix):
                     member.member_assignment = b""
         answer.groups += rows
         return answer

@@ -67,15 +67,8 @@ def _all_visible_topics(
 ) -> MetadataResponse | RedactedResponse:
     """Return the metadata of all topics that the client may describe, from the cache if possible."""
     image, cache = ctx.image, ctx.services.answer_cache
-    cache_key = (
-        MetadataRequest,
-        ctx.principal,
-        ctx.principal_groups,
-        ctx.client_host,
-        version,
-        ctx.listener_name,
-        ctx.advertised_host(),
-    )
+    client = (ctx.principal, ctx.principal_groups, ctx.client_host, ctx.listener_name, ctx.advertised_host())
+    cache_key = (MetadataRequest, *client, version)
     is_cacheable = not _wants_authorized_operations(request)
     cached = cache.get(image, ctx.services.authorizer, cache_key) if is_cacheable else None
     if cached is not None:
@@ -112,8 +105,7 @@ def _remove_denied(ctx: RequestContext, ask: AccessCheck, request: MetadataReque
 
 
 def _denied(name: str | None, topic_id: bytes) -> MetadataResponseTopic:
-    internal = name is not None and name in INTERNAL_TOPICS
-    return MetadataResponseTopic(DENIED, name, topic_id, internal)
+    return MetadataResponseTopic(DENIED, name, topic_id, name in INTERNAL_TOPICS)
 
 
 def _visible_metadata(

@@ -52,9 +52,8 @@ def topics(operation: AclOperation, **values: Any) -> Guard:
     """Return a guard that requires `operation` on each topic. Its errors get the extra fields `values`."""
 
     def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
-        return serve_allowed_topics(
-            handler, ctx, request, version, partial(AccessCheck(ctx).topic, operation), **values
-        )
+        allowed = partial(AccessCheck(ctx).topic, operation)
+        return serve_allowed_topics(handler, ctx, request, version, allowed, **values)
 
     return guard
 

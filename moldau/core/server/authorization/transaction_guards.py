@@ -66,15 +66,11 @@ def add_partitions(handler: Handler, ctx: RequestContext, request: AddPartitions
 
 def _refused(request: AddPartitionsToTxnRequest, error: Callable[[str, int], ErrorCode]) -> AddPartitionsToTxnResponse:
     """Build a response in which each partition has the code `error(topic, index)`."""
-    return AddPartitionsToTxnResponse(
-        results_by_topic_v3_and_below=[
-            AddPartitionsToTxnTopicResult(
-                topic.name,
-                [AddPartitionsToTxnPartitionResult(index, error(topic.name, index)) for index in topic.partitions],
-            )
-            for topic in request.v3_and_below_topics
-        ]
-    )
+    results = []
+    for topic in request.v3_and_below_topics:
+        parts = [AddPartitionsToTxnPartitionResult(index, error(topic.name, index)) for index in topic.partitions]
+        results.append(AddPartitionsToTxnTopicResult(topic.name, parts))
+    return AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results)
 
 
 def add_offsets(handler: Handler, ctx: RequestContext, request: AddOffsetsToTxnRequest, version: int) -> Any:

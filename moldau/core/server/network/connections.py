@@ -135,15 +135,13 @@ class ConnectionManager:
 
         `shared` sets SO_REUSEPORT, so that the kernel spreads connections over several processes.
         """
+        backlog_max = file_descriptors.accept_batch_size(file_descriptors.soft_limit())
         server = await self.services.loop.create_server(
             lambda: make_session(self, endpoint.name),
             None if endpoint.host in DUAL_STACK_HOSTS else endpoint.host,
             endpoint.port,
             reuse_port=shared or None,
-            backlog=min(
-                self.services.config.socket_listen_backlog_size,
-                file_descriptors.accept_batch_size(file_descriptors.soft_limit()),
-            ),
+            backlog=min(self.services.config.socket_listen_backlog_size, backlog_max),
         )
         for listener in server.sockets:
             _disable_loopback_pacing(listener)
@@ -169,21 +167,14 @@ class ConnectionManager:
         from_host = self._by_host.get(host, 0)
         quotas = self.services.quotas
         if quotas is not None and not quotas.may_connect(host, self.services.clock.monotonic_ms()):
-            self.refused += 1
-            self._log_rejected(host, "its connection_creation_rate quota is exceeded")
-            return False
+            return self._reject(host, "its connection_creation_rate quota is exceeded")
         scarce = not file_descriptors.admits_connection(
             self._descriptor_limit, descriptor, len(self._sessions), config.reserved_descriptors
         )
-        if scarce or len(self._sessions) >= config.max_connections or from_host >= config.max_connections_per_ip:
-            self.refused += 1
-            self._log_rejected(
-                host,
-                "few file descriptors are left (see ulimit -n)"
-                if scarce
-                else "max.connections or max.connections.per.ip is reached",
-            )
-            return False
+        if scarce:
+            return self._reject(host, "few file descriptors are left (see ulimit -n)")
+        if len(self._sessions) >= config.max_connections or from_host >= config.max_connections_per_ip:
+            return self._reject(host, "max.connections or max.connections.per.ip is reached")
         self.accepted += 1
         self._sessions.add(session)
         self._by_host[host] = from_host + 1
@@ -222,10 +213,13 @@ class ConnectionManager:
         else:
             del self._by_host[session.peer_host]
 
-    def _log_rejected(self, host: str, why: str) -> None:
+    def _reject(self, host: str, why: str) -> bool:
+        """Count a rejected connection, log it at a limited rate, and return False."""
+        self.refused += 1
         if self.now_ms >= self._refusal_log_due_ms:
             self._refusal_log_due_ms = self.now_ms + REJECTION_LOG_INTERVAL_MS
             log.warning("rejected a connection from %s: %d are open, %s", host, len(self._sessions), why)
+        return False
 
     # -- memory
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import KIB
-from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.net.receive_buffers import SIZE
 from moldau.core.protocol.api_keys import API_VERSIONS_KEY
 from moldau.core.server.authentication.sasl_authenticator import SaslAuthenticator, SaslOutcome
@@ -185,7 +185,4 @@ class SaslSession(ClientSession):
             elif not self._closed:
                 self._outbox.write(SIZE.pack(len(outcome[0])) + outcome[0])
 
-        if isinstance(outcome, Pending):
-            outcome.then(answered)
-        else:
-            answered(outcome)
+        when_complete(outcome, answered)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import ssl
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -58,10 +58,7 @@ def make_context(settings: TlsSettings, own: bytes, trusted: bytes) -> ssl.SSLCo
     Raise ConfigError if they are unusable. The message never contains a key.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.minimum_version = _VERSIONS[min(settings.versions)]
-    context.maximum_version = _VERSIONS[max(settings.versions)]
-    if settings.cipher_suites:
-        _choose_suites(context, settings.cipher_suites)
+    _restrict_protocols(context, settings)
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_COMPRESSION
     # As in Java, every certificate in the trust store is trusted, including intermediate ones.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -69,9 +66,8 @@ def make_context(settings: TlsSettings, own: bytes, trusted: bytes) -> ssl.SSLCo
         with _as_file(own) as path:
             context.load_cert_chain(path, password=lambda: settings.key_password)
     except (OSError, ValueError) as error:
-        raise ConfigError(
-            f"the key and certificate cannot be used: {_likely_key_problem(own) or _reason(error)}"
-        ) from None
+        why = _likely_key_problem(own) or _reason(error)
+        raise ConfigError(f"the key and certificate cannot be used: {why}") from None
     if settings.client_auth != "none":
         if not trusted:
             raise ConfigError("ssl.client.auth asks for client certificates, but ssl.truststore.location is not set")
@@ -98,19 +94,21 @@ def make_client_context(settings: TlsSettings) -> ssl.SSLContext:
     except (OSError, ValueError) as error:
         why = (own and _likely_key_problem(own)) or _reason(error)
         raise ConfigError(f"the key or the trusted certificates cannot be used: {why}") from None
-    context.minimum_version = _VERSIONS[min(settings.versions)]
-    context.maximum_version = _VERSIONS[max(settings.versions)]
-    if settings.cipher_suites:
-        _choose_suites(context, settings.cipher_suites)
+    _restrict_protocols(context, settings)
     context.check_hostname = settings.checks_names
     return context
 
 
-def _choose_suites(context: ssl.SSLContext, names: Sequence[str]) -> None:
-    """Enable only these cipher suites. Raise ConfigError if one is unknown or no TLS version is left.
+def _restrict_protocols(context: ssl.SSLContext, settings: TlsSettings) -> None:
+    """Enable only the configured TLS versions and cipher suites.
 
-    Python cannot select among the three TLS 1.3 suites, so naming any of them enables all three. All are safe.
+    Raise ConfigError if a suite is unknown or no TLS version is left. Python cannot select among the three TLS 1.3
+    suites, so naming any of them enables all three. All are safe.
     """
+    context.minimum_version = _VERSIONS[min(settings.versions)]
+    context.maximum_version = _VERSIONS[max(settings.versions)]
+    if not (names := settings.cipher_suites):
+        return
     older = [openssl_name(name) for name in names if name not in SUITES_OF_1_3]
     if len(older) == len(names):
         context.maximum_version = min(context.maximum_version, ssl.TLSVersion.TLSv1_2)

@@ -123,8 +123,7 @@ class TlsListener:
 
         Raise PermissionError if the certificate maps to no user.
         """
-        der = connection.getpeercert(binary_form=True) if self._rules is not None else None
-        if der is None or self._rules is None:
+        if self._rules is None or (der := connection.getpeercert(binary_form=True)) is None:
             return None
         try:
             subject = x509.certificate(der).subject
