@@ -8,12 +8,13 @@ must be idempotent.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import Enum
 from typing import Any, NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode
-from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.net.node_client import NodeAddress, NodeClient, RequestFailure, RequestOutcome
 
 RETRY_MS = 50
@@ -36,37 +37,28 @@ class ControllerLocator(NamedTuple):
     handle: Callable[[Any], Any]
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class NodeToControllerChannel:
     """Sends requests for one purpose to the active controller. Their responses arrive in order.
 
     `later(delay_ms, callback)` schedules a call.
     """
 
-    __slots__ = ("_clock", "_controllers", "_later", "_links", "_purpose")
-
-    def __init__(
-        self,
-        controllers: ControllerLocator,
-        links: NodeClient,
-        clock: Clock,
-        later: Callable[[int, Callable[[], None]], None],
-        purpose: str,
-    ) -> None:
-        self._controllers = controllers
-        self._links = links
-        self._clock = clock
-        self._later = later
-        self._purpose = purpose
+    controllers: ControllerLocator
+    links: NodeClient
+    clock: Clock
+    later: Callable[[int, Callable[[], None]], None]
+    purpose: str
 
     def ask(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
         """Send a request to the active controller, and call `then` with the response or failure."""
-        self._send(request, then, self._clock.monotonic_ms() + timeout_ms)
+        self._send(request, then, self.clock.monotonic_ms() + timeout_ms)
 
     def _send(self, request: Any, then: Callable[[RequestOutcome], None], deadline_ms: int) -> None:
         """Send a request, and retry until the active controller responds or the deadline passes."""
-        left_ms = deadline_ms - self._clock.monotonic_ms()
+        left_ms = deadline_ms - self.clock.monotonic_ms()
         if left_ms <= 0:
-            self._later(0, lambda: then(RequestFailure.TIMED_OUT))
+            self.later(0, lambda: then(RequestFailure.TIMED_OUT))
             return
 
         def heard(outcome: RequestOutcome) -> None:
@@ -76,22 +68,15 @@ class NodeToControllerChannel:
                 again()
 
         def again() -> None:
-            self._later(min(RETRY_MS, left_ms), lambda: self._send(request, then, deadline_ms))
+            self.later(min(RETRY_MS, left_ms), lambda: self._send(request, then, deadline_ms))
 
-        active = self._controllers.active()
+        active = self.controllers.active()
         if active is None:
             again()
         elif isinstance(active, LocalController):
-            self._later(0, lambda: self._handle_locally(request, heard))
+            self.later(0, lambda: when_complete(self.controllers.handle(request), heard))
         else:
-            self._links.send(active, request, heard, left_ms, self._purpose)
-
-    def _handle_locally(self, request: Any, heard: Callable[[RequestOutcome], None]) -> None:
-        answer = self._controllers.handle(request)
-        if isinstance(answer, Pending):
-            answer.then(heard)
-        else:
-            heard(answer)
+            self.links.send(active, request, heard, left_ms, self.purpose)
 
 
 def _is_not_controller(response: Any) -> bool:

@@ -7,6 +7,7 @@ cluster, and while the id of a joining node is not yet confirmed.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
 
 from moldau.core.metadata.image.metadata_image import MetadataImage
@@ -17,45 +18,39 @@ WAIT_MS = 30_000
 RETRY_MS = 1000
 
 
+@dataclass(eq=False, repr=False)
 class ControllerRegistrationManager:
     """Keeps this node's controller registered with the active controller.
 
     `image_changed` must be called for every metadata image. `later(delay_ms, callback)` schedules a call.
     """
 
-    def __init__(
-        self,
-        request: ControllerRegistrationRequest,
-        channel: ControllerChannel,
-        later: Callable[[int, Callable[[], None]], None],
-        is_deferred: Callable[[], bool],
-    ) -> None:
-        self._request = request
-        self._channel = channel
-        self._later = later
-        self._is_deferred = is_deferred
-        self._in_flight = False
-        self._known = False
+    request: ControllerRegistrationRequest
+    channel: ControllerChannel
+    later: Callable[[int, Callable[[], None]], None]
+    is_deferred: Callable[[], bool]
+    in_flight: bool = False
+    known: bool = False
 
     def image_changed(self, image: MetadataImage, _before: MetadataImage) -> None:
-        registration = image.kept.get(("controller", self._request.controller_id))
-        self._known = registration is not None and registration.incarnation_id == self._request.incarnation_id
+        registration = image.kept.get(("controller", self.request.controller_id))
+        self.known = registration is not None and registration.incarnation_id == self.request.incarnation_id
         self._register()
 
     def _register(self) -> None:
-        if self._known or self._in_flight or self._is_deferred():
+        if self.known or self.in_flight or self.is_deferred():
             return
-        self._in_flight = True
-        self._channel.ask(self._request, self._on_response, WAIT_MS)
+        self.in_flight = True
+        self.channel.ask(self.request, self._on_response, WAIT_MS)
 
     def _on_response(self, outcome: Any) -> None:
         failed = isinstance(outcome, RequestFailure) or outcome.error_code
-        self._later(RETRY_MS if failed else WAIT_MS, self._again)
+        self.later(RETRY_MS if failed else WAIT_MS, self._again)
 
     def _again(self) -> None:
         """Register again if the metadata still lacks this controller.
 
         This call is delayed even after a success, because the metadata arrives after the response.
         """
-        self._in_flight = False
+        self.in_flight = False
         self._register()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeVar
 
 from moldau.core.base.batching import batched
@@ -40,23 +41,16 @@ _GROUP_COUNTERS = {
 }
 
 
+@dataclass(eq=False, repr=False)
 class ShareMetrics:
     """One scrape of the share group metrics. `left_out` counts the series beyond `partitions_max`."""
 
-    def __init__(
-        self,
-        services: BrokerServices,
-        starts: LeaderOffsets,
-        ends: LeaderOffsets,
-        partitions_max: int,
-        sees: Callable[[AclResourceType, str], bool],
-    ) -> None:
-        self._services = services
-        self._starts = starts
-        self._ends = ends
-        self._partitions_max = partitions_max
-        self._sees = sees
-        self.left_out = 0
+    services: BrokerServices
+    starts: LeaderOffsets
+    ends: LeaderOffsets
+    partitions_max: int
+    sees: Callable[[AclResourceType, str], bool]
+    left_out: int = 0
 
     def pieces(self) -> Iterator[BodyPiece]:
         yield from self._groups()
@@ -66,18 +60,18 @@ class ShareMetrics:
         yield from self._lag()
 
     def _groups(self) -> Iterator[str]:
-        groups = [group for shard in self._services.groups.shards() for group in shard.shares.by_id.values()]
+        groups = [group for shard in self.services.groups.shards() for group in shard.shares.by_id.values()]
         states = Counter(group.state for group in groups)
         yield names.SHARE_GROUPS.head()
         for state in (ConsumerGroupState.EMPTY, ConsumerGroupState.STABLE):
             yield names.SHARE_GROUPS.line(states[state], state.value.lower())
         yield names.SHARE_MEMBERS.head()
         for batch in batched(groups, LINES_PER_PIECE):
-            visible = (group for group in batch if self._sees(AclResourceType.GROUP, group.group_id))
+            visible = (group for group in batch if self.sees(AclResourceType.GROUP, group.group_id))
             yield "".join(names.SHARE_MEMBERS.line(len(group.members), group.group_id) for group in visible)
 
     def _totals(self) -> Iterator[str]:
-        share = self._services.share
+        share = self.services.share
         sessions = [session for group in share.sessions.groups.values() for session in group.sessions.values()]
         yield names.SHARE_SESSIONS.alone(len(sessions))
         yield names.SHARE_SESSION_PARTITIONS.alone(sum(len(session.partitions) for session in sessions))
@@ -86,7 +80,7 @@ class ShareMetrics:
 
     def _in_flight(self) -> Iterator[str]:
         """Yield the metrics for in-flight records, locked records and blocked dead letters."""
-        active = [part for part in self._services.share.sessions.share_partitions() if part.error is None]
+        active = [part for part in self.services.share.sessions.share_partitions() if part.error is None]
         yield names.SHARE_BLOCKED.alone(sum(part.blocked_dead_letters for part in active))
         selected: dict[_Series, InFlightRecords] = {}
         yield from self._select(((part.key, part.records) for part in active), selected)
@@ -98,23 +92,23 @@ class ShareMetrics:
     def _deliveries(self) -> Iterator[str]:
         """Yield each share-partition's counts of accepted, redelivered, expired and rejected records."""
         selected: dict[_Series, Counter[str]] = {}
-        yield from self._select(list(self._services.share.sessions.env.totals.items()), selected)
+        yield from self._select(list(self.services.share.sessions.env.totals.items()), selected)
         for event, metric in _GROUP_COUNTERS.items():
             yield from _lines(metric, ((series, totals[event]) for series, totals in selected.items()))
 
     def _lag(self) -> Iterator[BodyPiece]:
         """Yield each share-partition's lag, asking other leaders for their offsets where necessary."""
         selected: dict[_Series, ShareState] = {}
-        for shard in self._services.share.coordinator.shards():
+        for shard in self.services.share.coordinator.shards():
             started = [(key, state) for key, state in shard.states.items() if state.start_offset != UNSET]
             yield from self._select(started, selected)
         yield from self._select(self._added_partitions(), selected)
         places = {place for _, place in selected}
-        led = {place: part for place in places if (part := self._services.replicas.get(place.topic, place.partition))}
+        led = {place: part for place in places if (part := self.services.replicas.get(place.topic, place.partition))}
         starts = {place: partition.log.earliest_offset for place, partition in led.items()}
         ends = {place: partition.high_watermark for place, partition in led.items()}
         if remote := places - led.keys():
-            for known, response in ((starts, self._starts.ends(remote)), (ends, self._ends.ends(remote))):
+            for known, response in ((starts, self.starts.ends(remote)), (ends, self.ends.ends(remote))):
                 yield response
                 known |= response.value or {}
         # A group's start offset can be below the log start, because it skips deleted records only on a fetch.
@@ -133,19 +127,19 @@ class ShareMetrics:
 
         Such partitions have no stored state yet, but an autoscaler needs their lag to start the first member.
         """
-        groups = [group for shard in self._services.groups.shards() for group in shard.shares.by_id.values()]
+        groups = [group for shard in self.services.groups.shards() for group in shard.shares.by_id.values()]
         for group in groups:
-            for place in () if group.members else topic_state.added(group, self._services.controller.image):
+            for place in () if group.members else topic_state.added(group, self.services.controller.image):
                 yield SharePartitionKey(group.group_id, *place), ShareState(start_offset=0)
 
     def _select(self, values: Iterable[tuple[SharePartitionKey, T]], selected: dict[_Series, T]) -> Iterator[str]:
         """Add the values whose group and topic may be exported to `selected`, up to the series limit."""
-        topics, sees = self._services.controller.image.topics_by_id, self._sees
+        topics, sees = self.services.controller.image.topics_by_id, self.sees
         for batch in batched(values, LINES_PER_PIECE):
             for (group_id, topic_id, index), value in batch:
                 topic = topics.get(topic_id)
                 if topic and sees(AclResourceType.GROUP, group_id) and sees(AclResourceType.TOPIC, topic.name):
-                    if len(selected) < self._partitions_max:
+                    if len(selected) < self.partitions_max:
                         selected[group_id, MetricsPartition(topic.name, topic_id, index)] = value
                     else:
                         self.left_out += 1

@@ -5,6 +5,7 @@ Brokers exchange ages instead of times, so their clocks need not agree.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -23,28 +24,28 @@ NEVER = -1
 HeadStarts: TypeAlias = dict[int, int | None]  # by broker
 
 
+@dataclass(eq=False, repr=False)
 class BackupTimes:
     """Remembers when a backup last copied this broker's share group state, and asks other brokers."""
 
-    def __init__(self, controller: QuorumController, replicas: ReplicaManager, clock: Clock) -> None:
-        self._controller = controller
-        self._replicas = replicas
-        self._clock = clock
-        self._taken_ms: int | None = None
+    controller: QuorumController
+    replicas: ReplicaManager
+    clock: Clock
+    taken_ms: int | None = None
 
     def note_taken(self) -> None:
-        self._taken_ms = self._clock.monotonic_ms()
+        self.taken_ms = self.clock.monotonic_ms()
 
     def age_ms(self) -> int:
-        return NEVER if self._taken_ms is None else self._clock.monotonic_ms() - self._taken_ms
+        return NEVER if self.taken_ms is None else self.clock.monotonic_ms() - self.taken_ms
 
     def head_starts_ms(self) -> HeadStarts | Pending[HeadStarts]:
         """Return how much earlier than this broker each other live broker backed up its share group state.
 
         A broker's value is None if it has no backup or does not respond.
         """
-        peers, own_id = self._replicas.peers, self._replicas.node_id
-        brokers = self._controller.image.brokers.values()
+        peers, own_id = self.replicas.peers, self.replicas.node_id
+        brokers = self.controller.image.brokers.values()
         results: dict[int, Pending[int | None]] = {
             broker.id: Pending() for broker in brokers if broker.live and broker.id != own_id
         }

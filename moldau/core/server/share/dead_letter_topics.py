@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from moldau.core.base.clock import Clock
@@ -49,45 +50,39 @@ class Destination(NamedTuple):
     source_topic: str
 
 
+@dataclass(eq=False, repr=False)
 class DeadLetterTopics:
     """Finds, creates and appends to the dead-letter topics of share groups."""
 
-    def __init__(
-        self,
-        controller: QuorumController,
-        replicas: ReplicaManager,
-        view: ConfigView,
-        clock: Clock,
-        counters: Counter[str],
-    ) -> None:
-        self.clock = clock
-        self.counters = counters
-        self.tenant_limit_problem: Callable[[str, int], str | None] = lambda _topic, _size: None
-        self._controller = controller
-        self._replicas = replicas
-        self._view = view
-        self._creations: dict[str, Pending[TopicCreationResults | Refusal]] = {}  # the latest attempt, by topic
+    controller: QuorumController
+    replicas: ReplicaManager
+    view: ConfigView
+    clock: Clock
+    counters: Counter[str]
+    tenant_limit_problem: Callable[[str, int], str | None] = lambda _topic, _size: None
+    # The latest attempt to create each topic.
+    creations: dict[str, Pending[TopicCreationResults | Refusal]] = field(default_factory=dict)
 
     def destination(self, key: SharePartitionKey, name: str) -> Destination:
         """Return the partition for a share-partition's dead letters. Raise KafkaError if it is not usable.
 
         `name` is the topic from the group's settings, without the tenant's prefix.
         """
-        image = self._controller.image
+        image = self.controller.image
         source, tenant = image.topics_by_id.get(key.topic_id), owner_of(image.tenants, key.group_id)
         prefix = "" if tenant is None else tenant.prefix
         if source is None:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)
         if source.name == prefix + name:
             raise KafkaError(ErrorCode.INVALID_CONFIG, f"the group reads its own dead-letter topic {source.name}")
-        policy = DeadLetterPolicy(image, self._view.log_config, dead_letter_config(self._view.settings(image)))
+        policy = DeadLetterPolicy(image, self.view.log_config, dead_letter_config(self.view.settings(image)))
         if problem := policy.target_problem(key.group_id, name):
             raise KafkaError(ErrorCode.INVALID_CONFIG, problem)
         topic = image.topics_by_name.get(prefix + name)
         if topic is None:
             raise self._create(prefix + name)
-        self._creations.pop(topic.name, None)
-        config = self._view.log_config(image, topic.name)
+        self.creations.pop(topic.name, None)
+        config = self.view.log_config(image, topic.name)
         max_bytes = min(config.max_message_bytes, config.segment_size)
         if config.compression_type not in ("producer", "uncompressed"):
             max_bytes -= max_bytes // 100 + 64  # a codec enlarges what it cannot compress
@@ -102,9 +97,9 @@ class DeadLetterTopics:
 
     def _create(self, name: str) -> KafkaError:
         """Start creating a dead-letter topic if necessary, and return the error to report meanwhile."""
-        last = self._creations.get(name)
+        last = self.creations.get(name)
         if last is None or last.done:
-            self._creations[name] = self._controller.create_for_broker([NewTopic(name, configs=NEW_TOPIC_CONFIGS)])
+            self.creations[name] = self.controller.create_for_broker([NewTopic(name, configs=NEW_TOPIC_CONFIGS)])
         outcome = None if last is None else last.value
         result = outcome.get(name) if isinstance(outcome, dict) else outcome
         if isinstance(result, Refusal):
@@ -124,7 +119,7 @@ class DeadLetterTopics:
                 result = outcome.responses[0].partition_responses[0]
                 finish(result.error_code, result.error_message)
 
-        local, peers = self._replicas.get(to.topic.name, to.partition), self._replicas.peers
+        local, peers = self.replicas.get(to.topic.name, to.partition), self.replicas.peers
         if problem := self.tenant_limit_problem(to.topic.name, len(batch)):
             finish(ErrorCode.POLICY_VIOLATION, problem)
         elif local is not None:

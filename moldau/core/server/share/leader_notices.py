@@ -7,6 +7,7 @@ announced only once. A leader that misses the notice detects the change at its n
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.pending import Pending
@@ -23,40 +24,38 @@ if TYPE_CHECKING:
 TIMEOUT_MS = 2000
 
 
+@dataclass(eq=False, repr=False)
 class LeaderNotices:
-    def __init__(self, sessions: ShareSessions, replicas: ReplicaManager, image: Callable[[], MetadataImage]) -> None:
-        self._sessions = sessions
-        self._replicas = replicas
-        self._image = image
+    sessions: ShareSessions
+    replicas: ReplicaManager
+    image: Callable[[], MetadataImage]
 
     def send(self, notice: int, group_id: str, places: Iterable[TopicIdPartition], then: Callable[[], None]) -> None:
         """Send a notice about a group to its partitions' leaders. Call `then` once all responded or failed."""
         by_leader: dict[int, dict[bytes, list[summary.PartitionData]]] = {}
         for topic_id, index in places:
-            if (topic := self._image().topics_by_id.get(topic_id)) is not None:
+            if (topic := self.image().topics_by_id.get(topic_id)) is not None:
                 topics = by_leader.setdefault(topic.partitions[index].leader, {})
                 topics.setdefault(topic_id, []).append(summary.PartitionData(index))
         responses: list[Any] = []
         for leader, topics in by_leader.items():
             listed = [summary.ReadStateSummaryData(*entry) for entry in topics.items()]
             request = summary.ReadShareGroupStateSummaryRequest(group_id, listed, notice=notice)
-            if leader == self._replicas.node_id or self._replicas.peers is None:
+            if leader == self.replicas.node_id or self.replicas.peers is None:
                 self.receive(request)
             else:
                 responses.append(Pending())
-                self._replicas.peers.send(leader, PURPOSE, request, responses[-1].complete, TIMEOUT_MS)
+                self.replicas.peers.send(leader, PURPOSE, request, responses[-1].complete, TIMEOUT_MS)
         when_complete(gather_pending(responses), lambda _: then())
 
     def receive(self, request: summary.ReadShareGroupStateSummaryRequest) -> None:
         """Act on a notice: drop the cached share state if it has changed, and otherwise load it."""
         for topic in request.topics:
-            hosted = self._replicas.by_id.get(topic.topic_id, [])
+            hosted = self.replicas.by_id.get(topic.topic_id, [])
             for part in topic.partitions:
                 partition = hosted[part.partition] if 0 <= part.partition < len(hosted) else None
                 if request.notice == summary.STATE_CHANGED:
-                    self._sessions.unload(request.group_id, (topic.topic_id, part.partition))
+                    self.sessions.unload(request.group_id, (topic.topic_id, part.partition))
                 elif partition is not None and not partition.closed:
-                    load = (
-                        self._sessions.load if request.notice == summary.LEADER_CHANGED else self._sessions.fix_latest
-                    )
+                    load = self.sessions.load if request.notice == summary.LEADER_CHANGED else self.sessions.fix_latest
                     load(request.group_id, partition)

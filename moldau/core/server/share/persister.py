@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -34,52 +35,45 @@ class _Call(NamedTuple):
     result: Pending[Any]
 
 
+@dataclass(eq=False, repr=False)
 class StatePersister:
     """Reads and writes share-partition state at its coordinator, on this broker or another."""
 
-    def __init__(
-        self,
-        own: ShareCoordinator,
-        controller: QuorumController,
-        replicas: ReplicaManager,
-        clock: Clock,
-        timeout_ms: int,
-    ) -> None:
-        self._own = own
-        self._controller = controller
-        self._replicas = replicas
-        self._clock = clock
-        self._timeout_ms = timeout_ms
-        self._retries: list[_Call] = []
-        self._is_creating_topic = False
+    own: ShareCoordinator
+    controller: QuorumController
+    replicas: ReplicaManager
+    clock: Clock
+    timeout_ms: int
+    retries: list[_Call] = field(default_factory=list)
+    is_creating_topic: bool = False
 
     def run(self, operation: StateOperation, key: SharePartitionKey, request: Any) -> Pending[Any]:
         """Run an operation on one share-partition's state. Abandoning the result stops the retries.
 
         `request` is the operation's PartitionData, and the result is its PartitionResult.
         """
-        call = _Call(operation, key, request, self._clock.monotonic_ms() + self._timeout_ms, Pending())
+        call = _Call(operation, key, request, self.clock.monotonic_ms() + self.timeout_ms, Pending())
         self._attempt(call)
         return call.result
 
     def exists(self, key: SharePartitionKey) -> bool:
         """Return whether this broker's metadata has the partition."""
-        return self._own.exists(key)
+        return self.own.exists(key)
 
     def tick(self, _now_ms: int) -> None:
-        retries, self._retries = self._retries, []
+        retries, self.retries = self.retries, []
         for call in retries:
             if not call.result.done:
                 self._attempt(call)
 
     def _attempt(self, call: _Call) -> None:
         """Send a call to its share coordinator, and create the state topic if it is missing."""
-        operation, key, peers = call.operation, call.key, self._replicas.peers
-        partition = self._own.image.partition(SHARE_STATE, self._own.partition_for(key))
+        operation, key, peers = call.operation, call.key, self.replicas.peers
+        partition = self.own.image.partition(SHARE_STATE, self.own.partition_for(key))
         if partition is None:
             self._create_topic()
-        if partition is None or peers is None or partition.leader == self._replicas.node_id:
-            when_complete(self._own.run(operation, key, call.request), partial(self._finish, call))
+        if partition is None or peers is None or partition.leader == self.replicas.node_id:
+            when_complete(self.own.run(operation, key, call.request), partial(self._finish, call))
         else:
             request = operation.request(key.group_id, [operation.topic_data(key.topic_id, [call.request])])
             peers.send(partition.leader, PURPOSE, request, partial(self._responded, call), REQUEST_TIMEOUT_MS)
@@ -99,18 +93,18 @@ class StatePersister:
         code = result.error_code
         # The coordinator's metadata may lag behind this broker's.
         is_early = code and code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and self.exists(call.key)
-        if (is_early or code in UNAVAILABLE) and self._clock.monotonic_ms() < call.deadline_ms:
-            self._retries.append(call)
+        if (is_early or code in UNAVAILABLE) and self.clock.monotonic_ms() < call.deadline_ms:
+            self.retries.append(call)
         else:
             call.result.complete(result)
 
     def _create_topic(self) -> None:
         def created(_outcome: object) -> None:
-            self._is_creating_topic = False
+            self.is_creating_topic = False
 
-        if not self._is_creating_topic:
-            self._is_creating_topic = True
-            self._controller.ensure_topics([SHARE_STATE]).then(created)
+        if not self.is_creating_topic:
+            self.is_creating_topic = True
+            self.controller.ensure_topics([SHARE_STATE]).then(created)
 
 
 def refusal_of(result: Any) -> Refusal:

@@ -9,6 +9,7 @@ because its election comes later in the metadata log.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
@@ -34,20 +35,16 @@ TIMEOUT_MS = 10_000
 PartitionErrors = dict[TopicPartition, ErrorCode]
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class AddPartitionsToTxnManager:
     """Reaches a transaction's coordinator on any broker, for Produce and TxnOffsetCommit.
 
     `own` is this broker's transaction coordinator.
     """
 
-    __slots__ = ("_image", "_own", "_replicas")
-
-    def __init__(
-        self, own: TransactionCoordinator, replicas: ReplicaManager, image: Callable[[], MetadataImage]
-    ) -> None:
-        self._own = own
-        self._replicas = replicas
-        self._image = image
+    own: TransactionCoordinator
+    replicas: ReplicaManager
+    image: Callable[[], MetadataImage]
 
     def add(
         self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], version: int
@@ -55,7 +52,7 @@ class AddPartitionsToTxnManager:
         """Add partitions to a transaction. The result is one error code for all, or one per partition."""
         broker = self._remote_coordinator(name)
         if broker is None:
-            return self._own.add(name, caller, partitions, version)
+            return self.own.add(name, caller, partitions, version)
         return self._ask(broker, name, caller, partitions, verify=False)
 
     def verify(
@@ -64,7 +61,7 @@ class AddPartitionsToTxnManager:
         """Ask the coordinator whether the partitions are in the transaction."""
         broker = self._remote_coordinator(name)
         if broker is None:
-            return self._own.verify(name, caller, partitions)
+            return self.own.verify(name, caller, partitions)
         return self._ask(broker, name, caller, partitions, verify=True)
 
     def is_open(self, name: str, caller: ProducerIdAndEpoch, partition: TopicPartition) -> bool:
@@ -72,21 +69,21 @@ class AddPartitionsToTxnManager:
 
         This is always True for a remote coordinator, so callers must also check `ended_since`.
         """
-        return self._remote_coordinator(name) is not None or self._own.is_open(name, caller, partition)
+        return self._remote_coordinator(name) is not None or self.own.is_open(name, caller, partition)
 
     def _remote_coordinator(self, name: str) -> int | None:
         """Return the broker that coordinates a transactional id (-1 if none), or None to use this broker."""
-        if self._replicas.peers is None:
+        if self.replicas.peers is None:
             return None
-        partition = self._image().partition(TRANSACTIONS_TOPIC, self._own.partition_for(name))
-        return None if partition is None or partition.leader == self._replicas.node_id else partition.leader
+        partition = self.image().partition(TRANSACTIONS_TOPIC, self.own.partition_for(name))
+        return None if partition is None or partition.leader == self.replicas.node_id else partition.leader
 
     def _ask(
         self, broker: int, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], *, verify: bool
     ) -> Pending[PartitionErrors | ErrorCode]:
         """Send AddPartitionsToTxn to a remote coordinator. With `verify`, it only checks the partitions."""
         topics: dict[str, AddPartitionsToTxnTopic] = {}
-        known = self._image().topics_by_name
+        known = self.image().topics_by_name
         for topic, index in sorted(partitions):
             if topic not in topics:
                 topics[topic] = AddPartitionsToTxnTopic(topic, [], known[topic].id if topic in known else ZERO_UUID)
@@ -109,7 +106,7 @@ class AddPartitionsToTxnManager:
                             errors[topic.name, part.partition_index] = ErrorCode(part.partition_error_code)
                 result.complete(errors)
 
-        peers = self._replicas.peers
+        peers = self.replicas.peers
         assert peers is not None
         peers.send(broker, PURPOSE, AddPartitionsToTxnRequest([transaction]), answered, TIMEOUT_MS)
         return result
