@@ -78,12 +78,8 @@ def _with_loads(job: PlanJob) -> tuple[list[Broker], list[Partition]]:
                 leaving[broker_id] += size
     for copies in loads.values():  # of topics that were deleted meanwhile
         leaving.update({broker_id: size for broker_id, (size, _) in copies.items()})
-    brokers = [
-        replace(
-            broker,
-            used_bytes=broker.used_bytes + arriving[broker.id],
-            releasing_bytes=broker.releasing_bytes + leaving[broker.id],
-        )
-        for broker in job.brokers
-    ]
+    brokers = []
+    for broker in job.brokers:
+        used, releasing = broker.used_bytes + arriving[broker.id], broker.releasing_bytes + leaving[broker.id]
+        brokers.append(replace(broker, used_bytes=used, releasing_bytes=releasing))
     return brokers, partitions

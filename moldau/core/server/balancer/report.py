@@ -58,9 +58,8 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
                 reported = sizes.get((topic.id, index), {})
                 left = bytes_left(state, reported)
                 size = max((size for id, size in reported.items() if id in state.isr), default=move.size)
-                (balancer_moves if state.is_balancing else operator_moves).append(
-                    _started((topic.name, index), move, size, sum(left.values()))
-                )
+                status = _started((topic.name, index), move, size, sum(left.values()))
+                (balancer_moves if state.is_balancing else operator_moves).append(status)
                 if state.is_balancing:
                     incoming.update(left)
                     outgoing[state.leader] += sum(left.values())

@@ -63,7 +63,7 @@ class BrokerLifecycleManager:
         self.hint: Callable[[], str] = str  # advice for when this broker lacks a feature of the cluster
         self.replaced: Callable[[], bool] = _never  # an unknown registration has this broker's id
         self.is_unregistered: Callable[[], bool] = _never  # this broker was unregistered
-        self.predecessor: Callable[[], int] = _no_epoch  # epoch of a dead incarnation that is still registered
+        self.predecessor: Callable[[], int] = lambda: -1  # epoch of a dead incarnation that is still registered
         self.log_ends: Callable[[], list[ReplicaLogEnd]] = list  # of its partitions that have no leader
         self.loads: Callable[[], list[BrokerLoadReport]] = list  # a report that has not been sent yet
         self.on_duplicate: Callable[[], None] = do_nothing  # another running broker has this id
@@ -251,9 +251,8 @@ class BrokerLifecycleManager:
             if not outcome.is_fenced:
                 self.state = BrokerLifecycleState.RUNNING
                 self.unfenced.complete(True)
-            self._schedule(
-                CATCH_UP_MS if self._ready and self.state is BrokerLifecycleState.RECOVERY else self._interval_ms
-            )
+            waits = self._ready and self.state is BrokerLifecycleState.RECOVERY
+            self._schedule(CATCH_UP_MS if waits else self._interval_ms)
         elif self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN:
             if outcome.should_shut_down:
                 self.stop()
@@ -302,7 +301,3 @@ class BrokerLifecycleManager:
 
 def _never() -> bool:
     return False
-
-
-def _no_epoch() -> int:
-    return -1

@@ -67,13 +67,8 @@ def security_to_join(
     logins = _login_settings(settings, listeners, controller_listener.upper())
     hidden = [name for name in security.keys() - settings.keys() if not _PASSWORD_LOGIN.search(name)]
     secured = [name for name in (*listeners, controller_listener.upper()) if protocol_of(settings, name) in _SECURED]
-    return JoinSecurity(
-        settings,
-        sorted({*hidden, *logins}),
-        listeners,
-        bool(configured.get(AUDIT_DIRECTORY)),
-        () if is_complete else tuple(secured),
-    )
+    secrets, is_audited = sorted({*hidden, *logins}), bool(configured.get(AUDIT_DIRECTORY))
+    return JoinSecurity(settings, secrets, listeners, is_audited, unreadable=() if is_complete else tuple(secured))
 
 
 def for_node(security: JoinSecurity, own: Mapping[str, str]) -> JoinSecurity:

@@ -188,11 +188,9 @@ class ClusterMembership:
         if self._controller.writer.active:
             return None if self._ctx is None else LocalController.HERE  # it can be active before its handlers exist
         leader = self._controller.quorum.leadership.at(self._listener)
-        return (
-            None
-            if leader is None or leader[0] == self._configs.broker.node_id
-            else NodeAddress(*leader[1:], self._listener)
-        )
+        if leader is None or leader[0] == self._configs.broker.node_id:
+            return None
+        return NodeAddress(*leader[1:], self._listener)
 
     def _handle(self, request: Any) -> Any:
         """Handle one of this node's own requests directly, without authorization."""

@@ -101,23 +101,14 @@ def known_nodes(configs: NodeConfig, cluster_id: str) -> QuorumNodes:
 def _internal_topics(configs: NodeConfig) -> dict[str, NewTopic]:
     """Return the definitions of the coordinators' internal topics, by name."""
     groups, transactions, share = configs.groups, configs.transactions, configs.share
-    return {
-        TRANSACTIONS_TOPIC: NewTopic(
-            TRANSACTIONS_TOPIC,
-            transactions.topic_partitions,
-            transactions.topic_replication_factor,
-            configs=tuple(transactions.topic_configs().items()),
-        ),
-        SHARE_STATE: NewTopic(
-            SHARE_STATE,
-            share.topic_partitions,
-            share.topic_replication_factor,
-            configs=tuple(share.topic_configs().items()),
-        ),
-        OFFSETS_TOPIC: NewTopic(
-            OFFSETS_TOPIC,
-            groups.offsets_topic_partitions,
-            groups.offsets_topic_replication_factor,
-            configs=tuple(groups.offsets_topic_configs().items()),
-        ),
+    sizes = {
+        TRANSACTIONS_TOPIC: (transactions.topic_partitions, transactions.topic_replication_factor),
+        SHARE_STATE: (share.topic_partitions, share.topic_replication_factor),
+        OFFSETS_TOPIC: (groups.offsets_topic_partitions, groups.offsets_topic_replication_factor),
     }
+    settings = {
+        TRANSACTIONS_TOPIC: transactions.topic_configs(),
+        SHARE_STATE: share.topic_configs(),
+        OFFSETS_TOPIC: groups.offsets_topic_configs(),
+    }
+    return {name: NewTopic(name, *size, configs=tuple(settings[name].items())) for name, size in sizes.items()}

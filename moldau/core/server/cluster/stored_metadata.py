@@ -44,6 +44,5 @@ def _entries(files: Files, place: str) -> Iterator[LogEntry]:
     begin = 0 if snapshot is None else snapshot.offset
     for name in sorted(files.list(place)):
         if name.endswith(LOG_SUFFIX):
-            yield from (
-                entry for entry in read_entries(files.read_file(f"{place}/{name}")) if entry.last_offset >= begin
-            )
+            entries = read_entries(files.read_file(f"{place}/{name}"))
+            yield from (entry for entry in entries if entry.last_offset >= begin)

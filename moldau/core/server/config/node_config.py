@@ -89,9 +89,7 @@ class NodeConfig:
 
 def options() -> dict[str, Option]:
     """Return the definitions of all broker settings. Topic defaults have their broker-level names."""
-    rows: dict[str, Option] = {}
-    for config_type in _TABLES:
-        rows.update(table(config_type))
+    rows = {key: row for config_type in _TABLES for key, row in table(config_type).items()}
     return {**topic_default_options(), **rows}
 
 

@@ -101,13 +101,8 @@ class LeaderUploads:
         has_copied_index, deletes = False, may_delete(claim, self._context.writer())
         while True:
             if not deletes and stored.segments and log.earliest_offset > stored.start_offset:
-                self._warnings.warn(
-                    "%s-%d: trimmed records stay in the store until %s",
-                    log.topic,
-                    log.partition,
-                    STAMP_WAIT,
-                    level=logging.INFO,
-                )
+                message = "%s-%d: trimmed records stay in the store until %s"
+                self._warnings.warn(message, log.topic, log.partition, STAMP_WAIT, level=logging.INFO)
                 return True
             if deletes and not isinstance(log.writes.in_flight, PausedWrite):
                 expired = planning.expired_offset(log, manifest, clock.wall_ms())
@@ -188,10 +183,8 @@ class LeaderUploads:
                 *(log.topic, log.partition, log.start_offset, self.remote.path),
             )
             manifest, abandoned = planning.forked(stored, log), stored
-        if max(manifest.end_offset, log.earliest_offset) < log.start_offset:
-            raise DamagedObject(
-                missing_offsets(log, self.remote.path, max(manifest.end_offset, log.earliest_offset), log.start_offset)
-            )
+        if (gap_start := max(manifest.end_offset, log.earliest_offset)) < log.start_offset:
+            raise DamagedObject(missing_offsets(log, self.remote.path, gap_start, log.start_offset))
         if is_takeover:
             manifest = stream_index.after_takeover(manifest)
         return replace(manifest, generation=claim.generation, leader_epoch=self._epoch), abandoned

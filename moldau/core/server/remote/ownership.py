@@ -139,10 +139,8 @@ class Ownership:
             log.warning("tiered storage cannot use its store: %s", problem)
         self.problem = problem
         latest = self._controller.latest
-        if not self._controller.writer.active or (_takeover(latest), _stamps(latest)) != (
-            writer.takeover,
-            writer.stamps,
-        ):
+        is_active = self._controller.writer.active
+        if not is_active or _takeover(latest) != writer.takeover or _stamps(latest) != writer.stamps:
             return
         if failure is not None and not isinstance(failure, NotOwner | Superseded):
             return

@@ -366,9 +366,8 @@ class PartitionTask:
     def _use(self, manifest: Manifest) -> None:
         """Serve reads from a manifest that the store has just confirmed, and delete expired local copies."""
         log, remote = self._log, self.remote
-        if log.earliest_offset < log.start_offset <= manifest.end_offset and not planning.epochs_agree(
-            log, manifest, log.start_offset
-        ):
+        continues_remote = log.earliest_offset < log.start_offset <= manifest.end_offset
+        if continues_remote and not planning.epochs_agree(log, manifest, log.start_offset):
             remote.manifest_failure = DamagedObject("another cluster has replaced the remote records of this partition")
             remote.wake()
             return

@@ -86,14 +86,9 @@ class DeadLetterTopics:
         max_bytes = min(config.max_message_bytes, config.segment_size)
         if config.compression_type not in ("producer", "uncompressed"):
             max_bytes -= max_bytes // 100 + 64  # a codec enlarges what it cannot compress
-        return Destination(
-            topic,
-            key.partition % len(topic.partitions),
-            max_bytes,
-            policy.config.copy_bytes_max,
-            key.group_id.removeprefix(prefix),
-            source.name if tenant is None else tenant.own_topic(source.name) or "",
-        )
+        index, group_id = key.partition % len(topic.partitions), key.group_id.removeprefix(prefix)
+        source_name = source.name if tenant is None else tenant.own_topic(source.name) or ""
+        return Destination(topic, index, max_bytes, policy.config.copy_bytes_max, group_id, source_name)
 
     def _create(self, name: str) -> KafkaError:
         """Start creating a dead-letter topic if necessary, and return the error to report meanwhile."""

@@ -296,16 +296,8 @@ class SharePartition:
         self._stored_start = records.start_offset
         complete = min(records.counts[ACKNOWLEDGED] + records.counts[ARCHIVED], INT_MAX)
         batches = [write.StateBatch(*offsets) for offsets in records.take_changes()]
-        request = write.PartitionData(
-            index,
-            self._state_epoch,
-            leader_epoch,
-            records.start_offset,
-            complete,
-            batches,
-            *self._log_epoch(records.end_offset),
-        )
-        self._send(WRITE, request, self._confirm)
+        progress = (records.start_offset, complete, batches, *self._log_epoch(records.end_offset))
+        self._send(WRITE, write.PartitionData(index, self._state_epoch, leader_epoch, *progress), self._confirm)
 
     def _send(self, operation: StateOperation, request: object, then: Callable[[Any], None] | None) -> None:
         """Send a request to the share coordinator, and call `then` with its result if it succeeds."""

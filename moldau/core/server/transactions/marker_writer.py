@@ -133,13 +133,9 @@ def _as_partition_error(error: ErrorCode) -> ErrorCode:
 
 def _to_request_marker(queued: _RemoteMarker) -> WritableTxnMarker:
     (topic, index), topic_id, marker, _ = queued
+    topics = [WritableTxnMarkerTopic(topic, [index], topic_id)]
     return WritableTxnMarker(
-        marker.producer_id,
-        marker.epoch,
-        marker.commit,
-        [WritableTxnMarkerTopic(topic, [index], topic_id)],
-        marker.coordinator_epoch,
-        marker.version,
+        marker.producer_id, marker.epoch, marker.commit, topics, marker.coordinator_epoch, marker.version
     )
 
 
