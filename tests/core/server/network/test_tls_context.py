@@ -134,7 +134,7 @@ def test_only_the_named_cipher_suites_are_offered() -> None:
     assert newer.minimum_version is ssl.TLSVersion.TLSv1_3
     with pytest.raises(ConfigError, match="not supported"):
         make_context(replace(SETTINGS, cipher_suites=("TLS_NO_SUCH",)), OWN, b"")
-    with pytest.raises(ConfigError, match="none for the versions"):
+    with pytest.raises(ConfigError, match="no suite for the versions"):
         make_context(replace(SETTINGS, cipher_suites=(name,), versions=("TLSv1.3",)), OWN, b"")
 
 
