@@ -1,4 +1,4 @@
-"""Python values from and to Confluent's wire format. `schemas.values` lists their types.
+"""Serializes Python values to Confluent's wire format, and deserializes them.
 
 Calls raise InvalidData, RegistryUnavailable or ConfigError; the package docstring says what each means.
 """
@@ -24,10 +24,10 @@ class TypedValue(NamedTuple):
 
 
 class RegistryDeserializer:
-    """Reads the keys or values of one kind: AVRO, PROTOBUF or JSON. Null stays None.
+    """Deserializes keys or values of one schema type: AVRO, PROTOBUF or JSON. Null becomes None.
 
-    `reader_schema`: an Avro schema that every writer's schema is resolved to. `tag_unions`: the value of an Avro union
-    with several branches other than null is a `UnionValue`. `logical_types=False`: Avro values as they are stored.
+    Three options apply to Avro. `reader_schema` is the schema to which all data is resolved. `tag_unions` returns a
+    `UnionValue` for a union with several non-null branches. `logical_types=False` returns values as they are stored.
     """
 
     def __init__(
@@ -62,22 +62,22 @@ class RegistryDeserializer:
             try:
                 return reader(data, ID_BYTES)
             except SchemaError:
-                pass  # `read` words the error
+                pass  # `read` fails again, with a better message
         return self.read(data, headers).value
 
     def read(self, data: bytes, headers: Headers | None = None) -> TypedValue:
-        """The value with its schema."""
-        found = frame(data, headers, is_key=self._is_key)
-        if found is None:
+        """Deserialize a key or value, and return it together with the writer's schema."""
+        framed = frame(data, headers, is_key=self._is_key)
+        if framed is None:
             start = f"starts with byte 0x{data[0]:02x}" if len(data) >= ID_BYTES else f"has only {len(data)} bytes"
             raise InvalidData(
                 f"{self._what} has no schema id (unknown magic byte): it {start}, "
                 "so it was not written by a schema registry serializer"
             )
-        reader, schema = self._readers.get(found.schema) or self._load(found.schema)
+        reader, schema = self._readers.get(framed.schema) or self._load(framed.schema)
         try:
-            name = schema.parsed.name_in(found.payload) if self._kind == "PROTOBUF" else ""  # type: ignore[attr-defined]
-            return TypedValue(reader(found.payload, 0), schema, name)
+            name = schema.parsed.name_in(framed.payload) if self._kind == "PROTOBUF" else ""  # type: ignore[attr-defined]
+            return TypedValue(reader(framed.payload, 0), schema, name)
         except SchemaError as error:
             raise InvalidData(f"{self._what} cannot be read with schema {schema.id}: {error}") from None
 
@@ -87,6 +87,7 @@ class RegistryDeserializer:
         return ("the key" if self._is_key else "the value") + (f" in {topic}" if topic else "")
 
     def _load(self, schema_id: int | str) -> tuple[TypedReader, CachedSchema]:
+        """Fetch a schema, build its reader, and cache and return both."""
         schema, options = self._cache.schema(schema_id, self._topic), self._options
         if schema.kind != self._kind:
             raise InvalidData(f"{self._what} has schema {schema_id}, which is of type {schema.kind}, not {self._kind}")
@@ -149,6 +150,7 @@ class RegistrySerializer:
         return self._prepared()[0]
 
     def _prepared(self) -> tuple[CachedSchema, bytes, Callable[[Any], bytes]]:
+        """Return the schema, the id prefix and the encoder to write with, and look them up if needed."""
         if self._writer is not None and not self._expires:
             return self._writer
         cache, name = self._cache, self._message_name
@@ -161,7 +163,7 @@ class RegistrySerializer:
             if is_own and not name and self._text is not None:
                 name = cache.parsed(self._kind, self._text, self._references).name
             try:
-                # Values are built to match the caller's own schema, but nothing says that they match another.
+                # Values are built for the caller's own schema, so validate them if another schema is used.
                 write = schema.parsed.typed_writer(name, validate=settings.validate_json or not is_own)
             except SchemaError as error:
                 raise SchemaRejected(f"cannot write with schema {schema.id}: {error}") from None

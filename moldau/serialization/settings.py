@@ -1,26 +1,13 @@
-"""Connectors and stream programs take the settings of Confluent's serializers.
+"""Parses the settings of Confluent's serializers, and creates registry clients from them.
 
 A setting is an error if it is unknown or unsupported, or if another setting leaves it without effect.
 
-The Kafka client's SASL login is also used for the registry in two cases:
+The Kafka client's SASL login is a secret, so it is sent to the registry in only two cases:
 
-- The registry's address comes from `MOLDAU_REGISTRY`, as it does under `moldau up`. The login is then sent only over
-  HTTPS or to a loopback address.
-- You choose `SASL_INHERIT` or `SASL_OAUTHBEARER_INHERIT` as the credentials source. The login is then sent to any
-  address, even without HTTPS.
+- The address comes from `MOLDAU_REGISTRY`, and uses HTTPS or is a loopback address.
+- The credentials source is `SASL_INHERIT` or `SASL_OAUTHBEARER_INHERIT`. Any address then gets the login.
 
-If you set `schema.registry.url` without one of these two sources, the Kafka login is not sent. You can put a login in
-the address, as in `https://USER:PASSWORD@HOST`. An `OAUTHBEARER` token is refreshed before it expires.
-
-The Kafka client's CAs are trusted for any registry, unless you set `schema.registry.ssl.ca.location`. Java's
-`schema.registry.ssl.truststore.location` and `schema.registry.ssl.keystore.location` work with PEM files.
-
-Moldau differs in these ways from Confluent's serializers:
-
-- With `use.latest.version` or `use.schema.id`, values are encoded and validated with that schema, and not only labelled
-  with its id. Neither setting affects reading.
-- These are not supported: rules and migrations of data contracts, field encryption, `use.latest.with.metadata`, context
-  name strategies, writing the schema id to a header, proxies, and JKS or PKCS12 stores.
+The Kafka client's CAs are trusted for any registry, unless `schema.registry.ssl.ca.location` is set.
 """
 
 from __future__ import annotations
@@ -46,10 +33,11 @@ from moldau.serialization.registry_client import RegistryClient
 REGISTRY_VARIABLE: Final = "MOLDAU_REGISTRY"
 TOPIC, RECORD, TOPIC_RECORD = "TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"
 
-_OWN_PREFIX: Final = "schema.registry."  # Confluent's clients accept their settings with it and without
+_OWN_PREFIX: Final = "schema.registry."  # Confluent's clients accept their settings with or without this prefix
 _SSL: Final = "schema.registry.ssl."
 _STRATEGY_PACKAGE: Final = "io.confluent.kafka.serializers.subject."
-# Confluent's other settings start like this. They are claimed, so that they are rejected with the right message.
+# Prefixes of Confluent's other settings. They count as serializer settings, so that they are rejected with the right
+# message.
 _PREFIXES: Final = (
     *(_OWN_PREFIX, "basic.auth.", "bearer.auth.", "rule.", "use.latest.", "latest.cache.", "specific.avro."),
     *("specific.protobuf.", "context.name.", "reference.subject.", "key.schema.id.", "value.schema.id."),
@@ -64,7 +52,7 @@ def _strategy_problem(name: str) -> str | None:
 
 @dataclass(frozen=True, slots=True, repr=False)  # a repr would show passwords
 class SerializerSettings:
-    """Build it with `parse`."""
+    """The settings for a schema registry and its serializers. Create them with `parse`."""
 
     urls: tuple[str, ...] = option(
         "schema.registry.url", (), doc="The registry's addresses, tried in order. Default: `MOLDAU_REGISTRY`."
@@ -162,10 +150,10 @@ class SerializerSettings:
         client_settings: Mapping[str, Any] | None = None,
         environ: Mapping[str, str] = os.environ,
     ) -> Self:
-        """Raises ConfigError, also for an unknown key, and if no registry is named.
+        """Parse and validate serializer settings. Raise ConfigError if they are invalid or name no registry.
 
-        `client_settings` are the Kafka client's, by librdkafka's names. Its login and CA are used for the registry of
-        MOLDAU_REGISTRY, and with SASL_INHERIT.
+        `client_settings` are the Kafka client's settings, with librdkafka's names. Their CAs are inherited. Their login
+        is inherited only for the registry in MOLDAU_REGISTRY, or if the credentials source asks for it.
         """
         texts = dict(_renamed(key, _text(value)) for key, value in given.items() if value is not None)
         texts = _without_store_types(texts)
@@ -185,6 +173,7 @@ class SerializerSettings:
         return parsed
 
     def _check(self) -> None:
+        """Raise ConfigError if settings are missing, contradict each other, or would have no effect."""
         if not self.urls:
             raise ConfigError(f"no schema registry: set schema.registry.url, or {REGISTRY_VARIABLE} in the environment")
         for url in self.urls:
@@ -209,7 +198,10 @@ class SerializerSettings:
             raise ConfigError("set use.latest.version or use.schema.id, not both")
 
     def subject(self, topic: str, record_name: str, *, is_key: bool) -> str:
-        """The subject of a topic's keys or values. Raises ConfigError if the strategy needs a name and has none."""
+        """Return the subject for a topic's keys or values, by the configured name strategy.
+
+        Raise ConfigError if the strategy needs `record_name` and that is empty.
+        """
         part = "key" if is_key else "value"
         strategy = (self.key_strategy if is_key else self.value_strategy).removeprefix(_STRATEGY_PACKAGE)
         if strategy == TOPIC:
@@ -222,7 +214,7 @@ class SerializerSettings:
         return record_name if strategy == RECORD else f"{topic}-{record_name}"
 
     def clients(self) -> list[RegistryClient]:
-        """A client for each URL. It connects on first use. Raises ConfigError if a certificate cannot be loaded."""
+        """Create a registry client for each URL. Raise ConfigError if a certificate cannot be loaded."""
         return [
             RegistryClient(
                 url,
@@ -235,6 +227,7 @@ class SerializerSettings:
         ]
 
     def _credentials(self, url: str) -> dict[str, Any]:
+        """Return the login arguments for the RegistryClient of this URL."""
         if self.token:
             return {"token": self.token}
         if self.credentials_source == "USER_INFO":
@@ -263,6 +256,7 @@ class SerializerSettings:
         return ReloadingContext(paths, lambda: self._with_own_files(load_trust(**cas)))
 
     def _with_own_files(self, context: ssl.SSLContext) -> ssl.SSLContext:
+        """Load the CA file and client certificate that are configured for the registry into a TLS context."""
         path = self.ca_file
         try:
             if path:
@@ -278,12 +272,12 @@ class SerializerSettings:
 
 
 def is_serializer_setting(key: str) -> bool:
-    """Whether `SerializerSettings.parse` should get this key, in settings that are also for other components."""
+    """Return whether a key in a mixed set of settings belongs to `SerializerSettings.parse`."""
     return key in options.table(SerializerSettings) or key.startswith(_PREFIXES)
 
 
 def _sasl_login(settings: Mapping[str, str]) -> dict[str, Any]:
-    """A Kafka client's login as arguments of RegistryClient."""
+    """Convert a Kafka client's SASL login to arguments for RegistryClient."""
     if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
         return _token_login(settings) if access_token.supports_token_settings(settings) else {}
     return {"user": settings.get("sasl.username", ""), "password": settings.get("sasl.password", "")}
@@ -309,6 +303,7 @@ _PEM_ONLY: Final = "only PEM files are supported; convert the store with keytool
 
 
 def _renamed(key: str, text: str) -> tuple[str, str]:
+    """Return a setting with its key in canonical form. Raise ConfigError for an unsupported key."""
     rows = options.table(SerializerSettings)
     for name in (key, key.removeprefix(_OWN_PREFIX), _JAVA_NAMES.get(key, "")):
         if name in rows or name in _STORE_TYPES:
@@ -321,6 +316,7 @@ def _renamed(key: str, text: str) -> tuple[str, str]:
 
 
 def _without_store_types(texts: dict[str, str]) -> dict[str, str]:
+    """Remove Java's keystore and truststore types. Raise ConfigError unless they are PEM."""
     for key in _STORE_TYPES:
         if texts.pop(key, "PEM").upper() != "PEM":
             raise ConfigError(f"{key}: {_PEM_ONLY}")

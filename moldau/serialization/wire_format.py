@@ -1,15 +1,11 @@
-"""Avro, Protobuf and JSON Schema use Confluent's wire format.
-
-Writers always put the schema id before the data. Readers also accept a schema GUID in place of the id, and either of
-them in the header `__key_schema_id` or `__value_schema_id`. If a whole Avro schema is `bytes`, the data has no length
-before it, as with Confluent's serializers.
-
-Implementation:
-Confluent's wire format: how a record names its schema.
+"""Reads and writes Confluent's wire format, by which a key or value names its schema.
 
     | 0 | schema id, 4 bytes, big-endian | payload |        | 1 | GUID, 16 bytes | payload |
 
-The part before the payload may be in a record header instead. A Protobuf payload starts with its message indexes.
+Writers always use the first form. Readers also accept the prefix in the header `__key_schema_id` or
+`__value_schema_id`. A Protobuf payload starts with its message indexes.
+
+The module also handles the headers that name the topic from which a record was copied; see `copy_origin`.
 """
 
 from __future__ import annotations
@@ -31,11 +27,11 @@ ID_BYTES, GUID_BYTES = 5, 17  # including the first byte
 KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
 UNIQUE_IDS_FROM = 1_000_000  # lower ids are imported, so they can mean another schema in another tenant
 ORIGIN_HEADER = "moldau.schema.origin"  # NAME@ID:KEYCRC:VALUECRC, the topic that these bytes were copied from
-# Kafka's headers have only the name.
+# Kafka's dead-letter headers have only the topic's name.
 ORIGIN_HEADERS = (ORIGIN_HEADER, "__connect.errors.topic", "__streams.errors.topic", "__dlq.errors.topic")
 ORIGINS_MAX = 4
 TOPIC_SEPARATOR, TOPIC_ID_SEPARATOR = ",", "@"  # no topic has them in its name
-TO_WRITE = "*"  # after a topic that is named for a lookup: the record is yet to be written, so it need not exist
+TO_WRITE = "*"  # a suffix for the topic in a writer's lookup; that topic need not exist yet
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 _MARK = re.compile(rf"(?P<origin>{_TOPIC.pattern}(@[A-Za-z0-9_-]{{22}})?):(?P<key>[0-9a-f]*):(?P<value>[0-9a-f]*)")
 
@@ -50,43 +46,44 @@ class SchemaFrame(NamedTuple):
 
 
 def prefix(schema_id: int) -> bytes:
-    """The bytes that precede a payload of this schema."""
+    """Return the magic byte and schema id that precede a payload."""
     return b"\0" + schema_id.to_bytes(4, "big")
 
 
 def prefix_size(data: bytes) -> int:
-    """The size of the id or GUID with which data begins, if it does."""
+    """Return the size of the schema id or GUID prefix, assuming that the data has one."""
     return GUID_BYTES if data[:1] == b"\1" else ID_BYTES
 
 
 def schema_in(data: bytes) -> int | str | None:
-    """The id or GUID with which data begins."""
+    """Return the schema id or GUID at the start of the data, or None if there is none."""
     split = _split_schema_id(data[:GUID_BYTES])
     return None if split is None else split.schema
 
 
 def header_name(*, is_key: bool) -> str:
-    """The header that may hold the schema id of a key or of a value."""
+    """Return the name of the header that may hold the schema id of a key or a value."""
     return KEY_HEADER if is_key else VALUE_HEADER
 
 
 def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) -> SchemaFrame | None:
-    """Split off the schema id that a serializer added; None if there is none."""
+    """Return the schema id and payload of a key or value, or None if no prefix or header has an id."""
     if headers:
         pairs = headers.items() if isinstance(headers, Mapping) else headers
         name = KEY_HEADER if is_key else VALUE_HEADER
         marks = [value for key, value in pairs if key == name and isinstance(value, bytes)]
         # The last header counts, as for Confluent's deserializers. Protobuf's message indexes follow the id in it.
-        found = _split_schema_id(marks[-1]) if marks else None
-        if found is not None:
-            return SchemaFrame(found.schema, found.payload + data)
+        framed = _split_schema_id(marks[-1]) if marks else None
+        if framed is not None:
+            return SchemaFrame(framed.schema, framed.payload + data)
     return _split_schema_id(data)
 
 
 def schema_topics(topic: str, headers: Headers | None, data: bytes | None, is_key: bool = False) -> str:
-    """What to name as `topic` when the schema of `data` is looked up: its topic, then its origins, the latest first.
+    """Return the `topic` argument for looking up the schema of `data` in the registry.
 
-    A byte copy, such as a dead letter, may have an id of the tenant whose shared topic it came from.
+    It lists the record's topic, and then the topics that the record was copied from, latest first. A copy, such as a
+    dead letter, may have a schema id of the tenant that owns the original topic.
     """
     if not headers or not topic:
         return topic
@@ -98,31 +95,37 @@ def schema_topics(topic: str, headers: Headers | None, data: bytes | None, is_ke
             names += filter(_TOPIC.fullmatch, [_text(value)])
         elif origin := marked_origin(value, data, is_key=is_key):
             names.append(origin)
-            break  # later copies have not changed it
+            break  # later copies have kept the same bytes
         else:
-            names.clear()  # it was serialized again since then
+            names.clear()  # the data was serialized again after these copies
     if not names:
         return topic
-    origins: dict[str, str] = {}  # by name: the latest header counts, and ours follows Kafka's
+    origins: dict[str, str] = {}  # by name; the last header wins, and ours comes after Kafka's
     for origin in reversed(names):
         origins.setdefault(origin.partition(TOPIC_ID_SEPARATOR)[0], origin)
     return TOPIC_SEPARATOR.join([topic, *origins.values()][: ORIGINS_MAX + 1])
 
 
 def origin_mark(origin: str, key: bytes | None, value: bytes | None) -> bytes:
-    """The value of ORIGIN_HEADER. It holds only for these bytes, since serializers keep a record's headers."""
+    """Return the value of the origin header for a copied record.
+
+    Checksums tie it to this key and value, because the header survives if they are serialized again.
+    """
     return f"{origin}:{_checksum(key)}:{_checksum(value)}".encode()
 
 
 def marked_origin(mark: bytes | str | None, data: bytes | None, *, is_key: bool) -> str:
-    """The origin in a value of ORIGIN_HEADER; empty unless it was written for this key or value."""
+    """Return the topic in an origin header, or "" if the header's checksum does not match `data`."""
     match = _MARK.fullmatch(_text(mark or ""))
     is_valid = match is not None and data is not None and match["key" if is_key else "value"] == _checksum(data)
     return match["origin"] if match and is_valid else ""
 
 
 def without_origin(headers: Iterable[tuple[str, bytes | None]], *, is_key: bool) -> list[tuple[str, bytes | None]]:
-    """The headers for a key or value that was serialized again, which may by chance give the same bytes."""
+    """Return the headers with the origin mark disabled for a key or value that was serialized again.
+
+    Its checksum is removed, because the new bytes may equal the old ones by chance.
+    """
 
     def revoked(mark: bytes | None) -> bytes | None:
         match = _MARK.fullmatch(_text(mark or ""))
@@ -151,7 +154,7 @@ def _split_schema_id(data: bytes) -> SchemaFrame | None:
 
 
 def from_text(schema_id: int, schema: ParsedSchema, text: bytes) -> bytes:
-    """Serialize JSON that a person typed. With a string schema, the text needs no quotes. Raises InvalidData."""
+    """Serialize JSON that a user typed, or raise InvalidData. A plain string needs no quotes."""
     try:
         return prefix(schema_id) + schema.encode(exact_json.loads(text))
     except (ValueError, msgspec.DecodeError, RecursionError) as error:

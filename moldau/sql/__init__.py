@@ -1,4 +1,4 @@
-"""SQL queries over the stored records of topics. DuckDB runs them, and comes with the extra `sql`."""
+"""Runs SQL queries over the stored records of topics, with DuckDB from the extra `sql`."""
 
 from __future__ import annotations
 

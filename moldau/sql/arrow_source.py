@@ -21,7 +21,10 @@ _DEPTH_MAX = 100  # DuckDB evaluates a deeper condition itself
 
 
 class TableSource(ArrowScanSource):
-    """`failure` is what a scan has raised, of which DuckDB keeps only the text."""
+    """Exposes a table to DuckDB as Arrow streams, and applies the filters that DuckDB pushes down.
+
+    `failure` keeps the exception of a failed scan, because DuckDB keeps only its text.
+    """
 
     def __init__(self, table: ScannedTable) -> None:
         super().__init__(table)
@@ -57,6 +60,7 @@ class TableSource(ArrowScanSource):
                 self._scans.pop().close()
 
     def _guarded(self, scan: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+        """Yield a scan's batches, reading each under the table's lock, and remember any exception."""
         while True:
             with self._lock:
                 if self.failure is not None:
@@ -80,6 +84,7 @@ class TableSource(ArrowScanSource):
             yield from (rows if rows.schema == schema else rows.cast(schema)).to_batches()
 
     def _filter(self, node: nodes.Node, depth: int = 0) -> RecordFilter | None:
+        """Convert a DuckDB condition to a record filter, or return None if DuckDB must evaluate it."""
         match node:
             case nodes.Binary("AND" | "OR") if depth < _DEPTH_MAX:
                 left, right = self._filter(node.left, depth + 1), self._filter(node.right, depth + 1)
@@ -91,6 +96,7 @@ class TableSource(ArrowScanSource):
         return None
 
     def _comparison(self, name: str, operator: str, constants: Sequence[nodes.Node]) -> Comparison | None:
+        """Return a filter that compares a timestamp, partition or offset with integers, or else None."""
         if name not in (TIMESTAMP, PARTITION, OFFSET) or self._schema.field(name).type not in _NUMBER_TYPES:
             return None
         values = [node.value for node in constants if isinstance(node, nodes.Lit) and isinstance(node.value, int)]
@@ -99,7 +105,7 @@ class TableSource(ArrowScanSource):
 
 @contextmanager
 def registered(engine: duckdb.DuckDBPyConnection, name: str, table: ScannedTable) -> Iterator[None]:
-    """Let DuckDB read a table. If a scan fails, raise its exception in place of DuckDB's."""
+    """Make a table visible to DuckDB within the block. If a scan fails, raise its original exception."""
     source, scan_name = TableSource(table), f"scan of {name}"
     engine.register(scan_name, source)
     try:
@@ -116,6 +122,7 @@ def registered(engine: duckdb.DuckDBPyConnection, name: str, table: ScannedTable
 
 
 def _despite_interrupts(call: Callable[[], object]) -> None:
+    """Repeat a DuckDB call until it finishes without being interrupted."""
     while True:
         with suppress(duckdb.InterruptException):
             call()

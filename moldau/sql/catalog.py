@@ -1,4 +1,4 @@
-"""Finds the table that a name means.
+"""Resolves the table names in a query to topics, declared tables and table functions.
 
 A table function is a macro that reads a table whose name encodes the call. So a statement's text needs no rewriting.
 """
@@ -24,6 +24,8 @@ _ARGUMENTS = ("first_name", "second_name", "third_name")
 
 
 class Catalog:
+    """Resolves table names to added tables, calls of table functions, or topics."""
+
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self.tables: dict[str, OpenTable] = {}
@@ -46,6 +48,7 @@ class Catalog:
         return self.functions["topic"](run, self._topic(name, run.text))
 
     def _topic(self, name: str, text: str) -> str:
+        """Return the topic that a table name means, ignoring case. Raise QueryError if unknown or ambiguous."""
         topics = self.topics()
         spellings = [topic for topic in topics if topic.lower() == name.lower()]
         if not spellings:

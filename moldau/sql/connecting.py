@@ -1,4 +1,4 @@
-"""The entry points for Python programs."""
+"""Provides `connect` and `query`, with which Python programs run SQL over topics."""
 
 from __future__ import annotations
 

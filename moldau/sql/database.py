@@ -193,6 +193,7 @@ class Database:
         self.duckdb.execute(macro_of(name, open_table))
 
     def _configuration(self) -> dict[str, Any]:
+        """Return DuckDB's settings for the limits. Create a temporary folder unless the database is locked."""
         limits = self.limits
         settings: dict[str, Any] = {"temp_directory": "", "disabled_optimizers": DISABLED_OPTIMIZERS}
         if not limits.is_locked:
@@ -204,11 +205,12 @@ class Database:
         return settings
 
     def _statements(self, text: str) -> Iterator[Statement]:
-        """Lazy, because a declaration may depend on the statements before it."""
+        """Yield the statements for DuckDB lazily, because a declaration may depend on earlier statements."""
         for part in self.declarations.statements(text):
             yield from split_statements(self.duckdb, part)
 
     def _allowed_statements(self, text: str) -> Iterable[Statement]:
+        """Return the statements to run. In a locked database, reject anything but one read-only query."""
         if not self.limits.is_locked:
             return self._statements(text)
         statements = list(self._statements(text))
@@ -227,6 +229,7 @@ class Database:
 
     @contextmanager
     def _running(self, text: str) -> Iterator[QueryRun]:
+        """Provide the state of one query, enforce its time limit, and turn DuckDB's errors into QueryError."""
         with self._busy:
             while self._pending_locks:
                 self.duckdb.execute(f"SET {self._pending_locks[0]}")
@@ -248,7 +251,10 @@ class Database:
                 watcher.join()
 
     def _watch(self, run: QueryRun, ended: threading.Event) -> None:
-        """Interrupts repeatedly, because DuckDB forgets an interrupt that comes between two statements."""
+        """Interrupt DuckDB when the query is cancelled or times out.
+
+        The interrupt is repeated, because DuckDB forgets one that arrives between two statements.
+        """
         started_s, timeout_s = time.monotonic(), self.limits.timeout_s
         while not ended.wait(_WATCH_S):
             if timeout_s is not None and time.monotonic() - started_s > timeout_s:

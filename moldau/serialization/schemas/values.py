@@ -1,30 +1,10 @@
-"""Readers return these Python types, and writers accept them.
+"""Holds the value types and exact conversions that the typed readers and writers of all formats share.
 
-| Python | Avro | Protobuf |
-|---|---|---|
-| `dict` | record, map | message, map; a field with presence that is not set is `None` |
-| `str` | string, enum | string, enum; an unknown enum number stays an `int` |
-| `Decimal` | `decimal`, `big-decimal` | `confluent.type.Decimal` |
-| `datetime` in UTC | `timestamp-*` | `google.protobuf.Timestamp` |
-| naive `datetime` | `local-timestamp-*` | |
-| `date`, `time` | `date`, `time-*` | `google.type.Date`, `google.type.TimeOfDay` |
-| `timedelta` | | `google.protobuf.Duration` |
-| `UUID` | `uuid` | |
-| the inner value | union | wrappers such as `Int32Value`; `Struct`, `Value`, `ListValue` |
-| `list` | array | repeated field |
-| `bytes` | bytes, fixed | bytes |
+Records and maps are dicts, and enums are strings. Logical and well-known types become Decimal, datetime, date, time,
+timedelta or UUID. docs/reference/schemas/serialization.md has the full mapping.
 
-JSON Schema has JSON's values. A number that a double cannot hold is a `Decimal`. The JSON Schema writer also accepts
-the types above and writes their usual text, except that a `Decimal` is a number.
-
-- Nothing is rounded or truncated. It is an error to write microseconds to `timestamp-millis`, a third decimal place to
-  a scale of 2, or a field that the schema lacks. Only a Python float in a 32-bit `float` is rounded.
-- Nanoseconds are kept in the `nanosecond` attribute of a `datetime` or `timedelta` subclass, and are written back.
-- A record is bad if Python cannot hold its value: a year outside 1 to 9999, a partial `google.type.Date`, or a
-  `TimeOfDay` with nanoseconds. The command line and the console still show such a record.
-- An Avro reader applies defaults, aliases, promotions and enum defaults. Type names matter only for choosing the branch
-  of a union. A changed time unit or decimal scale keeps the value.
-- Protobuf fields that the writer's registered schema lacks are skipped.
+Nothing is rounded or truncated, except a Python float that is written to a 32-bit `float`. Nanoseconds are kept in
+subclasses of datetime and timedelta. A value that the target type cannot hold is an error.
 """
 
 from __future__ import annotations
@@ -48,7 +28,7 @@ _EXACT: Final = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 
 
 class ReadOptions(NamedTuple):
-    """Each format uses those that apply to it."""
+    """Options for decoding payloads into Python values. Each format ignores the options of the others."""
 
     schema: Any = None  # Avro: the reader's parsed schema
     tag_unions: bool = False  # Avro
@@ -57,26 +37,26 @@ class ReadOptions(NamedTuple):
 
 
 class UnionValue(NamedTuple):
-    """A value of an Avro union with its branch: the full name of a named type, else the type, such as "long"."""
+    """A value of an Avro union, tagged with its branch: a type such as "long", or a type's full name."""
 
     branch: str
     value: Any
 
 
 class NanoDatetime(datetime):
-    """A datetime that also has `nanosecond`, 1 to 999. It computes as a datetime, and is written back exactly."""
+    """A datetime with an extra `nanosecond` (1 to 999), which writers keep and arithmetic ignores."""
 
     nanosecond = 0
 
 
 class NanoTimedelta(timedelta):
-    """The same for a timedelta."""
+    """A timedelta with an extra `nanosecond` (1 to 999), which writers keep and arithmetic ignores."""
 
     nanosecond = 0
 
 
 def datetime_of(nanos: int, epoch: datetime = EPOCH) -> datetime:
-    """Raises OverflowError outside the years 1 to 9999."""
+    """Convert nanoseconds since `epoch` to a datetime. Raise OverflowError outside the years 1 to 9999."""
     micros, rest = divmod(nanos, 1000)
     moment = epoch + timedelta(0, 0, micros)
     if not rest:
@@ -87,7 +67,7 @@ def datetime_of(nanos: int, epoch: datetime = EPOCH) -> datetime:
 
 
 def iso_date(days: int) -> str:
-    """Days since 1970 as an ISO date. A year outside of 0 to 9999 has a sign."""
+    """Format days since 1970 as an ISO date. A year outside 0 to 9999 gets a sign."""
     cycles, rest = divmod(days, CYCLE_DAYS)
     day = date.fromordinal(EPOCH_DAY + rest)
     year = day.year + 400 * cycles
@@ -104,14 +84,14 @@ def timedelta_of(nanos: int) -> timedelta:
 
 
 def nanos_of(value: datetime | timedelta) -> int:
-    """A duration, or the time since the epoch, in nanoseconds."""
+    """Return a duration, or a datetime's time since the epoch, in nanoseconds."""
     span = value - (LOCAL_EPOCH if value.utcoffset() is None else EPOCH) if isinstance(value, datetime) else value
     rest: int = getattr(value, "nanosecond", 0)
     return ((span.days * 86_400 + span.seconds) * 1_000_000 + span.microseconds) * 1000 + rest
 
 
 def check_real(value: float, bits: int) -> None:
-    """Raises ValueError on overflow, and for an int that would lose digits. A float becomes the nearest of its type."""
+    """Raise ValueError if a number overflows a float of `bits` bits, or is an int that would be rounded."""
     code = "<f" if bits == 32 else "<d"
     try:
         if struct.unpack(code, struct.pack(code, value))[0] == value or isinstance(value, float):
@@ -122,7 +102,7 @@ def check_real(value: float, bits: int) -> None:
 
 
 def check_finite(value: Any) -> None:
-    """Raises ValueError if a value contains NaN or an infinity, which JSON does not have."""
+    """Raise ValueError if a value contains NaN or an infinity, which JSON cannot hold."""
     if isinstance(value, dict | list | tuple | set | frozenset):
         for item in value.values() if isinstance(value, dict) else value:
             check_finite(item)
@@ -133,14 +113,14 @@ def check_finite(value: Any) -> None:
 
 
 def decimal_of(unscaled: bytes, scale: int) -> Decimal:
-    """From a big-endian two's complement. Raises OverflowError if it is too long."""
+    """Build a Decimal from big-endian two's complement and a scale. Raise OverflowError if too long."""
     if len(unscaled) * 2 > limits.MAX_DECIMAL_DIGITS or abs(scale) > limits.MAX_DECIMAL_DIGITS:
         raise OverflowError(f"a decimal has more than {limits.MAX_DECIMAL_DIGITS:,} digits")
     return Decimal(int.from_bytes(unscaled, "big", signed=True)).scaleb(-scale, _EXACT)
 
 
 def as_decimal(value: Any) -> Decimal:
-    """Raises ValueError with what was expected."""
+    """Convert a number to a finite Decimal, or raise a ValueError that says what was expected."""
     if isinstance(value, bool) or not isinstance(value, Decimal | int | float):
         raise ValueError("a Decimal")
     number = Decimal(str(value)) if isinstance(value, float) else Decimal(value)
@@ -154,7 +134,7 @@ def scale_of(number: Decimal) -> int:
 
 
 def unscaled_of(number: Decimal, scale: int) -> int:
-    """Raises ValueError if digits would be lost."""
+    """Return `number * 10**scale` as an int. Raise ValueError if digits would be lost."""
     shifted = number.scaleb(scale, _EXACT)
     if shifted != shifted.to_integral_value():
         raise ValueError(f"a Decimal with at most {scale} decimal places")

@@ -1,4 +1,4 @@
-"""Values of a Python type (a `msgspec.Struct`, str, int, ...) in Avro, Protobuf and JSON Schema.
+"""Reads and writes Python types, such as a `msgspec.Struct`, in Avro, Protobuf and JSON Schema.
 
     registry.StructRegistry(cache)         readers and writers of a type, in Confluent's wire format
     avro_derivation.avro_schema(type), protobuf_derivation.protobuf_schema(type), json_derivation.json_schema(type)

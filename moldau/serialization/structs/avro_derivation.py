@@ -50,29 +50,35 @@ _LOGICAL: dict[type, tuple[str, str]] = {
 
 
 def avro_schema(kind: Any, latest: AvroType | None = None) -> str:
-    """The schema's text. Raises SchemaError."""
+    """Derive an Avro schema's text from a Python type, reusing the names in the `latest` version.
+
+    Raise SchemaError for an unsupported type.
+    """
     name = getattr(kind, "__name__", "Value")
     return json_text.write(as_json(_AvroDerivation(latest).derive(mi.type_info(kind), latest, name)))
 
 
 class _AvroDerivation:
+    """Derives one Avro schema from a Python type, and keeps track of the type names in use."""
+
     def __init__(self, latest: AvroType | None) -> None:
         self._space = latest.name.space if isinstance(latest, NamedType) else ""
-        self._taken = {each.name.short for each in _named(latest, set())}
+        self._taken = {named.name.short for named in _named(latest, set())}
         self._defined: dict[AvroName, tuple[object, NamedType]] = {}  # with the class or symbols that it stands for
 
     def derive(self, info: mi.Type, before: AvroType | None, path: str) -> AvroType:
-        """`before`: the type at the same place in the latest version."""
+        """Return the Avro type for a Python type. `before` is the type at this place in the latest version."""
         others, nullable = shapes.alternatives(info)
         earlier = before.branches if isinstance(before, AvroUnion) else [before] if before else []
-        branches = [AvroType(kind="null")] * nullable + [self._one(each, earlier, path) for each in others]
-        if sum(isinstance(each, AvroRecord) for each in branches) > 1:
+        branches = [AvroType(kind="null")] * nullable + [self._one(member, earlier, path) for member in others]
+        if sum(isinstance(branch, AvroRecord) for branch in branches) > 1:
             raise shapes.unsupported(info, path, "Avro")
         return branches[0] if len(branches) == 1 else AvroUnion(branches=branches)
 
     def _one(self, annotated: mi.Type, earlier: list[AvroType], path: str) -> AvroType:
+        """Return the Avro type for a non-union Python type. `earlier` has the latest version's branches."""
         info = shapes.bare(annotated)
-        by_kind: dict[str, Any] = {each.kind: each for each in earlier}
+        by_kind: dict[str, Any] = {branch.kind: branch for branch in earlier}
         if isinstance(info, mi.StructType):
             return self._record(info, by_kind.get("record"), path)
         if isinstance(info, mi.CollectionType):
@@ -87,7 +93,7 @@ class _AvroDerivation:
         if type(info) in _LOGICAL:
             return _logical(annotated, earlier)
         if isinstance(info, mi.IntType):
-            kept = (each for each in earlier if "timestamp" in (each.logical or ""))
+            kept = (branch for branch in earlier if "timestamp" in (branch.logical or ""))
             return next(kept, AvroType(kind="long"))
         if type(info) in _PRIMITIVES:
             return AvroType(kind=_PRIMITIVES[type(info)])
@@ -117,6 +123,10 @@ class _AvroDerivation:
         return self._defined.setdefault(name, (symbols, AvroEnum(name=name, symbols=symbols)))[1]
 
     def _name(self, meaning: object, before: NamedType | None, wanted: str) -> AvroName:
+        """Choose the name of a record or enum: its previous name, a name already given to it, or a new one.
+
+        `meaning` is the class or the list of symbols that the name stands for.
+        """
         if before is not None and self._defined.get(before.name, (meaning,))[0] == meaning:
             return before.name
         for name, (known, _) in self._defined.items():
@@ -128,30 +138,32 @@ class _AvroDerivation:
 
 
 def _named(kind: AvroType | None, seen: set[int]) -> Iterator[NamedType]:
+    """Yield each named type in an Avro schema once."""
     if kind is None or id(kind) in seen:
         return
     seen.add(id(kind))
     if isinstance(kind, NamedType):
         yield kind
     inner = [*getattr(kind, "branches", ()), *(field.type for field in getattr(kind, "fields", ()))]
-    for each in (*inner, getattr(kind, "items", None), getattr(kind, "values", None)):
-        yield from _named(each, seen)
+    for child in (*inner, getattr(kind, "items", None), getattr(kind, "values", None)):
+        yield from _named(child, seen)
 
 
 def _logical(annotated: mi.Type, earlier: list[AvroType]) -> AvroType:
+    """Return the Avro logical type for a Python type, keeping the unit or scale of an `earlier` type."""
     info = shapes.bare(annotated)
     kind, name = _LOGICAL[type(info)]
     if isinstance(info, mi.DateTimeType) and info.tz is False:
         name = f"local-{name}"
     extra = (annotated.extra if isinstance(annotated, mi.Metadata) else None) or {}
     stated = {key: extra[key] for key in DECIMAL if key in extra} if name == "decimal" else {}
-    for each in earlier:
-        if not stated and _family(each.logical or "") == _family(name):
-            return each
-    found = AvroType(kind=kind, properties={"logicalType": name, **(DECIMAL | stated if name == "decimal" else {})})
-    if found.logical is None:
+    for previous in earlier:
+        if not stated and _family(previous.logical or "") == _family(name):
+            return previous
+    derived = AvroType(kind=kind, properties={"logicalType": name, **(DECIMAL | stated if name == "decimal" else {})})
+    if derived.logical is None:
         raise SchemaError(f"a decimal needs 0 <= scale <= precision, not {stated}")
-    return found
+    return derived
 
 
 def _family(logical: str) -> str:
@@ -159,7 +171,7 @@ def _family(logical: str) -> str:
 
 
 def _set_default(field: AvroField, default: Any, path: str) -> None:
-    """Avro before 1.12 requires that the default of a union belongs to its first branch."""
+    """Set a field's default, and move the matching union branch first, as Avro before 1.12 requires."""
     value = msgspec.to_builtins(default, builtin_types=(bytes, bytearray))
     branches = field.type.branches if isinstance(field.type, AvroUnion) else [field.type]
     for index, branch in enumerate(branches):
@@ -175,17 +187,18 @@ def _set_default(field: AvroField, default: Any, path: str) -> None:
 
 
 def _as_default(kind: AvroType, value: Any) -> Any:
-    """A builtin value as Avro writes defaults. Raises ValueError, TypeError or AttributeError if it does not fit."""
+    """Convert a builtin value to the JSON form of an Avro default.
+
+    Raise ValueError, TypeError or AttributeError if it does not fit the type.
+    """
     if isinstance(kind, AvroUnion):
-        return (
-            None if value is None else _as_default(next(each for each in kind.branches if each.kind != "null"), value)
-        )
+        return None if value is None else _as_default(next(arm for arm in kind.branches if arm.kind != "null"), value)
     if isinstance(kind, AvroRecord):
-        return {each.name: _as_default(each.type, value[each.name]) for each in kind.fields if each.name in value}
+        return {field.name: _as_default(field.type, value[field.name]) for field in kind.fields if field.name in value}
     if isinstance(kind, AvroArray) and isinstance(value, list | tuple):
-        return [_as_default(kind.items, each) for each in value]
+        return [_as_default(kind.items, item) for item in value]
     if isinstance(kind, AvroMap):
-        return {key: _as_default(kind.values, each) for key, each in value.items()}
+        return {key: _as_default(kind.values, item) for key, item in value.items()}
     if logical := conversion(kind):
         value = logical.store(value)
     value = value.decode("latin-1") if isinstance(value, bytes | bytearray) else value

@@ -1,7 +1,8 @@
-"""Kafka Connect's logical types in JSON, which only the schema tells apart from ordinary strings and numbers.
+"""Translates Kafka Connect's JSON forms of decimals, dates and times to and from msgspec's forms.
 
-Its JsonSchemaConverter writes a decimal as the Base64 of its unscaled value, and dates and times as integers. msgspec
-expects text for all of them, and would read the Base64 "1234" as the number 1234.
+Connect's JsonSchemaConverter writes a decimal as the Base64 of its unscaled value, and dates and times as integers.
+Only the schema tells these from ordinary values. msgspec expects text, and would read the Base64 "1234" as the number
+1234.
 """
 
 from __future__ import annotations
@@ -26,14 +27,15 @@ _DAY_MS = 86_400_000
 
 
 def translator(schema: ParsedSchema, kind: Any, *, writes: bool) -> Translator | None:
-    """Translates a JSON value to msgspec's forms, or from them if it `writes`. None if both have the same.
+    """Return a function that translates Kafka Connect's decimals, dates and times to msgspec's forms.
 
-    The function changes its argument, and raises ValueError and ArithmeticError.
+    `writes` reverses the direction. Return None if nothing needs translating. The function modifies its argument, and
+    may raise ValueError or ArithmeticError.
     """
     root, info = schema.document.root, mi.type_info(kind)  # type: ignore[attr-defined]
     builder = _TranslatorBuilder(writes)
-    found = builder.of(root, info)
-    return found if builder.has_logical_types else None
+    translate = builder.of(root, info)
+    return translate if builder.has_logical_types else None
 
 
 class _TranslatorBuilder:
@@ -43,7 +45,10 @@ class _TranslatorBuilder:
         self.has_logical_types = False
 
     def of(self, node: Any, info: mi.Type) -> Translator | None:
-        """Unions other than with null are left as they are: a value does not say which branch it has."""
+        """Return the translator between a schema node and a Python type, or None if there is none.
+
+        Unions of several non-null types are not translated, because a value does not identify its branch.
+        """
         others, _ = shapes.alternatives(info)
         node = only_branch(node)
         if node is None or len(others) != 1:
@@ -57,9 +62,9 @@ class _TranslatorBuilder:
         if isinstance(wanted, mi.DictType):
             item = self.of(node.child(content.get("additionalProperties")), wanted.value_type)
             return item and partial(_items, item)
-        found = (_scalar_writer if self._writes else _scalar_reader)(content, wanted)
-        self.has_logical_types |= found is not None
-        return found
+        translate = (_scalar_writer if self._writes else _scalar_reader)(content, wanted)
+        self.has_logical_types |= translate is not None
+        return translate
 
     def _struct(self, node: Any, info: mi.StructType) -> Translator | None:
         properties = node.schema.get("properties")
@@ -68,22 +73,22 @@ class _TranslatorBuilder:
         if (key := (id(node.schema), info.cls)) not in self._fields:
             fields = self._fields[key] = []
             fields += [
-                (each.encode_name, translate)
-                for each in info.fields
-                if (translate := self.of(node.child(properties.get(each.encode_name)), each.type))
+                (field.encode_name, translate)
+                for field in info.fields
+                if (translate := self.of(node.child(properties.get(field.encode_name)), field.type))
             ]
         return partial(_object, self._fields[key])
 
 
 def only_branch(node: Any) -> Any:
-    """The schema that describes the values other than null, if there is exactly one."""
+    """Follow references and nullable unions to the only non-null schema. Return None if not unique."""
     seen = set()
     while isinstance(content := node.schema, dict) and id(content) not in seen:
         seen.add(id(content))
         if isinstance(content.get("$ref"), str):
             node = node.target(content["$ref"])
         elif "type" not in content and (choices := content.get("oneOf") or content.get("anyOf")):
-            branches = [each for each in choices if not (isinstance(each, dict) and each.get("type") == "null")]
+            branches = [option for option in choices if not (isinstance(option, dict) and option.get("type") == "null")]
             node = node.child(branches[0] if len(branches) == 1 else None)
         else:
             return node
@@ -100,13 +105,14 @@ def _object(fields: list[tuple[str, Translator]], value: Any) -> Any:
 
 def _items(translate: Translator, value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: None if each is None else translate(each) for key, each in value.items()}
+        return {key: None if item is None else translate(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
-        return [None if each is None else translate(each) for each in value]
+        return [None if item is None else translate(item) for item in value]
     return value
 
 
 def _scalar_reader(content: dict[str, Any], wanted: mi.Type) -> Translator | None:
+    """Return the function that reads a Connect decimal, date or time, or None for any other schema."""
     title = content.get("title")
     if title == f"{_PACKAGE}Decimal":
         return partial(_read_decimal, _scale(content), isinstance(wanted, mi.FloatType | mi.IntType))
@@ -117,6 +123,7 @@ def _scalar_reader(content: dict[str, Any], wanted: mi.Type) -> Translator | Non
 
 
 def _scalar_writer(content: dict[str, Any], wanted: mi.Type) -> Translator | None:
+    """Return the function that writes a Connect decimal, date or time, or None for any other schema."""
     title = content.get("title")
     if title == f"{_PACKAGE}Decimal" and not isinstance(wanted, mi.BytesType):
         return partial(_write_decimal, _scale(content), content.get("type") == "number")
@@ -165,7 +172,7 @@ def _write_time(text: str) -> int:
     return shapes.epoch_milliseconds(datetime.combine(values.EPOCH, at, values.EPOCH.tzinfo))
 
 
-# Connect's name of the type, what reads its integer, and what writes msgspec's text.
+# For each type: Connect's name, the conversion from Connect's integer, and the conversion from msgspec's text.
 _TIMES: dict[type, tuple[str, Translator, Translator]] = {
     mi.DateTimeType: ("Timestamp", lambda number: values.EPOCH + number * shapes.MILLISECOND, _write_timestamp),
     mi.TimeType: ("Time", _time_of, _write_time),

@@ -1,7 +1,7 @@
 """Derives a JSON Schema (draft 7) from a Python type. It describes the JSON that msgspec writes.
 
-Objects are closed, because a registry only lets a closed object gain a property. It does not let one lose a property,
-so those of the subject's latest version stay, as optional ones.
+Objects are closed (no additional properties), because a registry lets only a closed object gain a property. A closed
+object cannot lose a property, so removed fields stay in the schema as optional properties.
 """
 
 from __future__ import annotations
@@ -32,11 +32,14 @@ _SCALARS: dict[type, dict[str, str]] = {
 
 
 def json_schema(kind: Any, latest: Any = None) -> str:
-    """The schema's text. `latest` is a schema as a JSON value. Raises SchemaError."""
+    """Derive a JSON Schema's text from a Python type. Raise SchemaError for an unsupported type.
+
+    `latest` is the subject's latest schema as a JSON value. Its properties are kept for compatibility.
+    """
     latest = latest if isinstance(latest, dict) else {}
     derivation = _JsonDerivation()
     schema = derivation.derive(mi.type_info(kind), latest, getattr(kind, "__name__", "Value"), "#")
-    # Properties that stay may refer to these.
+    # Properties that are kept from the latest version may refer to its definitions.
     kept = {key: latest[key] for key in ("definitions", "$defs") if key in latest}
     return json_text.write({"$schema": latest.get("$schema", _DRAFT), **schema, **kept})
 
@@ -46,22 +49,24 @@ class _JsonDerivation:
         self._open: dict[type, str] = {}  # the structs being derived, with their JSON pointers
 
     def derive(self, info: mi.Type, before: Any, path: str, pointer: str) -> dict[str, Any]:
-        """`before`: the schema at the same place in the latest version."""
+        """Return the JSON Schema for a Python type. `before` is the latest version's schema at this place."""
         others, nullable = shapes.alternatives(info)
         before = before if isinstance(before, dict) else {}
-        earlier = [each for each in before.get("anyOf") or before.get("oneOf") or [before] if isinstance(each, dict)]
+        earlier = [node for node in before.get("anyOf") or before.get("oneOf") or [before] if isinstance(node, dict)]
         if len(others) == 1 and not nullable:
             return self._one(shapes.bare(others[0]), earlier, path, pointer)
         branches = [
-            self._one(shapes.bare(each), earlier, path, f"{pointer}/anyOf/{index}")
-            for index, each in enumerate(others, nullable)
+            self._one(shapes.bare(member), earlier, path, f"{pointer}/anyOf/{index}")
+            for index, member in enumerate(others, nullable)
         ]
         return {"anyOf": [{"type": "null"}] * nullable + branches}
 
     def _one(self, info: mi.Type, earlier: list[dict[str, Any]], path: str, pointer: str) -> dict[str, Any]:
+        """Return the JSON Schema for a non-union Python type. `earlier` has the latest version's branches."""
+
         def before(kind: str) -> dict[str, Any]:
-            found = [each for each in earlier if each.get("type") == kind]
-            return found[0] if len(found) == 1 else {}
+            matches = [node for node in earlier if node.get("type") == kind]
+            return matches[0] if len(matches) == 1 else {}
 
         if isinstance(info, mi.StructType):
             return self._object(info, before("object"), path, pointer)
@@ -81,6 +86,7 @@ class _JsonDerivation:
         raise shapes.unsupported(info, path, "JSON")
 
     def _object(self, info: mi.StructType, before: dict[str, Any], path: str, pointer: str) -> dict[str, Any]:
+        """Return the JSON Schema for a struct, keeping the properties that only the schema `before` has."""
         if info.cls in self._open:
             return {"$ref": self._open[info.cls]}
         self._open[info.cls] = pointer
@@ -91,17 +97,17 @@ class _JsonDerivation:
             required.append(info.tag_field)
         for member in shapes.members(info):
             inner = f"{pointer}/properties/{member.name.replace('~', '~0').replace('/', '~1')}"
-            found = self.derive(member.type, earlier.get(member.name), f"{path}.{member.attribute}", inner)
+            schema = self.derive(member.type, earlier.get(member.name), f"{path}.{member.attribute}", inner)
             if member.default is not msgspec.NODEFAULT:
-                found["default"] = msgspec.json.decode(msgspec.json.encode(member.default))
+                schema["default"] = msgspec.json.decode(msgspec.json.encode(member.default))
             elif member.required:
                 required.append(member.name)
-            properties[member.name] = found
+            properties[member.name] = schema
         del self._open[info.cls]
         return {
             "title": before.get("title") or shapes.type_name(info.cls.__name__),
             "type": "object",
-            "properties": properties | {name: each for name, each in earlier.items() if name not in properties},
+            "properties": properties | {name: node for name, node in earlier.items() if name not in properties},
             **({"required": required} if required else {}),
             # An object that was open has to stay open.
             "additionalProperties": before.get("additionalProperties", True) if before else False,

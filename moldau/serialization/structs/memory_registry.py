@@ -22,7 +22,7 @@ _SCHEMA_NOT_FOUND = 40403
 
 
 class MemoryRegistryClient(RegistryClient):
-    """Has the calls that reading and registering need. It opens no connection."""
+    """An in-memory replacement for RegistryClient that supports registering and fetching schemas."""
 
     def __init__(self) -> None:
         super().__init__(_URL)
@@ -39,12 +39,12 @@ class MemoryRegistryClient(RegistryClient):
         normalize: bool = False,  # noqa: ARG002
         migration: bool = False,  # noqa: ARG002
     ) -> int:
-        found = next((each for each in self._schemas if (each.kind, each.text) == (kind, text)), None)
-        if found is None:
-            found = RegisteredSchema(len(self._schemas) + 1, kind, text, tuple(references))
-            self._schemas.append(found)
-        self._latest[subject] = found
-        return found.id
+        schema = next((known for known in self._schemas if (known.kind, known.text) == (kind, text)), None)
+        if schema is None:
+            schema = RegisteredSchema(len(self._schemas) + 1, kind, text, tuple(references))
+            self._schemas.append(schema)
+        self._latest[subject] = schema
+        return schema.id
 
     def schema(self, schema_id: int, *, subject: str = "", form: str = "", topic: str = "") -> RegisteredSchema:  # noqa: ARG002
         if not 0 < schema_id <= len(self._schemas):
@@ -52,7 +52,7 @@ class MemoryRegistryClient(RegistryClient):
         return self._schemas[schema_id - 1]
 
     def schema_by_guid(self, guid: str, *, topic: str = "") -> RegisteredSchema:
-        """Here a schema's GUID is its id as a number of 128 bits."""
+        """Return the schema whose id equals the GUID, read as a 128-bit number."""
         return self.schema(uuid.UUID(guid).int, topic=topic)
 
     def version(self, subject: str, version: int | str = "latest", *, deleted: bool = False) -> RegisteredSchema:  # noqa: ARG002

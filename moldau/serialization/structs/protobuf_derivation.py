@@ -49,7 +49,10 @@ _INTERNAL_NUMBERS = range(19_000, 20_000)
 
 
 def protobuf_schema(kind: Any, latest: Any = None) -> str:
-    """The schema's text; `kind` is its `root_message`. `latest` is a resolved file descriptor. Raises SchemaError."""
+    """Derive a Protobuf schema's text from a Python type. Raise SchemaError for an unsupported type.
+
+    `latest` is the resolved file descriptor of the subject's latest version, whose field numbers are kept.
+    """
     file = pb.FileDescriptorProto(syntax="proto3")
     if latest is not None:
         file.CopyFrom(latest)
@@ -62,28 +65,35 @@ def protobuf_schema(kind: Any, latest: Any = None) -> str:
 
 
 def root_message(file: Any, kind: Any) -> str:
-    """The full name of the message for a type: the one of its name, else the first; empty if there is none."""
-    names, own = [each.name for each in file.message_type], shapes.type_name(kind.__name__)
+    """Return the full name of the message named like the type, or of the first message, or else ""."""
+    names, wanted = [message.name for message in file.message_type], shapes.type_name(kind.__name__)
     space = f".{file.package}" if file.package else ""
-    return f"{space}.{own if own in names else names[0]}" if names else ""
+    return f"{space}.{wanted if wanted in names else names[0]}" if names else ""
 
 
 class _ProtobufDerivation:
+    """Edits a Protobuf file descriptor in place, so that its messages match Python types."""
+
     def __init__(self, file: Any) -> None:
         self._file = file
         self._space = f".{file.package}" if file.package else ""
         self._messages = messages({"": file})
         self._enums = {f"{self._space}.{enum.name}": enum for enum in file.enum_type}
-        self._enums |= {f"{name}.{enum.name}": enum for name, each in self._messages.items() for enum in each.enum_type}
-        self._classes: dict[str, type] = {}  # of the messages that were derived
+        self._enums |= {
+            f"{name}.{enum.name}": enum for name, owner in self._messages.items() for enum in owner.enum_type
+        }
+        self._classes: dict[str, type] = {}  # by the name of each derived message
 
     def message(self, info: mi.StructType, before: str, path: str) -> str:
-        """Derive a message and return its full name. `before`: the name at the same place in the latest version."""
+        """Derive the message for a struct, and return its full name.
+
+        `before` is the name of the type at this place in the latest version.
+        """
         name = before
         if name and name not in self._messages and name not in self._enums:
             return name  # it is in an imported file, which is not ours to change
         if name not in self._messages or self._classes.get(name, info.cls) is not info.cls:
-            known = (each for each, cls in self._classes.items() if cls is info.cls)
+            known = (derived for derived, cls in self._classes.items() if cls is info.cls)
             name = next(known, None) or self._new_message(info.cls.__name__)
         if name not in self._classes:
             self._classes[name] = info.cls
@@ -91,11 +101,12 @@ class _ProtobufDerivation:
         return name
 
     def _new_message(self, wanted: str) -> str:
-        name = shapes.type_name(wanted, {each.name for each in (*self._file.message_type, *self._file.enum_type)})
+        name = shapes.type_name(wanted, {item.name for item in (*self._file.message_type, *self._file.enum_type)})
         self._messages[f"{self._space}.{name}"] = self._file.message_type.add(name=name)
         return f"{self._space}.{name}"
 
     def _set_fields(self, message: Any, members: list[shapes.StructMember], path: str) -> None:
+        """Make a message's fields match the struct's. Keep existing numbers, and reserve removed ones."""
         earlier = {field.name: Field.FromString(field.SerializeToString()) for field in message.field}
         numbers = _unused_numbers(message)
         del message.field[:]
@@ -112,6 +123,7 @@ class _ProtobufDerivation:
             message.reserved_range.add(start=field.number, end=field.number + 1)
 
     def _set_field(self, message: Any, field: Any, info: mi.Type, path: str) -> None:
+        """Set a Protobuf field's label and type from a Python type, which may be a dict or a list."""
         inner, nullable = _only_type(info, path)
         if isinstance(inner, mi.DictType) and isinstance(shapes.bare(inner.key_type), mi.StrType):
             entry = _map_entry(message, field.name)
@@ -134,6 +146,7 @@ class _ProtobufDerivation:
         self._set_type(field, inner, path)
 
     def _set_type(self, field: Any, info: mi.Type, path: str) -> None:
+        """Set a Protobuf field's type from a Python type. Keep the existing type if it is suitable."""
         before = field.type_name or (field.type if field.HasField("type") else None)
         named = "" if field.type_name.startswith((".google.", ".confluent.")) else field.type_name
         values = shapes.choices(info)
@@ -151,6 +164,7 @@ class _ProtobufDerivation:
                 self._set_known(field, known[0])
 
     def _set_known(self, field: Any, kind: int | str) -> None:
+        """Give a field a scalar type or a well-known message type, and import that message's file."""
         if isinstance(kind, int):
             field.type = kind
             field.ClearField("type_name")
@@ -160,6 +174,7 @@ class _ProtobufDerivation:
             self._file.dependency.append(_IMPORTS[kind])
 
     def _enum(self, symbols: list[str], name: str, wanted: str) -> str:
+        """Add missing symbols to the enum `name`, or to a new enum, and return the enum's full name."""
         if name and name not in self._enums and name not in self._messages:
             return name  # imported
         if name not in self._enums:
@@ -171,7 +186,7 @@ class _ProtobufDerivation:
         enum = self._enums[name]
         for symbol in symbols:
             if all(value.name != symbol for value in enum.value):
-                used = [*(value.number for value in enum.value), *(each.end for each in enum.reserved_range)]
+                used = [*(value.number for value in enum.value), *(span.end for span in enum.reserved_range)]
                 enum.value.add(name=symbol, number=max(used) + 1)
         return name
 
@@ -184,21 +199,27 @@ def _only_type(info: mi.Type, path: str) -> tuple[mi.Type, bool]:
 
 
 def _are_enum_values(values: list[Any]) -> bool:
-    """protoc rejects values that differ only in case or underscores."""
+    """Return whether the values can form a Protobuf enum.
+
+    protoc rejects values that differ only in case or underscores.
+    """
     distinct = {*values, shapes.UNSPECIFIED}
-    return shapes.are_symbols(values) and len({each.lower().replace("_", "") for each in distinct}) == len(distinct)
+    return shapes.are_symbols(values) and len({name.lower().replace("_", "") for name in distinct}) == len(distinct)
 
 
 def _unused_numbers(message: Any) -> Iterator[int]:
-    """The free numbers after the highest one that a field has or had. A gap below it may have been a field too."""
+    """Return an iterator of the free field numbers above the highest number ever used.
+
+    Lower gaps are skipped, because they may once have been fields.
+    """
     ranges = (*message.reserved_range, *message.extension_range)
-    barred = [_INTERNAL_NUMBERS, *(range(each.start, each.end) for each in ranges)]
-    removed = (each.end - 1 for each in message.reserved_range if each.end < _INTERNAL_NUMBERS.start)
+    barred = [_INTERNAL_NUMBERS, *(range(span.start, span.end) for span in ranges)]
+    removed = (span.end - 1 for span in message.reserved_range if span.end < _INTERNAL_NUMBERS.start)
     first = max((0, *removed, *(field.number for field in message.field))) + 1
 
     def numbers(number: int) -> Iterator[int]:
         while True:
-            stop = next((each.stop for each in barred if number in each), None)
+            stop = next((span.stop for span in barred if number in span), None)
             if stop is None:
                 yield number
             number = stop or number + 1

@@ -1,7 +1,7 @@
-"""Reads what any version of a schema wrote as a value of a Python type.
+"""Decodes data that was written with any version of a schema into a given Python type.
 
-Fields are matched by name. One that the writer lacks gets its default, or None if it may be None; one that the type
-lacks is skipped. msgspec then checks the types and constraints.
+Fields are matched by name. A field that the data lacks gets its default, or None if it is optional. A field that the
+type lacks is skipped. msgspec then checks the types and constraints.
 """
 
 from __future__ import annotations
@@ -31,14 +31,17 @@ Adapter = Callable[[Any], Any]
 
 
 def struct_reader(writer: ParsedSchema, kind: Any, *, validate: bool = False) -> TypedReader:
-    """`validate`: check JSON against its schema. The reader raises ValueError, and whatever `__post_init__` does."""
+    """Return a function that decodes data of the schema `writer` into the Python type `kind`.
+
+    `validate` checks JSON against its schema. The function raises ValueError, and any error from `__post_init__`.
+    """
     if writer.kind == "JSON":
         return _json_reader(writer, kind, validate=validate)
     info = mi.type_info(kind)
     adapt = _Adapters(is_protobuf=writer.kind == "PROTOBUF").of(info)
     # Without `builtin_types`, a string would be taken for Base64.
     convert = partial(msgspec.convert, type=described(kind), builtin_types=(bytes, bytearray))
-    if isinstance(writer, AvroSchema) and writer.type.kind != "bytes":  # a whole value of bytes has no length
+    if isinstance(writer, AvroSchema) and writer.type.kind != "bytes":  # a top-level `bytes` has no length prefix
         read = compile_reader(writer.type, _pruned(writer.type, info, {}), ReadOptions())
         if captured := captured_fields(from_avro(writer.type), info):
             return lambda data, start: convert(adapt(captured(read(data, start))))
@@ -50,7 +53,7 @@ def struct_reader(writer: ParsedSchema, kind: Any, *, validate: bool = False) ->
 
 
 def check_readable(kind: Any) -> None:
-    """Raises SchemaError for a type that no Avro or Protobuf value can be read as."""
+    """Raise SchemaError if Avro and Protobuf values cannot be decoded into this Python type."""
     _Adapters(is_protobuf=False).of(mi.type_info(kind))
 
 
@@ -76,11 +79,14 @@ def _only_field(message: Any) -> Any:
 
 
 def _pruned(writer: AvroType, info: mi.Type, known: dict[tuple[int, type], AvroRecord]) -> AvroType:
-    """The writer's type without the fields that `info` lacks, so that their dates and decimals cannot fail."""
+    """Return the writer's Avro type without the fields that the Python type `info` lacks.
+
+    An unconvertible date or decimal in an unused field then causes no error.
+    """
     others, _ = shapes.alternatives(info)
     wanted = shapes.bare(others[0]) if len(others) == 1 else None
     if isinstance(writer, AvroUnion):
-        return replace(writer, branches=[_pruned(each, info, known) for each in writer.branches])
+        return replace(writer, branches=[_pruned(branch, info, known) for branch in writer.branches])
     if isinstance(writer, AvroArray) and isinstance(wanted, mi.CollectionType):
         return replace(writer, items=_pruned(writer.items, wanted.item_type, known))
     if isinstance(writer, AvroMap) and isinstance(wanted, mi.DictType):
@@ -91,9 +97,9 @@ def _pruned(writer: AvroType, info: mi.Type, known: dict[tuple[int, type], AvroR
         known[key] = replace(writer, fields=[])
         types = {member.name: member.type for member in shapes.members(wanted)}
         known[key].fields = [
-            replace(each, type=_pruned(each.type, types[each.name], known))
-            for each in writer.fields
-            if each.name in types
+            replace(field, type=_pruned(field.type, types[field.name], known))
+            for field in writer.fields
+            if field.name in types
         ]
     return known[key]
 
@@ -119,7 +125,7 @@ def _as_datetime(value: Any) -> Any:
     return datetime.combine(value.date(), value.timetz()) if isinstance(value, NanoDatetime) else value
 
 
-# With the type of the values that need no adapter.
+# For each scalar type: the Python type whose values need no adapter, and the adapter for other values.
 _SCALARS: dict[type, tuple[type, Adapter]] = {
     mi.IntType: (int, _as_int),
     mi.StrType: (str, _as_str),
@@ -136,12 +142,12 @@ class _Adapters:
         self._structs: dict[type, Adapter] = {}
 
     def of(self, info: mi.Type) -> Adapter:
-        others = [shapes.bare(each) for each in shapes.alternatives(info)[0]]
+        others = [shapes.bare(member) for member in shapes.alternatives(info)[0]]
         if len(others) == 1:
             return self._one(others[0])
-        # In a union, a scalar selects its member by its own type.
-        inner = [self._one(each) for each in others if type(each) not in _SCALARS]
-        return lambda value: reduce(lambda found, adapt: adapt(found), inner, value)
+        # Scalars in a union are not adapted, because their own type selects the member.
+        inner = [self._one(member) for member in others if type(member) not in _SCALARS]
+        return lambda value: reduce(lambda result, adapt: adapt(result), inner, value)
 
     def _one(self, info: mi.Type) -> Adapter:
         if isinstance(info, mi.StructType):
@@ -149,10 +155,14 @@ class _Adapters:
         if isinstance(info, mi.CollectionType) and (item := self.of(info.item_type)) is not _same:
             return lambda value: list(map(item, value)) if type(value) is list else value
         if isinstance(info, mi.DictType) and (entry := self.of(info.value_type)) is not _same:
-            return lambda value: {key: entry(each) for key, each in value.items()} if type(value) is dict else value
+            return lambda value: {key: entry(item) for key, item in value.items()} if type(value) is dict else value
         return _SCALARS[type(info)][1] if type(info) in _SCALARS else _same
 
     def _struct(self, info: mi.StructType) -> Adapter:
+        """Return a function that prepares a decoded dict, in place, for conversion to a struct.
+
+        It clears unset Protobuf fields, adapts the values, and adds None for missing nullable fields without a default.
+        """
         adapted: list[tuple[str, type | None, Adapter]] = []
         unset: list[tuple[str, Callable[[Any], bool], bool]] = []
         nulls: list[str] = []
@@ -166,9 +176,9 @@ class _Adapters:
                     if not nullable:
                         del value[name]
             for name, usual, inner in adapted:
-                found = value.get(name)
-                if type(found) is not usual and found is not None:
-                    value[name] = inner(found)
+                item = value.get(name)
+                if type(item) is not usual and item is not None:
+                    value[name] = inner(item)
             for name in nulls:
                 value.setdefault(name)
             return value
@@ -187,7 +197,10 @@ class _Adapters:
 
 
 def _unset_test(info: mi.Type) -> Callable[[Any], bool]:
-    """Whether a Protobuf field is not set. Its zero value counts as set, unless the Python type has no such value."""
+    """Return a function that tests whether a Protobuf field's value means "not set".
+
+    Protobuf's zero value counts as set if the Python type can hold it.
+    """
     if values := shapes.choices(info):
         return lambda value: value not in values and (not value or str(value).endswith(shapes.UNSPECIFIED))
     if isinstance(info, mi.UUIDType | mi.DateType | mi.TimeType | mi.DateTimeType | mi.DecimalType):

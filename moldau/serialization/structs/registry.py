@@ -1,7 +1,8 @@
-"""Readers and writers of Python types in Confluent's wire format, which never ask the registry themselves.
+"""Creates readers and writers of Python types in Confluent's wire format.
 
-`writer` and `fetch` ask it, and raise RegistryUnavailable or a ConfigError. A caller that fetches the schemas of a
-batch first can therefore take every error of a reader or writer as the fault of one record.
+Only setup methods such as `writer` and `fetch` contact the registry, and may raise RegistryUnavailable or a
+ConfigError. The returned functions never do. A caller that first fetches the schemas of a batch can therefore blame
+every later error on one record.
 """
 
 from __future__ import annotations
@@ -28,16 +29,17 @@ from moldau.serialization.structs.readers import check_readable, struct_reader
 from moldau.serialization.structs.writers import struct_writer
 from moldau.serialization.wire_format import TOPIC_SEPARATOR, prefix, prefix_size, schema_in
 
-_FORMAT_NAMES = {each.schema_type: each.name for each in FORMATS.values() if each.schema_type}
+_FORMAT_NAMES = {form.schema_type: form.name for form in FORMATS.values() if form.schema_type}
 _FETCH_S = 1.0  # no request is started after this time, so that `fetch` returns soon
-_FETCH_IDS = 256  # per call; each value that is not in the wire format may seem to have an id of its own
-_UNKNOWN_S = 10.0  # how long an id that the registry does not know is not asked for again
+_FETCH_IDS = 256  # per call; values in another format may each seem to have a different id
+_UNKNOWN_S = 10.0  # how long an unknown id is remembered before it is requested again
 
 
 class StructRegistry:
-    """Not thread-safe. `schema_type` is AVRO, PROTOBUF or JSON in all methods.
+    """Fetches schemas, and creates readers and writers of Python types. It is not thread-safe.
 
-    It reads the values of `topic`, because an id may mean another schema in another tenant's topic.
+    An instance reads one `topic`, because an id may mean another schema in another tenant's topic. In all methods,
+    `schema_type` is AVRO, PROTOBUF or JSON.
     """
 
     def __init__(self, cache: SchemaCache, now_s: Callable[[], float] = time.monotonic, topic: str = "") -> None:
@@ -52,20 +54,21 @@ class StructRegistry:
         self._is_fetching = False  # the last `fetch` has to be repeated
 
     def of_topic(self, topic: str) -> StructRegistry:
-        """The one that fetches and reads the schemas of a topic."""
+        """Return the StructRegistry for a topic, and create it on first use."""
         if topic not in self._by_topic:
             self._by_topic[topic] = StructRegistry(self.cache, self._now_s, topic)
         return self._by_topic[topic]
 
     def forget(self, topic: str) -> None:
-        """Drop the schemas of a topic whose name now means another topic. Readers must be created again."""
+        """Drop a topic's schemas, because its name now refers to a different topic. Recreate its readers."""
         self._by_topic.pop(topic, None)
         self.cache.forget(topic)
 
     def check_origins(self, topics: str, ids: Set[int | str]) -> None:
-        """After `fetch`: raise ConfigError if readers would use other schemas than these `schema_topics` have.
+        """Raise ConfigError if a schema id means different schemas in this topic and in a copy's origin.
 
-        An id that the topic's own tenant lacks gets the schema of the first origin that has it.
+        Call this after `fetch`. `topics` is the result of `wire_format.schema_topics`. An id that this topic's tenant
+        lacks gets the schema of the first origin that has it.
         """
         is_copy = topics != self._topic
         for schema_id in ids & (self._schemas.keys() | self._unknown.keys() if is_copy else self._of_origins.keys()):
@@ -91,13 +94,16 @@ class StructRegistry:
                 )
 
     def fetch(self, ids: Set[int | str]) -> None:
-        """Make these schemas available to readers until the next call. Repeat it after RegistryUnavailable."""
+        """Fetch these schemas, so that readers can use them until the next call.
+
+        After RegistryUnavailable, call it again. It continues where it stopped.
+        """
         began_s = self._now_s()
         if not self._is_fetching:
-            self._unknown = {key: each for key, each in self._unknown.items() if began_s - each[1] < _UNKNOWN_S}
+            self._unknown = {key: miss for key, miss in self._unknown.items() if began_s - miss[1] < _UNKNOWN_S}
             if len(self._schemas) > self.cache.settings.cache_size:
-                self._schemas = {key: each for key, each in self._schemas.items() if key in ids}
-        missing = sorted((each for each in ids if each not in self._schemas and each not in self._unknown), key=str)
+                self._schemas = {key: schema for key, schema in self._schemas.items() if key in ids}
+        missing = sorted((key for key in ids if key not in self._schemas and key not in self._unknown), key=str)
         self._is_fetching = True
         failure = None
         for asked, schema_id in enumerate(missing):
@@ -108,7 +114,7 @@ class StructRegistry:
             except RegistryUnavailable as error:
                 if self.cache.problem:
                     raise
-                failure = error  # an id is checked again after a delay, which the other ids can share
+                failure = error  # go on, so that all unknown ids wait for their second check together
         if failure is not None:
             raise failure
         self._is_fetching = False
@@ -124,13 +130,16 @@ class StructRegistry:
         self._schemas[schema_id] = schema
 
     def avro_type(self, schema_id: int) -> AvroType | None:
-        """A fetched schema; None if it is unknown or not Avro."""
+        """Return the Avro type of an already fetched schema, or None if it is unknown or not Avro."""
         schema = self._schemas.get(schema_id)
         parsed = schema.parsed if schema is not None and schema.kind == "AVRO" else None
         return parsed.type if isinstance(parsed, AvroSchema) else None
 
     def reader(self, schema_type: str, kind: Any) -> Callable[[bytes], Any]:
-        """Reads values whose schemas were fetched. It raises ValueError, and whatever `__post_init__` does."""
+        """Return a function that decodes values into the type `kind`. Fetch their schemas before using it.
+
+        The function raises ValueError, and any error from `__post_init__`.
+        """
         try:
             if schema_type != "JSON":
                 check_readable(kind)
@@ -141,21 +150,24 @@ class StructRegistry:
 
         def read(data: bytes) -> Any:
             start = prefix_size(data)
-            found = readers.get(data[:start])
-            if found is None:
+            decode = readers.get(data[:start])
+            if decode is None:
                 if len(readers) >= self.cache.settings.cache_size:
                     readers.clear()
                 writer = self.schema_of(data, schema_type).parsed
-                found = readers[data[:start]] = struct_reader(writer, kind, validate=self.cache.settings.validate_json)
+                decode = readers[data[:start]] = struct_reader(writer, kind, validate=self.cache.settings.validate_json)
             try:
-                return found(data, start)
+                return decode(data, start)
             except (ValueError, msgspec.DecodeError) as error:
                 raise InvalidData(f"{error} (the value has schema {schema_in(data)})") from None
 
         return read
 
     def schema_of(self, data: bytes, schema_type: str = "") -> CachedSchema:
-        """The fetched schema of a key or value; by default of any type. Raises InvalidData."""
+        """Return the already fetched schema of a key or value.
+
+        Raise InvalidData if the id is missing or unknown, or if `schema_type` is given and does not match.
+        """
         if (schema_id := schema_in(data)) is None:
             form = f"as {_FORMAT_NAMES[schema_type]} " if schema_type else ""
             raise InvalidData(
@@ -166,12 +178,12 @@ class StructRegistry:
             raise InvalidData(self._unknown[schema_id][0])
         schema = self._schemas[schema_id]
         if schema_type and schema.kind != schema_type:
-            found, wanted = (_FORMAT_NAMES.get(each, each) for each in (schema.kind, schema_type))
-            raise InvalidData(f'the value has schema {schema_id}, which needs format="{found}", not "{wanted}"')
+            actual, wanted = (_FORMAT_NAMES.get(kind, kind) for kind in (schema.kind, schema_type))
+            raise InvalidData(f'the value has schema {schema_id}, which needs format="{actual}", not "{wanted}"')
         return schema
 
     def writer(self, topic: str, schema_type: str, kind: Any, *, is_key: bool = False) -> Callable[[Any], bytes]:
-        """Register or look up the schema of a topic's values or keys, as the settings say, and return its writer."""
+        """Return a function that encodes the type `kind` for a topic. Register or look up its schema first."""
         settings = self.cache.settings
         is_derived = not settings.use_latest and settings.schema_id < 0
         name = shapes.type_name(kind.__name__)
@@ -209,6 +221,7 @@ def _content(schema: CachedSchema) -> list[str]:
 
 
 def derived_schema(schema_type: str, kind: Any, latest: CachedSchema | None) -> str:
+    """Derive a schema's text from a Python type, as the successor of the subject's `latest` schema."""
     before: Any = None if latest is None else latest.parsed
     if schema_type == "AVRO":
         return avro_schema(kind, before and before.type)

@@ -1,4 +1,4 @@
-"""What schemas need to know about a Python type, from `msgspec.inspect`."""
+"""Inspects Python types with `msgspec.inspect`, for deriving schemas and for converting values."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from msgspec import inspect as mi
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.values import EPOCH
 
-# A generated struct whose fields cannot have defaults states those for its schema in this attribute, by field name.
+# A generated struct whose fields cannot have defaults lists its schema's defaults in this attribute, by field name.
 SCHEMA_DEFAULTS = "__schema_defaults__"
 VALUE_FIELD = "value"  # the only field of the message of a type that is not a struct
 
@@ -35,63 +35,66 @@ class StructMember(NamedTuple):
 
 
 def members(struct: mi.StructType) -> list[StructMember]:
-    """Raises SchemaError for a struct that is not encoded by field name."""
+    """Return a struct's fields. Raise SchemaError if the struct is encoded as an array."""
     if struct.array_like:
         raise SchemaError(f"{struct.cls.__name__} has array_like=True, but a schema needs named fields")
     stated = getattr(struct.cls, SCHEMA_DEFAULTS, {})
     return [
-        StructMember(each.name, each.encode_name, each.type, each.required, stated.get(each.name, constant(each)))
-        for each in struct.fields
+        StructMember(field.name, field.encode_name, field.type, field.required, stated.get(field.name, constant(field)))
+        for field in struct.fields
     ]
 
 
 def constant(field: mi.Field | msgspec.structs.FieldInfo) -> Any:
-    """A field's default. A factory such as `uuid4` gives none: the schema would change at each start."""
+    """Return a field's default if it is constant, or else NODEFAULT.
+
+    A factory such as `uuid4` is ignored, because it would change the schema at each start.
+    """
     if field.default_factory in _CONSTANT_FACTORIES:
         return field.default_factory()
     return msgspec.NODEFAULT if field.default is msgspec.UNSET else field.default
 
 
 def bare(info: mi.Type) -> mi.Type:
-    """A type without its annotations."""
+    """Return a type without its annotations."""
     return info.type if isinstance(info, mi.Metadata) else info
 
 
 def alternatives(info: mi.Type) -> tuple[list[mi.Type], bool]:
-    """The members of a union other than None, and whether None is one. Any other type is its own only member."""
+    """Return a union's non-None members, and whether it allows None. A plain type has one member."""
     inner = bare(info)
     if isinstance(inner, mi.UnionType):
-        others = [each for each in inner.types if not isinstance(bare(each), mi.NoneType)]
+        others = [member for member in inner.types if not isinstance(bare(member), mi.NoneType)]
         return others, len(others) < len(inner.types)
     return ([], True) if isinstance(inner, mi.NoneType) else ([info], False)
 
 
 def choices(info: mi.Type) -> list[Any]:
-    """The values of an enum or a Literal; empty for other types."""
+    """Return the values of an enum or a Literal, or an empty list for other types."""
     if isinstance(info, mi.EnumType):
         return [member.value for member in info.cls]
     return list(info.values) if isinstance(info, mi.LiteralType) else []
 
 
 def are_symbols(values: list[Any]) -> bool:
-    """Whether the values can be the symbols of an Avro or Protobuf enum."""
+    """Return whether the values can be the symbols of an Avro or Protobuf enum."""
     return all(isinstance(value, str) and IDENTIFIER.fullmatch(value) for value in values)
 
 
 def epoch_milliseconds(time: datetime) -> int:
-    """What an `int` field holds of a timestamp, whatever the unit in the schema."""
+    """Convert an aware datetime to milliseconds since 1970, the unit of timestamps in `int` fields."""
     return (time - EPOCH) // MILLISECOND
 
 
 def type_name(text: str, taken: Container[str] = ()) -> str:
-    """A name for a record, message or enum that is not in `taken`: "views-per-minute" gives ViewsPerMinute."""
+    """Return a valid type name that is not in `taken`: "views-per-minute" gives ViewsPerMinute."""
     name = "".join(word[0].upper() + word[1:] for word in re.findall(r"[A-Za-z0-9]+", text))
-    name = found = name if IDENTIFIER.fullmatch(name) else f"Value{name}"
+    name = unique = name if IDENTIFIER.fullmatch(name) else f"Value{name}"
     number = 1
-    while found in taken:
+    while unique in taken:
         number += 1
-        found = f"{name}{number}"
-    return found
+        unique = f"{name}{number}"
+    return unique
 
 
 def checked_field_name(name: str, path: str, form: str) -> str:

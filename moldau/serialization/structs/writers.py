@@ -24,9 +24,10 @@ _UNCHANGED = frozenset((str, float, bool, bytes, type(None)))
 
 
 def struct_writer(schema: ParsedSchema, kind: Any, *, validate: bool = False) -> Callable[[Any], bytes]:
-    """A writer of the bytes after the schema id. `validate`: check JSON against its schema.
+    """Return a function that encodes values of the type `kind` as the payload after the schema id.
 
-    Raises SchemaError if the schema lacks a field of the type. The writer raises ValueError, TypeError, OverflowError.
+    `validate` checks JSON against its schema. Raise SchemaError if the schema lacks a field of the type. The function
+    raises ValueError, TypeError or OverflowError.
     """
     if schema.kind == "JSON":
         as_json = schema.typed_writer(validate=validate)
@@ -56,7 +57,7 @@ def _names(struct: Any) -> list[tuple[str, str]]:
 
 
 def _plain(value: Any, places: TimestampPlaces) -> Any:
-    """A value as the typed writers take it."""
+    """Convert structs, enums and UUIDs to builtin values, and ints at timestamp `places` to datetimes."""
     kind: type = type(value)
     if kind in _UNCHANGED:
         return value
@@ -65,19 +66,20 @@ def _plain(value: Any, places: TimestampPlaces) -> Any:
     if isinstance(value, msgspec.Struct):
         inner = places if isinstance(places, dict) else {}
         fields = ((name, getattr(value, attribute)) for attribute, name in _names(kind))
-        return {name: _plain(each, inner.get(name, False)) for name, each in fields if each is not msgspec.UNSET}
+        return {name: _plain(item, inner.get(name, False)) for name, item in fields if item is not msgspec.UNSET}
     if isinstance(value, list | tuple | set | frozenset):
-        return [_plain(each, places) for each in value]
+        return [_plain(item, places) for item in value]
     if isinstance(value, dict):
-        return {key: _plain(each, places) for key, each in value.items()}
+        return {key: _plain(item, places) for key, item in value.items()}
     if isinstance(value, Enum):
         return value.value
     return str(value) if isinstance(value, UUID) else bytes(value) if kind is bytearray else value
 
 
 def _avro_timestamps(kind: AvroType, known: dict[int, dict[str, TimestampPlaces]]) -> TimestampPlaces:
+    """Return where an Avro type has timestamps: a boolean for a scalar, or a dict by field name."""
     if isinstance(kind, AvroUnion):
-        return next((found for each in kind.branches if (found := _avro_timestamps(each, known)) is not False), False)
+        return next((inner for arm in kind.branches if (inner := _avro_timestamps(arm, known)) is not False), False)
     if isinstance(kind, AvroArray | AvroMap):
         return _avro_timestamps(kind.items if isinstance(kind, AvroArray) else kind.values, known)
     if not isinstance(kind, AvroRecord):
@@ -89,6 +91,7 @@ def _avro_timestamps(kind: AvroType, known: dict[int, dict[str, TimestampPlaces]
 
 
 def _protobuf_timestamps(message: Any, known: dict[str, dict[str, TimestampPlaces]]) -> TimestampPlaces:
+    """Return where a Protobuf message has timestamps: a boolean, or a dict by field name."""
     if message is None or message.full_name == "google.protobuf.Timestamp":
         return message is not None
     if message.GetOptions().map_entry:

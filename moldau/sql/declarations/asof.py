@@ -1,7 +1,8 @@
-"""An ASOF JOIN with a keyed table sees the versions of its rows, as a stream program's lookup does.
+"""Rewrites an ASOF JOIN with a keyed table, so that it sees all versions of the table's rows.
 
-A deletion must match, so that the version before it does not, and must then count as no partner. So the condition
-reads copies of the columns, while the columns themselves are NULL in a deletion.
+This matches a stream program's lookup. A deletion must take part in the join to hide the version before it, but must
+then count as no match. The join condition therefore reads copies of the columns, while the visible columns are NULL in
+a deletion.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ _AS_STREAM = "or declare the table without PRIMARY KEY, so that each record is a
 
 
 class VersionJoin:
+    """Rewrites one ASOF JOIN to read the history of a keyed table instead of its current rows."""
+
     def __init__(self, join: exp.Join, alias: str, table: DeclaredTable, right: Projection) -> None:
         self._right = right
         self._values = right.values
@@ -39,11 +42,11 @@ class VersionJoin:
 
     @property
     def needs_versions(self) -> bool:
-        """If the primary key has the compared column, each current row is a version."""
+        """Whether the join needs old versions of rows. It does not if its inequality is on the primary key."""
         return not self._ordered or not self._ordered <= set(self._table.primary_key)
 
     def rewrite(self, versions: str, hidden: Sequence[str]) -> tuple[str, list[str]]:
-        """Change the join. Return the subquery for its right side, and the columns that are only for the join."""
+        """Rewrite the join in place. Return the SQL for its right side, and the helper columns that it adds."""
         self._check()
         join, table = self._join, self._table
         columns = {
@@ -67,27 +70,29 @@ class VersionJoin:
         return f"(SELECT {listed} FROM {versions} AS {VERSIONS} WHERE {where} QUALIFY {is_last})", list(added)
 
     def _origin(self, name: str) -> str:
-        """Return the table's column that a column of the right side is, or "" for a computed one."""
+        """Return the table column from which a right-side column comes, or "" if it is computed."""
         value = self._values.get(name.lower(), exp.null()).unnest()
         return value.name if isinstance(value, exp.Column) else ""
 
     def _classify(self, condition: exp.Expr) -> None:
+        """Record which table columns a join condition uses in an equality, an inequality or otherwise."""
         columns = list(condition.find_all(exp.Column))
-        own = [
+        right_columns = [
             column
             for column in columns
             if column.table.lower() in ("", self._alias.lower()) and column.name.lower() in self._values
         ]
-        self._references += own
-        names = {self._origin(column.name) for column in own}
+        self._references += right_columns
+        names = {self._origin(column.name) for column in right_columns}
         if isinstance(condition, exp.EQ | exp.NullSafeEQ):
             self._equal |= names
-        elif isinstance(condition, exp.GT | exp.GTE | exp.LT | exp.LTE) and len(own) < len(columns):
+        elif isinstance(condition, exp.GT | exp.GTE | exp.LT | exp.LTE) and len(right_columns) < len(columns):
             self._ordered |= names
         else:
             self._other |= names
 
     def _check(self) -> None:
+        """Raise SqlError unless this is an inner or left ASOF join on the table's key and time."""
         join, key = self._join, self._table.primary_key
         time = self._table.time_column or TIMESTAMP
         if join.side not in ("", "LEFT") or join.kind in ("SEMI", "ANTI"):
@@ -100,5 +105,5 @@ class VersionJoin:
             )
         for column in join.parent.find_all(exp.Column) if join.side and self._using and join.parent else ():
             is_shared = column.is_star or column.name.lower() in self._using
-            if is_shared and column.table.lower() == self._alias.lower():  # USING needs it also in a deletion
+            if is_shared and column.table.lower() == self._alias.lower():  # with USING, it is not NULL in a deletion
                 raise SqlError("to read this column of the keyed table, write the ASOF join with ON", column)

@@ -1,4 +1,4 @@
-"""What declarations need of the `Database` that owns them."""
+"""Defines the part of `Database` that the handling of CREATE statements needs."""
 
 from __future__ import annotations
 

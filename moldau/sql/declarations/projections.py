@@ -17,7 +17,10 @@ _TOO_COMPLEX = "ASOF JOIN cannot see the versions of a keyed table through this:
 
 
 class Projection(NamedTuple):
-    """`*` has the `columns`, but not the `hidden` ones."""
+    """The columns and filters of a simple query, as expressions over one table's columns.
+
+    `SELECT *` includes `columns`, but not `hidden`.
+    """
 
     columns: Mapping[str, exp.Expr]
     hidden: Mapping[str, exp.Expr]
@@ -33,7 +36,7 @@ class Projection(NamedTuple):
 
     @property
     def values(self) -> dict[str, exp.Expr]:
-        """By their names in lower case."""
+        """The expressions of all columns, including hidden ones, by lower-case name."""
         return {name.lower(): value for name, value in {**self.hidden, **self.columns}.items()}
 
     def renamed(self, names: Sequence[str]) -> Projection:
@@ -41,7 +44,7 @@ class Projection(NamedTuple):
         return self._replace(columns=dict(zip(names, self.columns.values(), strict=False)))
 
     def selected(self, select: exp.Select) -> Projection:
-        """Apply a query that has this projection in FROM. Raises SqlError."""
+        """Return the projection of a SELECT that reads from this one. Raise SqlError if it is too complex."""
         table, scope, columns = select.args["from_"].this.alias_or_name.lower(), self.values, dict[str, exp.Expr]()
         for item in select.expressions:
             for name, value in self._expanded(item):
@@ -53,6 +56,7 @@ class Projection(NamedTuple):
         return Projection(columns, {}, [*self.conditions, *conditions])
 
     def _expanded(self, item: exp.Expr) -> Iterator[tuple[str, exp.Expr]]:
+        """Yield (name, expression) for an item of a SELECT list, expanding `*` and its modifiers."""
         if not item.is_star or (star := item.find(exp.Star)) is None:
             yield item.alias_or_name if isinstance(item, exp.Alias | exp.Column) else "", item.unalias()
             return
@@ -67,6 +71,8 @@ class Projection(NamedTuple):
 
 
 def _inlined(value: exp.Expr, table: str, scope: Mapping[str, exp.Expr]) -> exp.Expr:
+    """Return an expression with each column replaced by its definition in `scope`."""
+
     def inline(node: exp.Expr) -> exp.Expr:
         if isinstance(node, exp.Query | exp.Star) or function_name(node) == "columns":
             raise SqlError(_TOO_COMPLEX, value)

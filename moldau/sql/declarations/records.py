@@ -34,7 +34,7 @@ _SWEPT_AT_ONCE = 10_000
 
 
 class RowReader:
-    """One read of the only source of `plan`."""
+    """Reads the topic of a declared table once, and decodes its records into columns."""
 
     def __init__(self, run: QueryRun, table: DeclaredTable, plan: ExecutionPlan, schemas: SchemaCache | None) -> None:
         [[root]] = plan.sources.values()
@@ -49,7 +49,10 @@ class RowReader:
     def read(
         self, fields: list[str], filter: RecordFilter | None
     ) -> Iterator[tuple[int, RecordColumns, dict[str, pl.Series]]]:
-        """Yield partitions, valid records and their fields. In a keyed table, a null value deletes a row."""
+        """Yield (partition, valid records, decoded `fields`) for each chunk of the topic.
+
+        In a keyed table, a record with a null value deletes a row.
+        """
         source, is_keyed = self._source, bool(self._table.primary_key)
         if self._required_time and self._required_time not in fields:
             fields = [*fields, self._required_time]
@@ -71,6 +74,7 @@ class RowReader:
                 yield partition, records, columns
 
     def _converted(self, filter: RecordFilter | None) -> Chunks:
+        """Read the topic, fetch the needed schemas, and yield the converted records with their partition."""
         topic, run = self._source.topic, self._run
         converter_of, rows_of = cache(self._converter), cache(partial(TableRows, topic))
         for partition, records in run.topic(topic).read(filter):
@@ -95,7 +99,7 @@ class RowReader:
         return AppendedRows(source, rows.value, formats, is_table=False)
 
     def _applied(self, chunks: Chunks) -> Chunks:
-        """Turn change events into versions of rows. These are in their true order, so they count as one partition."""
+        """Apply change events, and yield the resulting row versions in order, as records of partition 0."""
         versions: list[tuple[bytes, bytes | None, int]] = []
         with closing(MemoryBudget()) as memory:
             rows = CapturedRows(
@@ -114,7 +118,7 @@ class RowReader:
                     versions.clear()
 
     def _apply(self, rows: CapturedRows, chunks: Chunks) -> Iterator[None]:
-        """Yields after each bounded amount of work."""
+        """Apply change events to `rows`, and yield regularly so that the caller can collect the results."""
         for partition, messages in chunks:
             for index, (key, value) in enumerate(zip(messages.keys.to_list(), messages.values, strict=True)):
                 try:
@@ -129,6 +133,7 @@ class RowReader:
     def _decoded(
         self, partition: int, records: RecordColumns, fields: list[str]
     ) -> tuple[RecordColumns, dict[str, pl.Series]]:
+        """Decode records into columns for `fields`, and return the valid records with these columns."""
         kind = self._table.rows.value
         rows = self._decoder.decode_batch(records)
         if rows is None:
@@ -143,7 +148,10 @@ class RowReader:
         return records, {name: field_column(name, rows, kind) for name in fields}
 
     def _reject(self, partition: int, records: RecordColumns, index: int, error: object) -> None:
-        """A stored query writes nothing, so it only counts a dead letter."""
+        """Count a bad record as unreadable, or raise QueryError if the table does not tolerate errors.
+
+        A query over stored records never writes dead letters.
+        """
         topic, offset = self._source.topic, int(records.offsets[index])
         reason = f"at offset {offset} of partition {partition}, {error}"
         if not self._source.tolerant:

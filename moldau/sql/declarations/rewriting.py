@@ -1,6 +1,7 @@
-"""Replaces what DuckDB lacks in a statement: window calls, hidden columns, the order of events, and versions.
+"""Rewrites the streaming features in a SQL statement into plain DuckDB SQL.
 
-A statement without these reaches DuckDB unchanged.
+These are window calls, hidden columns, aggregates in event order, and ASOF joins with keyed tables. Any other statement
+reaches DuckDB unchanged.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ _EXPLAIN = re.compile(r"(?i)EXPLAIN\s+(ANALY[SZ]E\s+)?|")
 
 
 class Rewriter:
-    """`tables` and `views` are by their names in lower case."""
+    """Rewrites queries over declared tables for DuckDB. `tables` and `views` have lower-case keys."""
 
     def __init__(
         self, engine: duckdb.DuckDBPyConnection, tables: Mapping[str, StoredTable], views: Mapping[str, CreateView]
@@ -53,7 +54,7 @@ class Rewriter:
         engine.execute(MACROS)
 
     def rewritten(self, statement: Statement) -> str:
-        """Raises SqlError."""
+        """Return a statement's text as plain DuckDB SQL. Raise SqlError if it cannot be rewritten."""
         skipped = len(next(_EXPLAIN.finditer(statement.text))[0])
         tree = parse_query(Statement(statement.text[skipped:], statement.start + skipped))
         changes = [self._order_by_event_time(call) for call in list(tree.find_all(exp.Anonymous))]
@@ -63,7 +64,10 @@ class Rewriter:
         return statement.text[:skipped] + sql_of(tree) if any(changes) else statement.text
 
     def _order_by_event_time(self, call: exp.Anonymous) -> bool:
-        """A continuous query gives an aggregate the rows of a stream in that order."""
+        """Order an aggregate such as `first` by event time, as a continuous query does.
+
+        Return whether the call was changed.
+        """
         select = call.parent_select
         if function_name(call) not in ORDERED_AGGREGATES or select is None or not select.args.get("from_"):
             return False
@@ -82,6 +86,7 @@ class Rewriter:
         return True
 
     def _join_versions(self, join: exp.Join, number: int) -> bool:
+        """Make an ASOF JOIN with a keyed table read all row versions. Return whether the join was changed."""
         right = join.this
         if (path := self._path_to_keyed_table(right)) is None:
             return False
@@ -101,6 +106,7 @@ class Rewriter:
         return True
 
     def _replace(self, table: exp.Table) -> bool:
+        """Replace a window call, or a table whose hidden columns are used. Return whether it was replaced."""
         if table.parent_select is None:
             return False
         name, (text, added) = table.alias or _name(table), self._source(table, table)
@@ -115,7 +121,7 @@ class Rewriter:
         return True
 
     def _reject_whole_rows(self, table: exp.Table) -> None:
-        """Unlike `*`, a pattern and a table's name as a value cannot omit the added columns."""
+        """Raise SqlError if a COLUMNS pattern or a whole-row reference would expose hidden columns."""
         select, alias = table.parent_select or table, table.alias.lower()
         names = {column.lower() for stored in self._tables.values() for column in stored.declared.columns}
         names |= {item.alias.lower() for item in select.expressions}
@@ -130,7 +136,10 @@ class Rewriter:
                 raise SqlError(f"this would include hidden columns of {table.alias}: use it in an outer query", node)
 
     def _source(self, source: exp.Expr, table: exp.Table) -> tuple[str | None, list[str]]:
-        """Return the replacement, if it needs one, and its columns that `*` omits. `source` is or is within `table`."""
+        """Return the SQL that replaces `source`, or None, and the hidden columns that this SQL adds.
+
+        `source` is `table` itself, or the input of a window call inside it.
+        """
         if isinstance(source, exp.Table) and (call := window_call(source)):
             inner, added = self._source(call.source, table)
             name = table.alias or _name(source)
@@ -148,11 +157,16 @@ class Rewriter:
         return f"(SELECT {columns} FROM {_call(stored, Form.WITH_HIDDEN)})" if hidden else None, hidden
 
     def _stored(self, source: exp.Expr, at: exp.Expr) -> StoredTable | None:
+        """Return the declared table that `source` names, or None if there is none or a CTE shadows it."""
         is_name = isinstance(source, exp.Table) and isinstance(source.this, exp.Identifier) and not source.db
         return self._tables.get(source.name.lower()) if is_name and _cte(source.name, at) is None else None
 
     def _path_to_keyed_table(self, node: exp.Expr) -> tuple[StoredTable, list[exp.Select | Sequence[str]]] | None:
-        """Return the keyed table whose rows `node` only filters and projects, and the queries and renamings of them."""
+        """Trace `node` through views and subqueries that only filter and project, down to a keyed table.
+
+        Return that table with the SELECTs and column renamings on the way, innermost first. Return None for any other
+        source.
+        """
         if node.args.get("joins") or node.args.get("pivots") or node.args.get("sample"):
             return None
         inner: exp.Expr | None = None
@@ -171,7 +185,7 @@ class Rewriter:
 
 
 def _keeps_rows(select: exp.Select) -> bool:
-    """Whether each row of the result comes from one row of FROM."""
+    """Return whether a SELECT only filters and projects, so that each output row has one input row."""
     clauses = {name for name, value in select.args.items() if value} - {"expressions", "where", "with_", "order"}
     return clauses == {"from_"} and not any(
         isinstance(node, exp.Window) or is_aggregate(name := function_name(node)) or name in ROW_GENERATORS
@@ -185,7 +199,7 @@ def _call(table: StoredTable, form: Form) -> str:
 
 
 def _name(source: exp.Expr) -> str:
-    """The columns of a window call keep the name of its table."""
+    """Return the alias or name of a FROM item. A window call has the name of its input table."""
     call = window_call(source) if isinstance(source, exp.Table) else None
     return source.alias_or_name if call is None else _name(call.source) or call.kind
 
@@ -198,7 +212,10 @@ def _ancestors(node: exp.Expr) -> list[exp.Expr]:
 
 
 def _cte(name: str, at: exp.Expr) -> exp.Expr | None:
-    """Within a WITH clause, only the earlier queries are visible."""
+    """Return the CTE with this name that is visible at the node `at`, or None.
+
+    Within a WITH clause, only the earlier queries are visible.
+    """
     ancestors = _ancestors(at)
     for query in ancestors:
         for cte in query.ctes if isinstance(query, exp.Query) else ():
@@ -210,7 +227,7 @@ def _cte(name: str, at: exp.Expr) -> exp.Expr | None:
 
 
 def _mentions(table: exp.Table, column: str) -> bool:
-    """Whether the table's query may read this hidden column of it."""
+    """Return whether the query around `table` may read the table's hidden column `column`."""
     qualifiers = ("", table.alias.lower(), _name(table).lower())
     for name in (table.parent_select or table).find_all(exp.Identifier):
         owner = name.parent
@@ -221,6 +238,7 @@ def _mentions(table: exp.Table, column: str) -> bool:
 
 
 def _exclude_from_stars(table: exp.Table, columns: Sequence[str]) -> None:
+    """Add these columns to the EXCLUDE list of each `*` that covers `table`."""
     select = table.parent_select
     assert select is not None
     if isinstance(table.parent, exp.Join) and table.parent.kind in ("SEMI", "ANTI"):

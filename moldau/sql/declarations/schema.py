@@ -1,4 +1,4 @@
-"""The tables, views and functions that a script has declared."""
+"""Tracks the tables, views and functions that a SQL script declares."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ _KEEPS_EXISTING = re.compile(r"create (materialized )?\w+ if not exists ")
 
 
 class DeclaredSchema:
-    """A later declaration replaces an earlier one of the same name, so that a shell can read an edited file again."""
+    """Holds a database's declared tables, views and functions, and translates statements for DuckDB.
+
+    A later declaration replaces an earlier one of the same name, so that a shell can reload an edited file.
+    """
 
     def __init__(self, database: Host) -> None:
         self._database = database
@@ -40,11 +43,11 @@ class DeclaredSchema:
         self._functions: dict[str, object] = {}
         self._rewriter = Rewriter(database.duckdb, self._tables, self._views)
         self._schemas = None if database.registry is None else SchemaCache(SerializerSettings(), [database.registry])
-        self.materialized_views: dict[str, str] = {}  # their spellings, by their names in lower case
+        self.materialized_views: dict[str, str] = {}  # the declared spelling, by lower-case name
         database.add_table_function(TABLE_FUNCTION, self._open)
 
     def statements(self, text: str) -> Iterator[str]:
-        """Translate one statement. Raises QueryError."""
+        """Apply or translate one statement, and yield the SQL that DuckDB must run. May raise QueryError."""
         if (drop := DROP.fullmatch(words_of(text))) and not self._database.limits.is_locked:
             yield from self._drop(*drop.groups(""))
             return
@@ -57,10 +60,12 @@ class DeclaredSchema:
             raise QueryError(str(located(error, text, default_index=start))) from None
 
     def may_need_rewriting(self, words: str) -> bool:
+        """Return whether a statement's words suggest a feature that DuckDB lacks, without parsing it."""
         names_table = any(name.replace('"', '""') in words for name in (*self._tables, *self._views))
         return bool(WINDOW_CALL.search(words) or (self._tables and names_table and _OF_DECLARED_TABLES.search(words)))
 
     def _translated(self, statement: Statement) -> Iterator[str]:
+        """Apply a declaration or rewrite a query, and yield any SQL that DuckDB must run for it."""
         if not isinstance(statement, CreateTable | CreateView | CreateFunction):
             yield self._query(statement)
         elif self._database.limits.is_locked:  # a declared table is not masked, and a function runs any code
@@ -101,6 +106,7 @@ class DeclaredSchema:
         self._database.add_table(statement.name, table.open)
 
     def _create_view(self, view: CreateView) -> Iterator[str]:
+        """Yield the statement that creates a view in DuckDB, and record the view after it has run."""
         name = view.name.lower()
         if name in self._tables:
             raise SqlError(f"there is already a table {view.name}: give the view another name")

@@ -1,4 +1,7 @@
-"""Finds the statements that are not plain DuckDB. Only those pay for importing sqlglot and the stream DSL."""
+"""Detects the statements that DuckDB cannot run as they are, and has them translated.
+
+sqlglot and the stream DSL are slow to import, so they are loaded only for such statements.
+"""
 
 from __future__ import annotations
 
@@ -18,17 +21,22 @@ _LOCAL = re.compile(r"create (or replace )?(table [^(]* as |view [^( ]+ \. )")
 
 
 class Declarations:
+    """Passes plain statements through to DuckDB, and translates declarations and streaming SQL."""
+
     def __init__(self, database: Host) -> None:
         self._database = database
         self._schema: DeclaredSchema | None = None
-        self.texts: set[str] = set()  # of the declarations so far, which name their topics
+        self.texts: set[str] = set()  # the declarations so far, which are searched for topic names
 
     @property
     def materialized_views(self) -> list[str]:
         return [] if self._schema is None else list(self._schema.materialized_views.values())
 
     def statements(self, text: str) -> Iterator[str]:
-        """Yield what DuckDB has to run. Run each text before taking the next. Raises QueryError."""
+        """Yield the SQL that DuckDB must run for a script. Raise QueryError for an invalid statement.
+
+        Run each text before taking the next one.
+        """
         statements = list(split_statements(text))
         if not any(map(self._is_ours, statements)):
             yield text
@@ -42,6 +50,7 @@ class Declarations:
             yield from self._schema.statements(statement) if self._is_ours(statement) else [statement]
 
     def _is_ours(self, statement: str) -> bool:
+        """Return whether Moldau must handle or translate a statement before DuckDB gets it."""
         words = words_of(statement)
         if WINDOW_CALL.search(words) or (_DECLARATION.match(words) and not _LOCAL.match(words)):
             return True

@@ -1,4 +1,4 @@
-"""Protobuf messages as Python values, and back. Fields that the schema does not have are skipped, as in Protobuf."""
+"""Converts Protobuf messages to and from Python values. Reading skips fields that the schema lacks."""
 
 from __future__ import annotations
 
@@ -39,18 +39,18 @@ def _load_time(message: Any) -> time:
 
 
 _LOADERS: Final[dict[str, Conversion]] = {
-    "google.protobuf.Timestamp": lambda each: values.datetime_of(each.seconds * _SECOND + each.nanos),
-    "google.protobuf.Duration": lambda each: values.timedelta_of(each.seconds * _SECOND + each.nanos),
-    "google.type.Date": lambda each: date(each.year, each.month, each.day),
+    "google.protobuf.Timestamp": lambda stamp: values.datetime_of(stamp.seconds * _SECOND + stamp.nanos),
+    "google.protobuf.Duration": lambda span: values.timedelta_of(span.seconds * _SECOND + span.nanos),
+    "google.type.Date": lambda day: date(day.year, day.month, day.day),
     "google.type.TimeOfDay": _load_time,
-    "confluent.type.Decimal": lambda each: values.decimal_of(each.value, each.scale),
+    "confluent.type.Decimal": lambda number: values.decimal_of(number.value, number.scale),
     **dict.fromkeys(_WRAPPERS, attrgetter("value")),
     **dict.fromkeys(_JSON_TYPES, json_format.MessageToDict),
 }
 
 
 class TypedMessageReader:
-    """Reads any message of one file."""
+    """Decodes the payload of any message type in one Protobuf file into a Python value."""
 
     def __init__(self, linked: LinkedFile) -> None:
         self._linked = linked
@@ -76,6 +76,7 @@ class TypedMessageReader:
             raise SchemaError(f"the data is not a valid {name}: {excerpt(str(error), 200)}") from None
 
     def _message_at(self, path: tuple[int, ...], data: bytes) -> tuple[Any, Conversion]:
+        """Return the message class and its converter for these indexes. Cache them if they are unambiguous."""
         candidates = self._ambiguous.get(path) or self._linked.paths.candidates(path)
         descriptor = self._linked.paths.choose(candidates, data)
         load = self._loaders.get(descriptor.full_name) or self._loader(descriptor)
@@ -87,7 +88,10 @@ class TypedMessageReader:
         return reader
 
     def _loader(self, descriptor: Any) -> Conversion:
-        """The fields are examined on first use, so a message may contain itself."""
+        """Return a function that converts messages of one type to Python values.
+
+        It examines the fields on its first call, so that recursive types work.
+        """
         fields: list[tuple[str, bool, Conversion | None]] | None = None
 
         def load(message: Any) -> dict[str, Any]:
@@ -110,19 +114,21 @@ class TypedMessageReader:
         return self._loaders.setdefault(descriptor.full_name, load)
 
     def _field_loader(self, field: Any) -> Conversion | None:
+        """Return the converter for a whole field, which may be a map or a list, or None if it needs none."""
         if _is_map(field):
             entry = self._item_loader(field.message_type.fields_by_name["value"])
             return dict if entry is None else lambda items: {key: entry(items[key]) for key in items}
         item = self._item_loader(field)
         if is_repeated(field):
-            return list if item is None else lambda items: [item(each) for each in items]
+            return list if item is None else lambda items: [item(element) for element in items]
         return item
 
     def _item_loader(self, field: Any) -> Conversion | None:
+        """Return the converter for one message or enum value of a field, or None for a scalar."""
         if field.message_type is not None:
             return self._loader(field.message_type)
         if field.enum_type is not None:
-            names = {each.number: each.name for each in reversed(field.enum_type.values)}  # the first alias wins
+            names = {item.number: item.name for item in reversed(field.enum_type.values)}  # the first alias wins
             return lambda number: names.get(number, number)
         return None
 
@@ -138,7 +144,7 @@ class _FieldMismatch(Exception):
 
 
 def typed_writer(linked: LinkedFile, name: str) -> Callable[[Any], bytes]:
-    """A writer of the message `name`, or of the first one."""
+    """Return a function that encodes Python values as the message `name`, by default the first one."""
     indexes = linked.paths.path_of(name) if name else [0]
     if indexes is None:
         raise SchemaError(f"it has no message {excerpt(name)}")
@@ -156,6 +162,7 @@ def _write(message_class: Any, head: bytes, value: Any) -> bytes:
 
 
 def _fill(message: Any, value: Any) -> None:
+    """Set the fields of a Protobuf message from a dict, or from a value such as a datetime."""
     descriptor = message.DESCRIPTOR
     name = descriptor.full_name
     if name in _JSON_TYPES:
@@ -178,7 +185,7 @@ def _fill(message: Any, value: Any) -> None:
 
 
 def _check_doubles(value: Any) -> None:
-    """Every number in a Struct is a double."""
+    """Raise ValueError if a value has an int that would lose digits as a double in a Protobuf Struct."""
     if isinstance(value, dict | list | tuple):
         for item in value.values() if isinstance(value, dict) else value:
             _check_doubles(item)
@@ -187,6 +194,7 @@ def _check_doubles(value: Any) -> None:
 
 
 def _set(message: Any, field: Any, value: Any) -> None:
+    """Set one field of a Protobuf message from a Python value. Raise ValueError if its oneof is taken."""
     oneof = field.containing_oneof
     if oneof is not None and (other := message.WhichOneof(oneof.name)):
         raise ValueError(f"{other} is set too, and {oneof.name} holds only one of them")
@@ -213,7 +221,10 @@ def _set(message: Any, field: Any, value: Any) -> None:
 
 
 def _scalar(field: Any, value: Any) -> Any:
-    """Protobuf's own checks would let a float overflow to infinity and a large int lose digits."""
+    """Validate a value for a scalar or enum field, and return what to assign.
+
+    Protobuf's own checks would let a float overflow to infinity and a large int lose digits.
+    """
     if field.enum_type is not None and isinstance(value, str):
         if value not in field.enum_type.values_by_name:
             raise ValueError(f"{field.enum_type.full_name} has no value {excerpt(value)}")
@@ -232,6 +243,7 @@ def _expect(value: Any, kinds: Any, wanted: str) -> Any:
 
 
 def _well_known_fields(name: str, value: Any) -> dict[str, Any]:
+    """Return the fields of a well-known message, such as Timestamp, that represent a Python value."""
     match name:
         case "google.protobuf.Timestamp" if isinstance(value, datetime) and value.utcoffset() is not None:
             seconds, nanos = divmod(values.nanos_of(value), _SECOND)
