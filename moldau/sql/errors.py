@@ -1,4 +1,4 @@
-"""The errors of queries. Does not import DuckDB."""
+"""Defines the errors of SQL queries, without importing DuckDB."""
 
 from __future__ import annotations
 

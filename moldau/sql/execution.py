@@ -1,10 +1,10 @@
-"""Runs one statement.
+"""Runs one SQL statement, and restarts it until its tables and their columns are known.
 
-Its tables are opened when DuckDB misses them. Their columns are inferred from samples, so the statement starts again
-if they prove incomplete. That is why no row is handed out before the statement has ended.
+A table is opened when DuckDB reports it as missing. Its columns are inferred from a sample, so the statement starts
+again if they prove incomplete. For that reason, no row is returned before the statement has ended.
 
-Only a scan can prove a type too narrow, and DuckDB omits one whose condition no value of that type meets, such as
-`n * 2 = 3`. So if a plan has a part that was optimized away, the types are checked before the statement runs.
+Only a scan can show that a type is too narrow. But DuckDB omits a scan if no value of the type can meet its condition,
+such as `n * 2 = 3` for an integer. If part of a plan was optimized away, the types are therefore checked first.
 """
 
 from __future__ import annotations
@@ -46,6 +46,8 @@ _OF_COLUMNS = re.compile(r"(Binder|Conversion) Error: (?!.*(GROUP BY clause|Ambi
 
 
 class Execution:
+    """Runs one statement, and retries it after opening a missing table or widening its columns."""
+
     def __init__(self, run: QueryRun, catalog: Catalog, statement: Statement, parameters: Any) -> None:
         self._run = run
         self._catalog = catalog
@@ -55,7 +57,8 @@ class Execution:
         self._tables: dict[str, ScannedTable] = {}
 
     def result(self) -> Result:
-        # DuckDB would not miss a table such as "events.json", but look for the file.
+        """Run the statement, retrying as needed, and return its rows. Add hints to errors about columns."""
+        # Open topics like "events.json" now, because DuckDB would look for a file instead of reporting a missing table.
         if dotted := set(_DOTTED_NAME.findall(self._text)):
             for name in sorted(dotted.intersection(self._catalog.topics()) - set(own_tables(self._run.engine))):
                 self._open(name)
@@ -90,6 +93,7 @@ class Execution:
             return no_rows() if relation is None else result_of(relation, self._run.limits.rows_max)
 
     def _omits_scans(self) -> bool:
+        """Return whether DuckDB has optimized away a part of the plan, which may hide a too narrow type."""
         reads_nothing = (
             self._kind in ("EXPLAIN", "PREPARE") or _DESCRIBES.match(self._text) or _NO_ROWS.search(self._text)
         )
@@ -114,7 +118,7 @@ class Execution:
         return [table.inference for table in self._tables.values() if table.inference]
 
     def _resolve(self, message: str) -> bool:
-        """Return whether another attempt may succeed."""
+        """Try to fix a DuckDB error by opening a table or finding more columns. Return whether to retry."""
         if (missing := _MISSING_TABLE.match(message)) and missing[1] not in self._tables:
             self._open(missing[1])
             return True
@@ -124,6 +128,7 @@ class Execution:
         return bool(_OF_COLUMNS.match(message)) and self._search()
 
     def _open(self, name: str) -> None:
+        """Open a table for the statement. Raise QueryError if the statement would change a topic."""
         is_written = re.search(rf'{_BEFORE_TARGET}{re.escape(name)}("|\s|\(|$)', self._text)
         if (self._kind in ("DROP", "ALTER") or (is_written and self._kind != "SELECT")) and self._catalog.has(name):
             raise QueryError(f"{name} reads a topic, which SQL does not change; see moldau topic --help")

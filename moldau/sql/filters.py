@@ -1,4 +1,7 @@
-"""The conditions on time, partition and offset that DuckDB leaves to a scan. Times are in microseconds."""
+"""Represents the conditions on timestamp, partition and offset that DuckDB pushes down to a scan.
+
+Times are in microseconds.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ import numpy as np
 import numpy.typing as npt
 
 TIMESTAMP, PARTITION, OFFSET = "_timestamp", "_partition", "_offset"
-NULL = -(2**63)  # in a column of numbers
+NULL = -(2**63)  # stands for NULL in an array of integers
 
 Mask = npt.NDArray[np.bool_]
 Columns = Mapping[str, npt.NDArray[np.int64]]
@@ -33,7 +36,7 @@ _TESTS: dict[str, Callable[[Any, Any], Any]] = {
 
 @dataclass(frozen=True)
 class Comparison:
-    """Only `=` can have several values, as IN does."""
+    """A filter that compares a column with a constant. With `=`, several values mean IN."""
 
     column: str
     operator: str
@@ -48,7 +51,7 @@ class Comparison:
         return np.asarray(_TESTS[self.operator](numbers, self.values) & (numbers != NULL))
 
     def bounds(self, column: str, partition: int) -> Bounds:
-        """Return the range of a column outside which no record of a partition matches."""
+        """Return the inclusive range of a column's values that can match in this partition."""
         if self.column == PARTITION:
             return _ALL if self.matches({PARTITION: np.array([partition])})[0] else _NONE
         if self.column != column or self.operator == "!=":
@@ -60,7 +63,7 @@ class Comparison:
 
 @dataclass(frozen=True)
 class Junction:
-    """AND or OR."""
+    """A filter that combines other filters with AND or OR."""
 
     is_and: bool
     parts: Sequence[RecordFilter]

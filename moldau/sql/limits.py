@@ -1,4 +1,4 @@
-"""What a query may use."""
+"""Defines the limits on a SQL query's time, memory, rows and access."""
 
 from __future__ import annotations
 

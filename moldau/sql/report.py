@@ -1,4 +1,4 @@
-"""What the scans of a query tell its caller, and how the caller stops them."""
+"""Tracks a query's progress and warnings, and lets the caller cancel its scans."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Progress(NamedTuple):
 
 
 class ScanReport:
-    """Thread-safe."""
+    """The thread-safe progress, warnings and cancellation state of one query's scans."""
 
     def __init__(self) -> None:
         self.progress = Progress()
@@ -46,7 +46,7 @@ class ScanReport:
 
     @contextmanager
     def stopped_by_interrupt(self) -> Iterator[None]:
-        """After Ctrl-C, the scans on other threads must not keep waiting for a broker."""
+        """Stop the scans on other threads if Ctrl-C interrupts the block."""
         try:
             yield
         except KeyboardInterrupt:
@@ -54,6 +54,7 @@ class ScanReport:
             raise
 
     def expect(self, records: int) -> None:
+        """Add records to the expected total of the query's progress."""
         with self._lock:
             self.progress = self.progress._replace(total=self.progress.total + records)
 
@@ -72,7 +73,7 @@ class ScanReport:
             self._first_reasons.setdefault(table, reason)
 
     def unreadable_offsets(self, table: str, partition: int, offsets: Iterable[int], reason: str) -> None:
-        """As `unreadable`, with one bit of memory for each record."""
+        """Count the records at these offsets as skipped. A bitmap keeps each from being counted twice."""
         with self._lock:
             for offset in offsets:
                 block = table, partition, offset // _BLOCK_OFFSETS

@@ -1,4 +1,4 @@
-"""The rows of a finished query."""
+"""Holds the rows of a finished query, and converts them to tuples, Arrow, polars or pandas."""
 
 from __future__ import annotations
 
@@ -132,7 +132,7 @@ class Result:
 
     @contextmanager
     def _relation(self) -> Iterator[duckdb.DuckDBPyRelation]:
-        """Restore the types that Arrow lacks, such as the HUGEINT of a sum."""
+        """Provide the rows as a DuckDB relation, restoring types that Arrow lacks, such as HUGEINT."""
         if not self.columns:
             raise QueryError("the last statement is not a query, so it has no rows")
         table = self.to_arrow().rename_columns([f"c{index}" for index in range(len(self.columns))])
@@ -147,7 +147,7 @@ class Result:
 
 
 def result_of(relation: duckdb.DuckDBPyRelation, rows_max: int | None) -> Result:
-    """Run a query to its end."""
+    """Run a DuckDB relation, and return up to `rows_max` of its rows as a Result."""
     types = list(map(str, relation.types))
     if any(map(_AS_TEXT.search, types)):
         columns = enumerate(zip(relation.columns, types, strict=True), 1)

@@ -1,4 +1,4 @@
-"""What the tables of one query share."""
+"""Holds the state that all tables of one query share, such as the offsets at which topics end."""
 
 from __future__ import annotations
 
@@ -20,24 +20,31 @@ from moldau.sql.topics.snapshots import TopicSnapshot, take_snapshots
 
 @dataclass
 class Snapshots:
-    """Those of a query, or of a block of queries. DuckDB asks for tables one by one, so `words` foretell the topics."""
+    """The fixed offset ranges of the topics that one query, or one block of queries, reads.
+
+    All topics must end at the same moment, but DuckDB asks for tables one by one. The `words` of the SQL text therefore
+    predict which topics are needed.
+    """
 
     has_all_topics: bool = False
     words: set[str] = field(default_factory=set)
     topics: dict[str, TopicSnapshot] = field(default_factory=dict)
 
     def expect(self, text: str) -> None:
+        """Record the words of a SQL text as possible topic names."""
         self.words.update(re.findall(r"\w+", text.lower()), re.findall(r"[\w.-]+", text.lower()))
 
     def is_missing(self, topic: str) -> bool:
+        """Return whether the query may use a topic that has no snapshot yet."""
         is_expected = topic.lower() in self.words or (self.has_all_topics and not topic.startswith("__"))
         return is_expected and topic not in self.topics
 
 
 class QueryRun(ScanReport):
-    """`text` has the query, and the definitions of the views and macros that it may use.
+    """The state of one running query: its connections, limits, topic snapshots and progress.
 
-    A table may use `engine` while it is opened, but not while it is scanned.
+    `text` has the query and the definitions of the views and macros that it may use. A table may use `engine` while it
+    is being opened, but not during a scan.
     """
 
     def __init__(
@@ -58,7 +65,7 @@ class QueryRun(ScanReport):
         self._logs: dict[str, TopicLog] = {}
 
     def topic(self, name: str) -> TopicLog:
-        """Return a topic's records. All scans of the query end at the same offsets."""
+        """Return the reader of a topic's records. All scans of the query end at the same offsets."""
         if name in self._logs:
             return self._logs[name]
         text = self.text.lower()
@@ -74,6 +81,7 @@ class QueryRun(ScanReport):
         return self._logs.setdefault(name, log)
 
     def _snapshot(self, name: str) -> TopicSnapshot:
+        """Return a topic's offset snapshot, taking it if needed. Warn if it may be inconsistent."""
         topics = self.snapshots.topics
         if name not in topics:
             topics |= take_snapshots(self._with_live_servers_first, name, self.snapshots.is_missing, self.limits, self)
@@ -88,7 +96,10 @@ class QueryRun(ScanReport):
 
     @cached_property
     def _with_live_servers_first(self) -> Connection:
-        """A scan asks for metadata many times, and would wait for a frozen bootstrap server each time."""
+        """The connection settings, with the live bootstrap servers listed first.
+
+        A scan requests metadata many times, and would otherwise wait for a frozen server each time.
+        """
         servers = self.connection.bootstrap.split(",")
         if len(servers) == 1:
             return self.connection

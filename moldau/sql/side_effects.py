@@ -1,4 +1,7 @@
-"""Finds what a statement cannot do twice, although it may have to start again."""
+"""Detects statements that are unsafe to restart, because they use a pipe or a sequence.
+
+A statement over topics restarts when its inferred columns change.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +17,12 @@ _SEQUENCE = re.compile(r"(?i)\bnextval\s*\(")
 
 
 def copy_targets(text: str) -> list[str]:
-    """Return the paths after TO in a statement. One that is not a literal is empty."""
+    """Return the paths after TO in a statement, with "" for a path that is not a literal."""
     return _COPY_TARGET.findall(text)
 
 
 def has_lasting_effects(text: str, kind: str) -> bool:
-    """Unlike a file or a table, a pipe or a sequence keeps what a failed attempt has done."""
+    """Return whether a statement may write to a pipe or advance a sequence, which no restart can undo."""
     targets = copy_targets(text) if kind in ("COPY", "MULTI") else []
     writes_to_pipe = any(not path or path.startswith(("/dev/", "/proc/")) or _is_pipe(path) for path in targets)
     return writes_to_pipe or bool(_SEQUENCE.search(text))

@@ -1,4 +1,7 @@
-"""Shortens the start of a process that exists to run queries. A library call must not do this to its host."""
+"""Speeds up the start of a process that only runs queries.
+
+This changes process-wide settings, so library code must not call it.
+"""
 
 from __future__ import annotations
 
@@ -10,17 +13,22 @@ from importlib import import_module
 
 from moldau.core.base.memory import keep_freed_memory
 
-_YOUNG_OBJECTS_MAX = 50_000  # Numba and decoded records are many objects, and hardly any garbage
+_YOUNG_OBJECTS_MAX = 50_000  # Numba and decoding create many objects, but hardly any garbage
 
 
 class _WithoutPandas:
+    """An import hook that makes `import pandas` fail."""
+
     def find_spec(self, name: str, *_: object, **_named: object) -> None:
         if name == "pandas":
             raise ModuleNotFoundError(name)
 
 
 def import_quickly() -> None:
-    """Import what queries need, but not pandas, which pyarrow imports only to test whether a list is a Series."""
+    """Import the modules that queries need, and tune the garbage collector for them.
+
+    pandas is kept out, because pyarrow would import it only to test whether a list is a Series.
+    """
     if "pyarrow" in sys.modules or "pandas" in sys.modules:
         return
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # NumPy's idle threads spin
@@ -28,7 +36,7 @@ def import_quickly() -> None:
     gc.disable()  # the imports create no garbage
     sys.meta_path.insert(0, finder := _WithoutPandas())
     try:
-        import_module("pyarrow").array([0])  # it tries again only when a conversion needs pandas
+        import_module("pyarrow").array([0])  # pyarrow retries the import only when a conversion needs pandas
     finally:
         sys.meta_path.remove(finder)
     import_module("moldau.sql.database")

@@ -15,7 +15,7 @@ _SHOW_TABLES = re.compile(r"(?i)\s*SHOW\s+(ALL\s+)?(TABLES|TOPICS)\s*")
 
 
 class Statement(NamedTuple):
-    """`kind` is the name of DuckDB's statement type."""
+    """One SQL statement. `kind` is the name of DuckDB's statement type."""
 
     text: str
     kind: str
@@ -41,7 +41,7 @@ class Statement(NamedTuple):
 
 
 def split_statements(engine: duckdb.DuckDBPyConnection, text: str) -> list[Statement]:
-    """Each statement keeps its line numbers."""
+    """Split SQL into statements that keep their line numbers. Raise QueryError for BEGIN or COMMIT."""
     data = text.encode(errors="replace")
     ends = [start for start, _ in duckdb.tokenize(text) if data[start : start + 1] == b";"]
     statements = []

@@ -1,4 +1,4 @@
-"""The interface between a kind of table and the query that reads it."""
+"""Defines the interface through which a query reads any kind of table."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from moldau.sql.filters import RecordFilter
 
 
 class Scan(NamedTuple):
-    """One read of a table. It yields at least `columns`, and may leave out the rows that fail `filter`.
+    """A request to read a table. The table returns at least `columns`, and may skip rows that fail `filter`.
 
     A sample only serves to infer columns, so any few rows will do.
     """
@@ -23,27 +23,31 @@ class Scan(NamedTuple):
 
 
 class Inference(Protocol):
-    """The columns of a table that learns them from its rows."""
+    """The interface of a table that infers its columns from its rows."""
 
     def bind(self) -> pa.Schema:
-        """Return the columns for the next attempt. They only become more or wider, so the attempts come to an end."""
+        """Return the schema for the statement's next attempt. Columns only grow, so the attempts are finite."""
 
     def search(self) -> bool:
-        """Read until a column that the query may use has changed. Return False at the end of the table."""
+        """Read until a column that the query may use appears or changes, and return whether one did."""
 
     def complete(self) -> None:
         """Learn all columns, for DESCRIBE."""
 
     def settle(self) -> None:
-        """Learn from all rows, so that the statement will not start again."""
+        """Infer the columns from all rows, so that the statement will not have to restart."""
 
     def advice(self) -> Iterator[str]:
-        """Say what about the columns may have failed the query."""
+        """Yield hints about the inferred columns that may explain why a query failed."""
 
 
 @dataclass(frozen=True)
 class ScannedTable:
-    """`scan` is called for each use in a query, on any thread. Users see `select`, in which `{}` is the scan."""
+    """A table that DuckDB can read through a scan function.
+
+    `scan` is called for each use in a query, on any thread. Users see the result of `select`, in which `{}` stands for
+    the scanned rows.
+    """
 
     schema: pa.Schema
     scan: Callable[[Scan], Iterator[pa.Table]]

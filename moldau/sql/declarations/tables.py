@@ -1,4 +1,7 @@
-"""A declared table for DuckDB. The scan yields its records, and SQL picks the current rows or the versions."""
+"""Lets DuckDB read a table that was declared over a topic with CREATE TABLE.
+
+The scan yields all records. For a keyed table, SQL then selects the current rows or all row versions.
+"""
 
 from __future__ import annotations
 
@@ -27,13 +30,13 @@ from moldau.streams.sql.values.types import field_type
 IS_ROW, POSITION = "moldau:is_row", "moldau:position"
 EVENT_TIME = "moldau:event_time"  # a hidden column, in milliseconds
 
-# Offsets decide within a partition. For a key that has moved to another one, timestamps and then revisions decide.
+# Within a partition, the highest offset wins. Across partitions, timestamps and then revisions decide.
 _CURRENT = """(
     FROM (FROM {} QUALIFY row_number() OVER (PARTITION BY raw_key, _partition ORDER BY _offset DESC) = 1)
     QUALIFY row_number() OVER (PARTITION BY raw_key ORDER BY _timestamp DESC, revision DESC, _partition DESC) = 1
         AND is_row
 )"""
-# The times of versions follow `put_in_log_order` and `put_as_newest` of a lookup's row history.
+# Versions get the same times as in a stream program's lookup; see its `put_in_log_order` and `put_as_newest`.
 _VERSIONS = """(
     SELECT * REPLACE ({replaced})
     FROM (SELECT *, {own_time} AS own_time FROM {{}})
@@ -46,7 +49,10 @@ _NEXT_ROW = "first_value(CASE WHEN is_row THEN own_time END IGNORE NULLS) OVER l
 
 
 class Form(StrEnum):
-    """In VERSIONS, a deletion has only its key and time. The columns IS_ROW and POSITION are added."""
+    """Selects what a declared table shows: its declared columns, hidden ones too, or all row versions.
+
+    VERSIONS adds the columns IS_ROW and POSITION. A deletion is then a row with only its key and time.
+    """
 
     DECLARED = "declared"
     WITH_HIDDEN = "with_hidden"
@@ -54,13 +60,13 @@ class Form(StrEnum):
 
 
 class StoredTable:
-    """Raises SqlError."""
+    """A declared table that DuckDB reads from a topic. An invalid declaration raises SqlError."""
 
     def __init__(self, statement: CreateTable, scalars: Scalars, schemas: SchemaCache | None) -> None:
         app = App("query")
         self.name = statement.name
         self.declared = table = DeclaredTable(statement, app, scalars, schemas)
-        table.stream(table.time_column).to("rows")  # a plan has only the sources that are used; it never runs
+        table.stream(table.time_column).to("rows")  # never runs, but a plan omits sources without a sink
         self._plan = app.plan()
         self._schemas = schemas
         self._scanned = {column: f"column_{index}" for index, column in enumerate(table.columns)}
@@ -88,6 +94,7 @@ class StoredTable:
             )
 
     def _select(self, form: Form) -> str:
+        """Return the SELECT that turns scanned records into the table's rows. `{}` stands for the scan."""
         table = self.declared
         values = {column: restored(self._scanned[column], kind) for column, kind in table.columns.items()}
         if form is not Form.DECLARED:
@@ -100,6 +107,7 @@ class StoredTable:
         return f"SELECT {', '.join(f'{value} AS {quoted(name)}' for name, value in values.items())} FROM {rows}"
 
     def _versions(self) -> str:
+        """Return the subquery that turns a keyed table's records into timed row versions and deletions."""
         table = self.declared
         keys = (self._scanned[column] for column in table.primary_key)
         replaced = {name: f"any_value({name}) OVER (PARTITION BY raw_key)" for name in keys}
@@ -131,6 +139,7 @@ class StoredTable:
 
 
 def _of_records(batch: TopicBatch, name: str) -> pa.Array:
+    """Return a column that comes from the records themselves, such as the raw key or the offset."""
     if name == "raw_key":
         return to_arrow(batch.records.keys)
     if name == "is_row":

@@ -13,7 +13,7 @@ DROP = re.compile(r'drop (materialized view|view|table) (if exists )?(\w+|"(?:[^
 
 
 def split_statements(text: str) -> Iterator[str]:
-    """Each statement is padded to its line and column in `text`, so that errors name their place there."""
+    """Yield each statement, padded to its original line and column so that error positions stay right."""
     content, start = text.encode(), None
     for offset, is_end in [*_tokens(content), (len(content), True)]:
         if is_end and start is not None:
@@ -25,14 +25,14 @@ def split_statements(text: str) -> Iterator[str]:
 
 
 def is_complete(text: str) -> bool:
-    """Whether the text has no statement, string or comment that continues in the next line."""
+    """Return whether the text has no unfinished statement, string or comment."""
     content = f"{text}\n;".encode()
     tokens = _tokens(content)
     return tokens[-1:] == [(len(content) - 1, True)] and all(is_end for _, is_end in tokens[-2:])
 
 
 def _tokens(content: bytes) -> list[tuple[int, bool]]:
-    """The byte offset of each token, and whether it is a semicolon. Only a comment that is not closed is a token."""
+    """Return each token's byte offset, and whether it is a semicolon. Closed comments are left out."""
     tokens = duckdb.tokenize(content.decode() + "\n;")
     return [
         (offset, content[offset : offset + 1] == b";")

@@ -1,4 +1,4 @@
-"""`tumble`, `hop` and `session` as subqueries, with the bounds that stream programs give them."""
+"""Translates `tumble`, `hop` and `session` to subqueries with the window bounds of stream programs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from moldau.streams.sql.syntax.statements import WindowCall
 from moldau.streams.sql.syntax.window_calls import function_name
 from moldau.streams.sql.values.catalog import is_aggregate
 
-# Overloads choose by the time's type, which is not known before the topics are read.
+# The macros are overloaded, because the time's type is unknown until the topics are read.
 MACROS = """
 CREATE OR REPLACE MACRO moldau_floor(n, step) AS n - (n % step + step) % step;
 CREATE OR REPLACE MACRO moldau_micros
@@ -34,7 +34,7 @@ CREATE OR REPLACE MACRO moldau_time_like
 """
 _BOUNDS = ("window_start", "window_end")
 _OVERLAP_MAX = 100_000
-# The source's columns travel with a prefix, so that no name in between can collide with one of them.
+# The source's columns get a temporary prefix, so that they cannot collide with helper columns.
 _ROWS = """SELECT COLUMNS(*) AS "source:\\0", {added} FROM {source}"""
 _WITH_BOUNDS = """(
     SELECT COLUMNS('(?s)^source:(.*)') AS '\\1',
@@ -58,7 +58,10 @@ _IN_SESSION = 'OVER (PARTITION BY "moldau:group", "moldau:session")'
 
 
 def windowed(call: WindowCall, source: str, table: exp.Table, engine: duckdb.DuckDBPyConnection) -> str:
-    """Return the subquery for `table`. `source` is the text of its input in FROM."""
+    """Return the subquery that implements a window call, by adding `window_start` and `window_end`.
+
+    `table` is the call's node in FROM, and `source` is the SQL of its input.
+    """
     size = _microseconds(call.size, engine)
     time = f'{"now()" if call.time is None else sql_of(call.time)} AS "moldau:time"'
     if call.kind == "session":
@@ -78,6 +81,7 @@ def windowed(call: WindowCall, source: str, table: exp.Table, engine: duckdb.Duc
 
 
 def _microseconds(duration: exp.Expr, engine: duckdb.DuckDBPyConnection) -> int:
+    """Evaluate a window's duration in microseconds. Raise SqlError if it is not a valid constant."""
     query = f"SELECT year(i) <> 0 OR month(i) <> 0, epoch_us(i) FROM (SELECT CAST({sql_of(duration)} AS INTERVAL) AS i)"
     try:
         [(has_months, micros)] = engine.execute(query).fetchall()
@@ -91,7 +95,11 @@ def _microseconds(duration: exp.Expr, engine: duckdb.DuckDBPyConnection) -> int:
 
 
 def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
-    """Sessions are formed after WHERE, for each group. Both may use the aliases of the select list."""
+    """Return the SELECT that filters the input of `session()` and adds each row's time and group.
+
+    Sessions are formed per group, after filtering. The WHERE conditions that do not use the window's bounds therefore
+    move from the outer query into this one. Conditions and group keys may use the select list's aliases.
+    """
     select = table.parent_select
     if select is None or select.args.get("joins") or table.args.get("joins") or table.alias_column_names:
         raise SqlError("session() must be alone in FROM: join and rename in its first argument, (SELECT ...)", table)
@@ -119,6 +127,7 @@ def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
 
 
 def _group_keys(select: exp.Select) -> Iterator[exp.Expr]:
+    """Yield the GROUP BY expressions of a session query, with ALL and column numbers resolved."""
     group, items = select.args["group"], select.expressions
     if special := group.find(exp.Rollup, exp.Cube, exp.GroupingSets):
         raise SqlError("sessions need one list of keys: roll their results up in an outer query", special)
@@ -133,7 +142,7 @@ def _group_keys(select: exp.Select) -> Iterator[exp.Expr]:
 
 
 def _aggregates(item: exp.Expr, select: exp.Select) -> bool:
-    """Whether an item of the select list has an aggregate or a window function, also by an earlier alias."""
+    """Return whether a select item uses an aggregate or a window function, directly or by an alias."""
     earlier = (other for other in select.expressions[: item.index] if other.alias.lower() in _columns(item))
     has_own = any(isinstance(node, exp.Window) or is_aggregate(function_name(node)) for node in _own_nodes(item))
     return has_own or any(

@@ -1,1 +1,1 @@
-"""Tables of JSON-like values, whose columns are inferred. Knows nothing of topics."""
+"""Presents JSON-like values as tables with inferred columns. This package knows nothing of topics."""

@@ -1,4 +1,4 @@
-"""Guesses from a query's text where the values of a field go. In doubt, it reports too much."""
+"""Guesses from a query's text which aliases a field has. When in doubt, it reports too many."""
 
 from __future__ import annotations
 
@@ -21,14 +21,17 @@ _COLUMN_LIST = re.compile(
 
 
 class FieldFlow(NamedTuple):
-    """`names` has the field and its aliases. `is_compared`: a call or subquery with one of them is next to < or >."""
+    """The names under which a query may use a field.
+
+    `is_compared` means that a call or subquery with one of these names is an operand of `<`, `>` or BETWEEN.
+    """
 
     names: frozenset[str]
     is_compared: bool = False
 
 
 def flow_of(field: str, text: str) -> FieldFlow:
-    """Both are in lower case."""
+    """Follow a field through the aliases in a query's text. Both arguments must be in lower case."""
     tokens = [token for token in _TOKEN.findall(text) if not token.startswith(("--", "/*"))]
     listed = [name.strip().strip('"') for lists in _COLUMN_LIST.findall(text) for name in "".join(lists).split(",")]
     flow = FieldFlow(frozenset([field, *filter(_NAME.fullmatch, listed)]))
@@ -38,17 +41,18 @@ def flow_of(field: str, text: str) -> FieldFlow:
 
 
 class _Level:
-    """The text between two parentheses, and its current item of a list."""
+    """The scanner's state for one level of parentheses in a query, including its current list item."""
 
     def __init__(self, start: int) -> None:
         self.start = self.item_start = start
         self.has_field = self.item_has_field = False
         self.clause = ""
         self.position = 0
-        self.first_names: dict[int, str] = {}  # of the columns of a UNION
+        self.first_names: dict[int, str] = {}  # by position; the first SELECT names the columns of a UNION
 
 
 def _followed(names: frozenset[str], tokens: list[str]) -> FieldFlow:
+    """Scan the query's tokens once, and add the aliases of expressions that use any of `names`."""
     aliases, is_compared, levels = set(names), False, [_Level(1)]
     for index, token in enumerate(tokens[2:-1], 2):
         level = levels[-1]
@@ -69,7 +73,7 @@ def _followed(names: frozenset[str], tokens: list[str]) -> FieldFlow:
 
 
 def _end_item(level: _Level, item: list[str], end: str) -> list[str]:
-    """Return the names that the item gives to the field."""
+    """Finish a list item at the token `end`. Return its aliases if it uses the tracked field."""
     names = []
     if item and level.clause in ("", "select"):
         is_prefix = item[1:2] == [":"]

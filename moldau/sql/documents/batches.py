@@ -1,4 +1,4 @@
-"""What a table of JSON-like values is read from."""
+"""Defines the batches from which a table of JSON-like values is read."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Unreadable:
 
 
 class Decoded(NamedTuple):
-    """A value for each row, and what the schemas of these values declare."""
+    """The decoded values of a batch, and the column types that their schemas declare."""
 
     values: Sequence[Any]
     declared: Sequence[Shape] = ()
@@ -36,7 +36,7 @@ class DocumentBatch(Protocol):
     def fixed(self, name: str) -> pa.Array: ...
 
     def json(self) -> ValueSpans | None:
-        """Return the values' bytes, if those that are JSON objects need no further decoding."""
+        """Return the raw values if they can be parsed directly as JSON, or else None."""
 
     def decoded(self) -> Decoded: ...
 

@@ -1,4 +1,4 @@
-"""The columns that a table's values have shown so far."""
+"""Infers a table's columns from the JSON-like values that have been read so far."""
 
 from __future__ import annotations
 
@@ -20,17 +20,20 @@ from moldau.sql.documents.scalars import (
 )
 from moldau.sql.documents.shapes import Shape, StructShape, arrow_field, field_values, take_name, widened, with_declared
 
-VALUE = "_value"  # the values that are no objects
+VALUE = "_value"  # the column for values that are not objects
 OTHER = "_other"  # the fields beyond the limit of columns
 
 _TEXTS = (VARCHAR, TIME_TEXT, NUMBER_TEXT, INTEGER_TEXT, INTERVAL_TEXT, MIXED, JSON)
 
 
 class InferredColumns:
-    """`shapes` has the type of each column, and `by_field` the column of each field.
+    """The columns that have been inferred from a table's values.
 
-    A column is named like its field, with a number after it if SQL could not tell it from another. A field that
-    the query names gets a column even beyond the limit, unless the query may look for it in `_other`.
+    `shapes` maps columns to types, and `by_field` maps fields to columns. A column has its field's name, plus a number
+    if that name is taken in SQL.
+
+    Fields beyond `columns_max` go into the column `_other`. A field that the query names still gets its own column,
+    provided that the query does not mention `_other`.
     """
 
     def __init__(self, reserved: Iterable[str], columns_max: int, is_named: Callable[[str], bool]) -> None:
@@ -45,7 +48,7 @@ class InferredColumns:
         return [arrow_field(name, shape) for name, shape in self.shapes.items()]
 
     def declare(self, shape: Shape) -> None:
-        """Add what a schema says about the values."""
+        """Add the columns and types that a schema declares."""
         if not isinstance(shape, StructShape):
             if shape != UNKNOWN:
                 self.shapes[VALUE] = with_declared(self.shapes.get(VALUE, UNKNOWN), shape)
@@ -58,9 +61,10 @@ class InferredColumns:
     def learn(
         self, values: Sequence[Any], columns: Collection[str], texts: Callable[[], list[Any]]
     ) -> dict[str, list[Any]]:
-        """Add the new fields, widen these columns, and return their cells.
+        """Add columns for new fields, widen the types of `columns` to fit, and return the cells by column.
 
-        `texts` gives the values as they were written: a line of text that happens to be JSON must stay as it is.
+        `texts` returns the values as they were written, because a text column must not reformat lines that happen to be
+        JSON.
         """
         objects = [value if type(value) is dict else None for value in values]
         added = self._add(dict.fromkeys(chain.from_iterable(filter(None, objects))))
@@ -79,6 +83,7 @@ class InferredColumns:
         return field_values(objects, self.fields[column])
 
     def _add(self, fields: Collection[str]) -> list[str]:
+        """Create columns for the new fields, up to the limit, and return their names."""
         added, reads_other = [], self._is_named(OTHER)
         for field in fields:
             if field in self.by_field:

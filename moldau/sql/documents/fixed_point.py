@@ -1,6 +1,7 @@
-"""Recognizes the decimals among JSON's numbers, such as a view's DECIMAL columns, by how they are written.
+"""Recognizes JSON numbers that are decimals, such as a view's DECIMAL columns, by their notation.
 
-All have the same number of digits after the point, and one is not the shortest text of a double, as with 12.50.
+A column is decimal if all its numbers have equally many digits after the point, and at least one number is not written
+as a double would be, such as 12.50.
 """
 
 from __future__ import annotations
@@ -36,7 +37,10 @@ def written_objects(texts: Iterable[str | None]) -> list[dict[str, Any]]:
 
 
 def with_decimals(shape: Shape, values: Sequence[Any]) -> Shape:
-    """Replace each DOUBLE whose values, from `written_objects`, are decimals."""
+    """Return `shape` with a decimal type in place of each DOUBLE whose values are written as decimals.
+
+    The values must come from `written_objects`.
+    """
     if isinstance(shape, Scalar):
         return _number_type([value for value in values if value is not None]) if shape == DOUBLE else shape
     if isinstance(shape, ListShape):
@@ -49,6 +53,7 @@ def with_decimals(shape: Shape, values: Sequence[Any]) -> Shape:
 
 
 def _number_type(numbers: Sequence[Any]) -> Scalar:
+    """Return a decimal type if the numbers share one scale and do not look like doubles, or else DOUBLE."""
     if set(map(type, numbers)) != {Decimal} or not all(map(numbers[0].same_quantum, numbers)):
         return DOUBLE
     scale = -numbers[0].as_tuple().exponent

@@ -1,6 +1,7 @@
-"""The fast path: reads scalars and objects with the stream engine's kernel, without a Python object for each value.
+"""Parses JSON into Arrow columns with the stream engine's kernel, without creating Python objects.
 
-It gives up on whatever could change a column, cause a warning or be unreadable.
+This fast path handles scalars and objects. It gives up on any value that could change a column's type, cause a warning
+or be unreadable.
 """
 
 from __future__ import annotations
@@ -18,12 +19,15 @@ from moldau.sql.documents.scalars import BIGINT, BOOLEAN, DOUBLE, FIXED_POINT, M
 from moldau.sql.documents.shapes import Shape, StructShape, arrow_field
 from moldau.streams.columnar.records import ValueSpans, load_kernels
 
-_WANTED_MAX = 60  # each is a bit of the kernel's flags
-_EXACT_DIGITS = 15  # a double holds any number with that many
+_WANTED_MAX = 60  # each wanted column takes one bit of the kernel's flags
+_EXACT_DIGITS = 15  # a double preserves any number with this many digits
 
 
 def flat_columns(values: ValueSpans, fields: Mapping[str, Shape], wanted: Sequence[str]) -> list[pa.Array] | None:
-    """Return the wanted columns; None unless each value is null or an object of known `fields` that fits them."""
+    """Parse the `wanted` fields of JSON objects into Arrow arrays.
+
+    Return None if the fast path does not apply, for example because a value does not fit the known `fields`.
+    """
     if not fields or len(wanted) > _WANTED_MAX or (kernels := load_kernels("json_kernels")) is None:
         return None
     if not (present := values.sizes >= 0).all():
@@ -36,7 +40,10 @@ def flat_columns(values: ValueSpans, fields: Mapping[str, Shape], wanted: Sequen
 
 
 def _notations(values: ValueSpans, fields: Mapping[str, Shape]) -> Iterator[tuple[ValueSpans, Sequence[bytes]]]:
-    """Yield the usual notation first. Some writers escape names that are not ASCII, or end a value with a line feed."""
+    """Yield the variants of values and encoded field names to try, the most common one first.
+
+    Some writers escape non-ASCII names, or end each value with a line feed.
+    """
     spellings = dict.fromkeys(
         tuple(quote(name)[1:-1].encode() for name in fields) for quote in (encode_basestring, encode_basestring_ascii)
     )
@@ -48,6 +55,7 @@ def _notations(values: ValueSpans, fields: Mapping[str, Shape]) -> Iterator[tupl
 def _projected(
     kernels: ModuleType, values: ValueSpans, names: Sequence[bytes], fields: Mapping[str, Shape], wanted: Sequence[str]
 ) -> list[pa.Array] | None:
+    """Extract the `wanted` fields with the JSON kernel. Return None if a value does not fit."""
     kinds = [_kind(kernels, fields[name]) if name in wanted else kernels.ANYTHING for name in fields]
     size = len(wanted), len(values.sizes)
     cells = np.zeros(size, np.int64), np.zeros(size, np.int64), np.zeros(size, np.bool_)
@@ -74,7 +82,7 @@ def _projected(
 
 
 def _kind(kernels: ModuleType, shape: Shape) -> int:
-    """The kernel reads the other types only while they are null."""
+    """Return the kernel's code for a column type. For an unsupported type, it accepts only null."""
     if not isinstance(shape, Scalar):
         return int(kernels.NESTED if isinstance(shape, StructShape) else kernels.NULL)
     if shape.name == FIXED_POINT:
@@ -84,6 +92,7 @@ def _kind(kernels: ModuleType, shape: Shape) -> int:
 
 
 def _column(kernels: ModuleType, shape: Shape, data: Any, cells: Sequence[Any], has_escapes: int) -> pa.Array:
+    """Build an Arrow array from the numbers or text positions that the JSON kernel found for a field."""
     numbers, ends, present = cells
     if not present.any():
         return pa.nulls(len(present), arrow_field("", shape).type)
@@ -107,6 +116,7 @@ def _column(kernels: ModuleType, shape: Shape, data: Any, cells: Sequence[Any], 
 
 
 def _with_nulls(values: pa.Array, present: Any) -> pa.Array:
+    """Spread the values over the positions where `present` is true, and fill the rest with nulls."""
     return values if present.all() else values.take(pa.array(np.cumsum(present) - 1, mask=~present))
 
 
@@ -117,7 +127,7 @@ def _objects(shape: StructShape, values: ValueSpans) -> pa.Array:
 
 
 def _require_doubles(texts: pa.Array) -> None:
-    """Raise one of MISFIT if a double may not hold one of these numbers."""
+    """Raise ValueError if a double might not hold one of these numbers exactly."""
     printed = texts.cast(pa.float64()).cast(texts.type)
     is_plain = pc.and_(pc.equal(printed, texts), pc.match_substring(texts, "."))
     for text in texts.filter(pc.invert(is_plain)).to_pylist():

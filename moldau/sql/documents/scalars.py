@@ -1,4 +1,7 @@
-"""The types of values that are neither objects nor lists. A value fits a type if it can be converted to it."""
+"""Defines the SQL types of scalar JSON-like values, and the order in which inference widens them.
+
+A value fits a type if it can be converted to that type.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,11 @@ _BYTE_TEXTS = [chr(byte) if 32 <= byte < 127 and byte != ord("\\") else f"\\x{by
 
 @dataclass(frozen=True)
 class Scalar:
-    """`convert` takes values of `classes`, or None. A type that is written as text also has `parse`, for a column."""
+    """A scalar column type, with its conversion from Python values to Arrow.
+
+    `convert` takes a list of values of `classes` or None. A type whose values are text may have `parse` instead, which
+    takes an Arrow string array.
+    """
 
     name: str
     arrow: pa.DataType
@@ -42,7 +49,7 @@ class Scalar:
     caveat: str = ""  # a warning that follows the column's name
 
     def array(self, values: Sequence[Any]) -> pa.Array:
-        """Raises one of MISFIT."""
+        """Convert values to an Arrow array of this type. Raise an error in MISFIT if one does not fit."""
         if not set(map(type, values)) <= {NoneType, *self.classes}:
             raise TypeError(self.name)
         if self.parse is not None:
@@ -51,7 +58,7 @@ class Scalar:
 
 
 def text_of(value: Any) -> str:
-    """Return text as it is, other bytes in DuckDB's notation for a BLOB, and anything else as JSON."""
+    """Format a value as text. Binary data gets DuckDB's BLOB notation, and structures become JSON."""
     if isinstance(value, str | Decimal):
         return str(value)
     if not isinstance(value, bytes):
@@ -73,7 +80,10 @@ def _each(convert: Callable[[Any], Any]) -> Callable[[Sequence[Any]], list[Any]]
 
 
 def _doubles(values: Sequence[Any]) -> Sequence[Any]:
-    """Arrow rejects the integers that a double would round."""
+    """Prepare values for an Arrow array of doubles, converting the strings for NaN and the infinities.
+
+    Raise OverflowError for a number outside a double's range. Arrow itself rejects integers that would be rounded.
+    """
     if set(map(type, values)).isdisjoint((str, ExactNumber)):
         return values
     if any(type(value) is ExactNumber and (math.isinf(value) or not value) for value in values):
@@ -82,6 +92,7 @@ def _doubles(values: Sequence[Any]) -> Sequence[Any]:
 
 
 def _floats(values: Sequence[Any]) -> pa.Array:
+    """Convert values to 32-bit floats. Raise ValueError if that would change one."""
     doubles = pa.array(_doubles(values), pa.float64())
     floats = doubles.cast(pa.float32())
     if pc.or_(pc.equal(floats, doubles), pc.is_nan(doubles)).false_count:
@@ -90,6 +101,8 @@ def _floats(values: Sequence[Any]) -> pa.Array:
 
 
 def _truncating(scalar: Scalar) -> Scalar:
+    """Return a variant of a time type that drops the digits after the microseconds, with a warning."""
+
     def parse(texts: pa.Array) -> pa.Array:
         assert scalar.parse is not None
         return scalar.parse(pc.replace_substring_regex(texts, r"(\.\d{6})\d+", r"\1"))
@@ -112,7 +125,7 @@ def _times_of_day(texts: pa.Array) -> pa.Array:
 
 
 def _durations(texts: pa.Array) -> pa.Array:
-    """Parse Protobuf's form, such as 1.5s."""
+    """Parse durations in Protobuf's JSON form, such as "1.5s"."""
     if pc.match_substring_regex(texts, r"^-?\d{1,12}(\.\d{1,9})?s$").false_count:
         raise ValueError("INTERVAL")
     micros = pc.replace_substring(texts, "s", "e6").cast(pa.decimal128(DIGITS_MAX, 0))
@@ -120,7 +133,7 @@ def _durations(texts: pa.Array) -> pa.Array:
 
 
 def decimal_type(precision: int, scale: int) -> Scalar:
-    """Return the type for a schema's decimals, which Avro's JSON form has as text."""
+    """Return the column type for a schema's decimals. It also accepts text, which Avro's decoder gives."""
     arrow = pa.decimal128(min(precision, DIGITS_MAX), min(scale, DIGITS_MAX))
     return Scalar("DECIMAL", arrow, (Decimal, int, str), _each(Decimal))
 
@@ -138,7 +151,7 @@ def fixed_point_type(scale: int) -> Scalar:
 
 
 def fixed_points(texts: pa.Array, arrow: pa.DataType) -> pa.Array:
-    """Raises one of MISFIT. Arrow's cast alone can overflow."""
+    """Cast texts to a decimal type, or raise ValueError. Check first, as Arrow's cast can overflow."""
     pattern = rf"^-?0?\d{{0,{DIGITS_MAX - arrow.scale}}}(\.\d{{1,{arrow.scale}}})?$"
     if pc.match_substring_regex(texts, pattern).false_count:
         raise ValueError(FIXED_POINT)
@@ -183,7 +196,7 @@ _TRUNCATING = {scalar: _truncating(scalar) for scalar in (TIMESTAMPTZ, TIMESTAMP
 
 
 def widened_scalar(scalar: Scalar, values: Sequence[Any]) -> Scalar:
-    """Return the narrowest type from `scalar` on that the values fit."""
+    """Return `scalar` if the values fit it, or else the narrowest wider type that they fit."""
     for candidate in _candidates(scalar, values):
         try:
             candidate.array(values)
@@ -194,7 +207,10 @@ def widened_scalar(scalar: Scalar, values: Sequence[Any]) -> Scalar:
 
 
 def _candidates(scalar: Scalar, values: Sequence[Any]) -> Iterator[Scalar]:
-    """No chain of them leads back to an earlier type."""
+    """Yield `scalar`, and then the wider types to try for these values.
+
+    Widening never returns to an earlier type, so inference always terminates.
+    """
     yield scalar
     classes = set(map(type, values)) - {NoneType}
     if Decimal in classes and str not in classes and scalar.name in ("NULL", "BIGINT", "DECIMAL"):
@@ -219,6 +235,8 @@ def _candidates(scalar: Scalar, values: Sequence[Any]) -> Iterator[Scalar]:
 
 
 def _text_type(texts: pa.Array) -> Scalar:
+    """Return a text type whose warning suits most of the strings: times, intervals or numbers."""
+
     def are_most(pattern: str) -> bool:
         matches = pc.match_substring_regex(texts, pattern)
         return bool(matches.true_count >= matches.false_count)

@@ -1,4 +1,4 @@
-"""The type of a column of JSON-like values: how it widens, and how the values become an Arrow array."""
+"""Defines *shapes*, the types of columns of JSON-like values, with their widening and Arrow conversion."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ Shape = Scalar | StructShape | ListShape | MapShape
 
 
 def take_name(field: str, fields: Container[str], taken: set[str]) -> str:
-    """Return a field's name in SQL, which ignores case, and add it to `taken`. It gets a number if it needs one."""
+    """Reserve and return a SQL name for a field. Append a number if the name is taken, ignoring case."""
     stem = field.replace("\0", "")
     numbered = (name for number in count(1) if (name := f"{stem}_{number}") not in fields)
     chosen = next(name for name in chain([stem], numbered) if name.lower() not in taken)
@@ -64,7 +64,7 @@ def take_name(field: str, fields: Container[str], taken: set[str]) -> str:
 
 
 def widened(shape: Shape, values: Sequence[Any], depth: int = 0) -> Shape:
-    """Return `shape` if the values fit it, and else a wider one that they fit."""
+    """Return the column type `shape` if the values fit it, or else a wider type that they fit."""
     classes = set(map(type, values)) - {NoneType}
     if not classes or shape == JSON:
         return shape
@@ -90,7 +90,7 @@ def widened(shape: Shape, values: Sequence[Any], depth: int = 0) -> Shape:
 
 
 def with_declared(shape: Shape, declared: Shape) -> Shape:
-    """Add what a schema says. Where the two disagree, `shape` stays, and the values widen it."""
+    """Merge a type that a schema declares into an inferred type. If they conflict, keep `shape`."""
     match shape, declared:
         case StructShape(known), StructShape(fields):
             added = {name: with_declared(known.get(name, UNKNOWN), inner) for name, inner in fields.items()}
@@ -121,7 +121,7 @@ def arrow_field(name: str, shape: Shape) -> pa.Field:
 
 
 def arrow_array(shape: Shape, values: Sequence[Any]) -> pa.Array:
-    """Convert values that fit the shape."""
+    """Convert values that fit the column type `shape` to an Arrow array."""
     if isinstance(shape, Scalar):
         return shape.array(values)
     if shape == StructShape({}):
@@ -139,7 +139,7 @@ def arrow_array(shape: Shape, values: Sequence[Any]) -> pa.Array:
 
 
 def caveats(path: str, shape: Shape, values: Sequence[Any]) -> Iterator[str]:
-    """Say where a column does not hold the values exactly as they were written."""
+    """Yield a warning for each part of a column that does not hold its values exactly as written."""
     if isinstance(shape, StructShape):
         for name, inner in shape.fields.items():
             if not isinstance(inner, Scalar) or inner in (MIXED, DOUBLE):
@@ -166,5 +166,8 @@ def _items(shape: ListShape | MapShape, values: Sequence[Any]) -> list[Any]:
 
 
 def _is_rounded(value: Any) -> bool:
-    """Some writers print a double with all 17 digits, as in 0.10000000000000001. That loses nothing."""
+    """Return whether a number loses digits as a double.
+
+    A double that was printed with all 17 digits, such as 0.10000000000000001, loses nothing.
+    """
     return type(value) is ExactNumber and Decimal(f"{value:.{DOUBLE_DIGITS}g}") != Decimal(value.digits)

@@ -1,4 +1,4 @@
-"""A table whose columns are the fields of its values.
+"""Implements a table whose columns are inferred from the fields of its JSON-like values.
 
 The first columns come from a sample. A scan checks each value against the columns that it reads. If one does not fit,
 or a field appears that the query may use, the columns change and the statement starts again.
@@ -30,12 +30,12 @@ from moldau.sql.tables import Scan, ScannedTable, quoted
 _PAIRED_ESCAPES = re.compile(r"(?i)\\\\|\\ud[89ab]..\\ud[c-f]..")
 _SURROGATE = re.compile(r"(?i)\\ud[89a-f]")
 _SAMPLE_ROWS = 4000
-_SLICE_ROWS = 2048  # exist as Python objects at a time
-_LOOKAHEAD = 3  # from the second change on, a scan learns from this multiple of the rows so far, to restart less
+_SLICE_ROWS = 2048  # the most rows that exist as Python objects at a time
+_LOOKAHEAD = 3  # to avoid many restarts, later column changes read ahead by this multiple of the rows so far
 
 
 class DocumentTable:
-    """Implements `Inference`."""
+    """A table that infers its columns from its JSON-like values. It implements `Inference`."""
 
     def __init__(
         self, run: QueryRun, name: str, fixed: pa.Schema, read: Callable[[Scan], Iterator[DocumentBatch]]
@@ -51,6 +51,7 @@ class DocumentTable:
         self._has_changed = False
 
     def open(self, declared: Shape = UNKNOWN, rows: int | None = None) -> ScannedTable:
+        """Infer the first columns from the `declared` type and a sample, and return the table to scan."""
         self._columns.declare(declared)
         self._learn_sample()
         if self._usage.may_mistake_for_row(self._name):
@@ -63,6 +64,7 @@ class DocumentTable:
         return pa.schema([*self._columns.arrow_fields(), *self._fixed])
 
     def search(self) -> bool:
+        """Read until a column that the query may use appears or changes, and return whether one did."""
         if self._is_searched:
             return False
         scan = Scan(list(filter(self._usage.may_use, self._bound)))
@@ -75,6 +77,7 @@ class DocumentTable:
         return False
 
     def complete(self) -> None:
+        """Read up to `describe_records_max` records to find all columns, for DESCRIBE."""
         count = 0
         for batch in self._read(Scan(self._fixed.names)):
             if count >= self._run.limits.describe_records_max:
@@ -83,6 +86,7 @@ class DocumentTable:
             count += sum(size for size, _ in self._converted(batch, list(self._columns.shapes)))
 
     def settle(self) -> None:
+        """Read the whole table repeatedly, until the column types no longer change."""
         before = None
         while before != self._columns.shapes:  # a wider type may not hold the earlier values
             before = dict(self._columns.shapes)
@@ -91,6 +95,7 @@ class DocumentTable:
                     pass
 
     def advice(self) -> Iterator[str]:
+        """Yield hints about the inferred columns that may explain why a query failed."""
         if self._bound == {VALUE: UNKNOWN}:
             yield f"{self._name} has no values yet, so its columns are unknown: declare them {HOW_TO_DECLARE}"
         for column, shape in self._bound.items():
@@ -102,6 +107,7 @@ class DocumentTable:
                 yield from (f"{self._name}: {warning}" for warning in self._usage.type_warnings(column, shape))
 
     def _learn_sample(self) -> None:
+        """Infer the first columns from a sample. Raise QueryError if none of its values is readable."""
         values: list[Any] = []
         sample: list[DocumentBatch] = []
         for batch in self._read(Scan(self._fixed.names, is_sample=True)):
@@ -136,7 +142,7 @@ class DocumentTable:
         return self._checked(scan, reads_all=self._bound.keys() <= set(scan.columns))
 
     def _checked(self, scan: Scan, *, reads_all: bool) -> Iterator[pa.Table]:
-        """Raises ColumnsChanged."""
+        """Yield the rows of a scan. Raise ColumnsChanged if a column that the query needs appears or changes."""
         pieces = (piece for batch in self._read(scan) for piece in self._converted(batch, scan.columns))
         count = 0
         for size, rows in pieces:
@@ -157,10 +163,11 @@ class DocumentTable:
             self._run.warn(f"{self._name}: {warning}")
 
     def _is_missed(self, column: str) -> bool:
+        """Return whether the query may use a column that DuckDB does not know yet."""
         return column not in self._bound and self._usage.may_use(column)
 
     def _converted(self, batch: DocumentBatch, names: Sequence[str]) -> Iterator[tuple[int, pa.Table]]:
-        """Yield the batch in pieces: the number of values, and the rows of the readable ones."""
+        """Convert a batch in pieces, and yield each piece's record count and its readable rows."""
         self._run.check()
         if (rows := self._from_json(batch, names)) is not None:
             yield len(batch), rows
@@ -171,9 +178,10 @@ class DocumentTable:
                 yield from self._converted(batch.slice(start, start + _SLICE_ROWS), names)
 
     def _from_json(self, batch: DocumentBatch, names: Sequence[str]) -> pa.Table | None:
+        """Convert a batch with the fast JSON kernel, or return None if it needs the general path."""
         columns = self._columns
         inferred = [name for name in names if name in columns.shapes]
-        # With both of these fields, the kernel could not tell a row from what JsonConverter wraps one in.
+        # With the fields `schema` and `payload`, the kernel could not tell a row from JsonConverter's wrapper.
         if not columns.fields.keys() >= set(inferred) or columns.by_field.keys() >= {"schema", "payload"}:
             return None
         if (spans := batch.json()) is None:
@@ -183,6 +191,7 @@ class DocumentTable:
         return None if arrays is None else _table(batch, names, dict(zip(inferred, arrays, strict=True)))
 
     def _from_values(self, batch: DocumentBatch, names: Sequence[str]) -> pa.Table:
+        """Convert a batch through Python values, widening the columns and skipping unreadable records."""
         values, shapes = self._decoded(batch), self._columns.shapes
         if reasons := self._unreadable(values):
             batch.skip(reasons)
@@ -203,6 +212,7 @@ class DocumentTable:
         return values
 
     def _unreadable(self, values: Sequence[Any]) -> dict[int, str]:
+        """Return why each value that cannot become a row is skipped, by index."""
         classes = set(map(type, values))
         classes = classes & {Unreadable} if VALUE in self._columns.shapes else classes - {dict, NoneType}
         return {
@@ -225,7 +235,7 @@ def _table(batch: DocumentBatch, names: Sequence[str], inferred: Mapping[str, pa
 def document_table(
     run: QueryRun, name: str, fixed: pa.Schema, read: Callable[[Scan], Iterator[pa.Table]]
 ) -> ScannedTable:
-    """Return the table of rows that have the `fixed` columns and JSON text in `_value`."""
+    """Return a table with the `fixed` columns, and with columns inferred from the JSON in `_value`."""
 
     def batches(scan: Scan) -> Iterator[DocumentBatch]:
         start = 0
@@ -238,6 +248,8 @@ def document_table(
 
 @dataclass(frozen=True)
 class _TextBatch:
+    """A `DocumentBatch` over Arrow rows whose column `_value` has JSON text."""
+
     run: QueryRun
     table: str
     rows: pa.Table

@@ -14,7 +14,7 @@ from moldau.sql.documents.shapes import MapShape, Shape, StructShape
 
 MOVED_FIELDS = "other_fields"  # where a connector's converter puts what does not fit its inferred schema
 
-# With these, a query may use a column that it does not name, although it does not read all columns.
+# With these keywords, a query may use a column without naming it and without reading all columns.
 _PATTERNS = re.compile(r"(?i)\b(COLUMNS|EXCLUDE|REPLACE|NATURAL|UNPIVOT)\b|\*\s*(EXCEPT|NOT|I?LIKE|GLOB|SIMILAR)\b")
 
 _BEFORE_ORDERED = (
@@ -25,6 +25,8 @@ _ORDER_WITHOUT_NAME = re.compile(r"\border\s+by\s+([^;()]*,\s*)?(all\b|\d)")
 
 
 class FieldUsage:
+    """Searches a query's text for uses of fields, and words warnings about likely mistakes."""
+
     def __init__(self, text: str) -> None:
         self._text = text.lower().replace('""', '"')
         self._has_patterns = bool(_PATTERNS.search(text))
@@ -33,13 +35,14 @@ class FieldUsage:
         return self._has_patterns or self.names(field)
 
     def names(self, field: str, before: str = "", after: str = "") -> bool:
-        """Whether the text has the field's name between these two regular expressions."""
+        """Return whether the query mentions a field, between the optional patterns `before` and `after`."""
         name = field.lower()
         return name in self._text and bool(
             re.search(rf'{before}(?<!\w){re.escape(name)}(?!\w)"?\s*{after}', self._text)
         )
 
     def type_warnings(self, field: str, shape: Shape, prefix: str = "") -> Iterator[str]:
+        """Yield warnings where the inferred type of a field or its parts may mislead the query."""
         path = prefix + field
         if isinstance(shape, StructShape) and shape.fields and self._reads_as_json(field):
             yield f"{path} is a STRUCT with the fields and types of all records; records() has the JSON as written"
@@ -61,17 +64,22 @@ class FieldUsage:
                 yield f"the field {prefix}{field} is in the column {prefix}{name}, because its name is taken"
 
     def may_mistake_for_row(self, table: str) -> bool:
-        """Without such a column, a table's name means its whole row. A LIMIT could end the scan before the field."""
+        """Return whether a query with LIMIT uses the table's name as a column.
+
+        If no such column is known yet, DuckDB takes the name as the whole row. The LIMIT could then end the scan before
+        the field is found.
+        """
         sources = rf"""(\b(from|join)\s+"?|\b(tumble|hop|session)\s*\(\s*"?|'){re.escape(table.lower())}(?!\w)"""
         return "limit" in self._text and FieldUsage(re.sub(sources, " ", self._text)).names(table, after='(?!"?[.])')
 
     def other_warnings(self, fields: Iterable[str]) -> Iterator[str]:
-        """`fields` have columns of their own."""
+        """Yield a warning for each of `fields` that the query seeks in `_other`, although it has a column."""
         for field in fields:
             if field and self.names(field, before=r"""_other"?\s*(\.|(->>?|\[|,)\s*'(\$\.|/)?)"?"""):
                 yield f"{field} is a column, and not in _other; name it directly, and leave _other out of the query"
 
     def moved_warnings(self, values: Sequence[Any]) -> Iterator[str]:
+        """Yield a warning for each queried field whose values a connector has moved to `other_fields`."""
         maps = (value.get(MOVED_FIELDS) for value in values if type(value) is dict)
         for field in dict.fromkeys(field for moved in maps if type(moved) is dict for field in moved):
             if field and self.names(field) and not self.names(MOVED_FIELDS):
@@ -90,6 +98,7 @@ class FieldUsage:
         return self.names(field, after="->") or self.names(field, r'\bjson_\w+\s*\(\s*[\w."]*', "[,)]")
 
     def _uses_unconverted(self, field: str, shape: Scalar) -> bool:
+        """Return whether the query may use a text or JSON column without the cast that it needs."""
         if shape == TIME_TEXT and self.names(field, after=r"(::|as\s)\s*(date|time|timestamp)\b(?!\s+with\b)"):
             return True  # these casts ignore an offset
         if shape == JSON and self.names(field, after=r"(::|as\s)\s*(text|varchar|string)\b"):  # it keeps the quotes
@@ -99,6 +108,7 @@ class FieldUsage:
         return flow.is_compared or is_ordered_unnamed or any(self._uses_as_text(name, shape) for name in flow.names)
 
     def _uses_as_text(self, field: str, shape: Scalar) -> bool:
+        """Return whether the query uses a field without a cast. For quoted integers, only ordering counts."""
         name = rf'"?(?<!\w){re.escape(field)}(?!\w)"?\s*'
         rest = FieldUsage(re.sub(rf"{name}(::|->>?)|cast\s*\([^()]*{name}as\b|\bas\s+{name}", " ", self._text))
         return rest.names(field) and (shape != INTEGER_TEXT or rest._may_order_by(field))  # most such integers are ids

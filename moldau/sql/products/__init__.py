@@ -1,1 +1,1 @@
-"""Event stores and the tables of stream programs, as tables of a query."""
+"""Exposes event stores and the tables of stream programs as SQL tables."""

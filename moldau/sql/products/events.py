@@ -1,4 +1,6 @@
-"""`events('topic')`: the events of a store, without its receipts, its records of erasures, and deleted streams.
+"""Implements the SQL function `events('topic')`, which returns the events of an event store.
+
+It leaves out receipts, erasure records and the events of deleted streams.
 
 There are no event classes here, so nothing is upcast or decrypted.
 """
@@ -50,14 +52,14 @@ COLUMNS = pa.schema(
 
 _WITH_VALUE = COLUMNS.append(pa.field("_value", pa.large_string()))
 _TYPE, _VERSION, _ID, _METADATA = (name.decode() for name in (TYPE_HEADER, VERSION_HEADER, ID_HEADER, METADATA_HEADER))
-_ROWS_AT_ONCE = 2048  # exist as Python objects
+_ROWS_AT_ONCE = 2048  # the most rows that exist as Python objects at a time
 _UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def open_events(run: QueryRun, topic: str, *, masks: Callable[[str], RecordMask | None] | None = None) -> ScannedTable:
-    """Return the table of an event topic. Raises QueryError."""
-    log = run.topic(topic)  # this fixes the end, so that every deletion before it is in the list below
+    """Return the table of a store's events. Raise QueryError if the topic is not an event store."""
+    log = run.topic(topic)  # fix the end offsets first, so that the list below has all earlier deletions
     try:
         deleted = _read_deletions(TopicLog(run.connection, topic, partitions=0, operations="read"))
     except StoreError as error:
@@ -80,7 +82,7 @@ def open_events(run: QueryRun, topic: str, *, masks: Callable[[str], RecordMask 
 
 
 def _read_deletions(log: TopicLog) -> set[str]:
-    """Return the deleted streams. The caller's thread may have a running event loop, as in a notebook."""
+    """Return the deleted streams. Use a new thread, because the caller's may already run an event loop."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(asyncio.run, log.run(_deleted_streams)).result()
 
@@ -96,7 +98,7 @@ async def _deleted_streams(log: EventLog) -> set[str]:
 def _event_rows(
     partition: int, records: RecordColumns, deleted: Container[str], mask: RecordMask | None
 ) -> tuple[list[tuple[Any, ...]], list[int]]:
-    """Return rows with the columns of `_WITH_VALUE`, and the offsets of the records that are not events."""
+    """Convert records to event rows. Return the rows, and the offsets of records that are not events."""
     rows, foreign = [], []
     cells = [None] * len(records) if records.headers is None else records.headers.to_list()
     columns = records.keys.to_list(), records.values, cells, records.timestamps.tolist(), records.offsets.tolist()
@@ -117,18 +119,18 @@ def _event_rows(
 
 
 def _described(stream: str, headers: dict[str, bytes | None]) -> tuple[Any, ...]:
-    """Return the columns from `_stream` to `_metadata`."""
+    """Return an event's columns from `_stream` to `_metadata`, derived from its headers."""
     digits, append_id = headers.get(_VERSION) or b"", (headers.get(_ID) or b"").decode()
     version = int(digits) if digits.isdigit() else None  # it may be masked
     correlation, causation, metadata = _split_metadata(headers.get(_METADATA) or b"{}")
-    own = append_id or f"{stream}@{version}"
+    event_id = append_id or f"{stream}@{version}"
     event_type = (headers.get(_TYPE) or b"").decode()
-    return stream, version, event_type, append_id or None, correlation or own, causation or own, metadata
+    return stream, version, event_type, append_id or None, correlation or event_id, causation or event_id, metadata
 
 
 @lru_cache(maxsize=64)  # the events of one append have the same metadata
 def _split_metadata(stored: bytes) -> tuple[str, str, str]:
-    """Return the correlation id and the causation id, which may be empty, and the rest as JSON."""
+    """Split an event's metadata into its correlation id, its causation id, and the remaining JSON."""
     with suppress(*_UNREADABLE):
         members = _members(stored)
         members.pop(IMPORT_KEY, None)
@@ -141,6 +143,7 @@ def _split_metadata(stored: bytes) -> tuple[str, str, str]:
 
 
 def _masked(mask: RecordMask, stream: str, headers: dict[str, bytes | None], data: str) -> tuple[tuple[Any, ...], str]:
+    """Apply a mask to an event, and return its metadata columns and its JSON."""
     record = mask(DecodedRecord(stream, None, list(headers.items())))
     value = masked_by_all_paths(exact_json.loads(data), lambda row: mask(DecodedRecord(None, row, [])).value)
     masked_headers = dict(record.headers)

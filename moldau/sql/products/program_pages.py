@@ -1,6 +1,6 @@
 """Reads all rows of a running program's table over HTTP, page by page in the order of their keys.
 
-Each page is as of the program's last commit at that moment. No key is read twice.
+Each page reflects the program's last commit at the time of its request. No key is read twice.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Row = dict[str, Any]
 
 PAGE_ROWS = 10_000  # the most that a program returns
 _RETRY_S = 0.2
-_AMBIGUOUS = re.compile(r"^(\\+N|NaN|-?Infinity)$|\ufffd")  # the null group, special floats, and bytes that are no text
+_AMBIGUOUS = re.compile(r"^(\\+N|NaN|-?Infinity)$|\ufffd")  # the null group, special floats, and non-text bytes
 
 
 class _Page(msgspec.Struct):
@@ -31,7 +31,10 @@ class _Page(msgspec.Struct):
 
 
 class TablePages:
-    """`check` raises if the query was cancelled. A rebalance is waited for up to `timeout_s`."""
+    """Iterates over the rows of a running stream program's table, one HTTP page at a time.
+
+    `check` raises if the query was cancelled. A request waits up to `timeout_s` for a rebalance to end.
+    """
 
     def __init__(self, client: PartClient, table: TableReport, check: Callable[[], None], timeout_s: float) -> None:
         self._client = client
@@ -40,18 +43,19 @@ class TablePages:
         self._timeout_s = timeout_s
 
     def __iter__(self) -> Iterator[list[Row]]:
-        """Yield the rows of all windows that the program keeps. Raises QueryError."""
+        """Yield pages with the rows of all windows that the program keeps. Raise QueryError on failure."""
         for window in self._get({"first": 0}).windows if self._table.window_ms else [""]:
-            # In the order of text, a page of record keys is read from an index.
+            # With text order, the program can read a page of keys from an index.
             yield from self._pages({"window": window, "first": PAGE_ROWS, "compare": "text"})
 
     def sample(self) -> list[Row]:
-        """Return one row of the latest window, unless that is empty."""
+        """Return at most one row of the latest window."""
         return self._get({"first": 1}).rows
 
     def _pages(self, query: dict[str, Any]) -> Iterator[list[Row]]:
+        """Yield all pages of a request, starting each at the key where the previous page stopped."""
         rows = self._get(query).rows
-        # A SQL view that does not select its key shows one only in queries with a start.
+        # A SQL view that does not select its key returns the key only if the request has `start`.
         hidden = set(self._table.keys).difference(rows[0]) if len(rows) == PAGE_ROWS else set()
         if hidden:
             rows = self._get({**query, "start": ""}).rows
@@ -63,7 +67,10 @@ class TablePages:
             yield _without(hidden, rows)
 
     def _next_start(self, rows: list[Row]) -> tuple[int, str]:
-        """Return the index and the key of the row at which the next page starts. A key may have several sessions."""
+        """Return the index and key of the row at which the next page starts.
+
+        It is the first row of its key, because a key may have several sessions.
+        """
         keys = [[row[name] for name in self._table.keys] for row in rows]
         for index in reversed(range(1, len(keys))):
             if (fields := keys[index]) != keys[index - 1] and all(map(_is_exact_bound, fields)) and fields != [None]:
@@ -75,6 +82,7 @@ class TablePages:
         )
 
     def _get(self, query: Mapping[str, Any]) -> _Page:
+        """Request one page, and retry while the program is rebalancing."""
         deadline_s = time.monotonic() + self._timeout_s
         while True:
             self._check()
@@ -89,7 +97,7 @@ class TablePages:
 
 
 def _is_exact_bound(field: Any) -> bool:
-    """Whether a key's field has an order, and the program reads it back as the same value."""
+    """Return whether a key field can start a page: it must be ordered and survive conversion to text."""
     return not _AMBIGUOUS.search(field) if isinstance(field, str) else not isinstance(field, dict | list)
 
 

@@ -1,6 +1,6 @@
-"""`program_table('program', 'table')`: a table of a running stream program.
+"""Implements the SQL function `program_table`, which reads a table of a running stream program.
 
-Only configured URLs are contacted. An address in a query, or one that a group member advertises, could collect logins.
+Only configured URLs are contacted. An address from a query or from a group member could be used to steal the login.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class ProgramTable(NamedTuple):
 
 
 class _ColumnType(NamedTuple):
-    """`parse` converts the values that JSON holds as strings."""
+    """The Arrow type of a program table's column, and the parser for values that JSON holds as strings."""
 
     arrow: pa.DataType
     parse: Callable[[str], Any] = str
@@ -59,7 +59,7 @@ _TYPES = {
 
 
 def find_program_table(addresses: Sequence[PartAddress], run: QueryRun, program: str, name: str) -> ScannedTable:
-    """Ask the programs at `addresses` for a table. A program is known by its own name and by that of its address."""
+    """Find and open a table among the programs at `addresses`. `program` is a name or an address alias."""
     tables, problems = list[ProgramTable](), list[str]()
     for alias, url in addresses:
         try:
@@ -76,7 +76,7 @@ def find_program_table(addresses: Sequence[PartAddress], run: QueryRun, program:
 def open_program_table(
     tables: Sequence[ProgramTable], hint: str, run: QueryRun, program: str, name: str
 ) -> ScannedTable:
-    """Return the one of `tables` with this program and name. Raises QueryError, with `hint` if there is none."""
+    """Open the table with this program and name. If it is not in `tables`, raise QueryError with `hint`."""
     names = program, name
     table = next((table for table in tables if (table.program, table.report.name) == names), None)
     if table is None:
@@ -99,12 +99,15 @@ def _client(run: QueryRun, url: str) -> PartClient:
 
 
 def _window_bounds(sample: list[Row]) -> list[str]:
-    """An aggregation has both bounds without reporting them. A SQL view has only those that it selects."""
+    """Return the names of the window start and end columns that the sampled rows have.
+
+    An aggregation has both, but does not report them. A SQL view has only the bounds that it selects.
+    """
     return [name for name in (WINDOW_START, WINDOW_END) if all(name in row for row in sample)]
 
 
 def _column_types(table: ProgramTable, bounds: list[str]) -> dict[str, _ColumnType]:
-    """Return the columns whose types the program reports. Those of the others are inferred from their JSON."""
+    """Return the types of the columns that the program describes. Other columns are inferred later."""
     report, types = table.report, {}
     for name in (*report.keys, *bounds, *report.columns):
         family, _, scale = report.columns.get(name, "").removesuffix("]").partition("[")

@@ -1,1 +1,1 @@
-"""Topics as tables: which records a scan fetches, and how their bytes are decoded."""
+"""Reads topics as SQL tables: it fetches the records that a scan needs, and decodes them."""

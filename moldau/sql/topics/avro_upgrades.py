@@ -1,4 +1,4 @@
-"""Gives the decoded value of an older Avro schema the fields of the newest one, from their aliases and defaults.
+"""Adds the fields of the newest Avro schema to older decoded values, by their aliases and defaults.
 
 Unlike Avro's resolution, it keeps the fields that the newest schema has dropped, and never rejects a value.
 """
@@ -20,7 +20,10 @@ _Records = dict[tuple[AvroType, AvroType], Upgrade]  # a record may contain itse
 
 
 def upgrade_of(old: AvroType, new: AvroType, records: _Records) -> Upgrade | None:
-    """Return None if the values of `old` cannot lack anything."""
+    """Return a function that adds the fields of the Avro type `new` to a value of `old`, in place.
+
+    Return None if the types contain no matching records.
+    """
     match old, new:
         case AvroUnion(), _:
             branches = {branch.label: step for branch in old.branches if (step := upgrade_of(branch, new, records))}
@@ -41,6 +44,8 @@ def upgrade_of(old: AvroType, new: AvroType, records: _Records) -> Upgrade | Non
 
 
 class _RecordUpgrade:
+    """Adds the renamed and new fields of a newer Avro record type to a decoded dict."""
+
     def __init__(self, old: AvroRecord, new: AvroRecord, records: _Records) -> None:
         records[old, new] = self
         self._old_names: dict[str, str] = {}

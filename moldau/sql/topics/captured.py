@@ -1,4 +1,4 @@
-"""Connectors write dates as numbers, and decimals as bytes. This restores them, from the types that a record has."""
+"""Restores the dates, times and decimals that connectors write as numbers and bytes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ def wrapped_types(schema: bytes) -> ColumnType:
 
 @lru_cache(CACHED_SCHEMAS)
 def restorer(column: ColumnType, is_avro: bool) -> Restore | None:
-    """Return what converts a value of this type in place, or None if it needs nothing."""
+    """Return a function that restores the dates and decimals in a captured value, or None if it has none.
+
+    The function modifies dicts in place.
+    """
     if column.name in TIME_UNITS and TIME_UNITS[column.name][0] is not timedelta:
         return partial(_time, *TIME_UNITS[column.name], column.is_local)
     if column.name == "VariableScaleDecimal" and is_avro:
@@ -38,7 +41,7 @@ def restorer(column: ColumnType, is_avro: bool) -> Restore | None:
 
 
 def restored(restore: Restore | None, value: Any) -> Any:
-    """A value that cannot be converted, such as a masked one, stays as it is."""
+    """Apply `restore` to a value. Return the value unchanged if that fails, as it may for a masked one."""
     try:
         return value if restore is None or value is None else restore(value)
     except UNREADABLE:
@@ -52,6 +55,7 @@ def _fields(fields: dict[str, Restore], row: Any) -> Any:
 
 
 def _time(kind: type, unit_ns: int, is_local: bool, value: Any) -> Any:
+    """Convert an integer date or time to ISO text, keeping nanoseconds. Return other values unchanged."""
     if type(value) is not int:
         return value
     nanos = value * unit_ns % 1000

@@ -1,6 +1,7 @@
-"""Finds the rows of a captured table that are gone without a tombstone: by a delete event, a truncate or a snapshot.
+"""Finds the rows of a captured table that a delete event, a truncate or a snapshot has removed.
 
-It warns of the remaining rows that only a declared table can complete.
+`latest()` needs this because such rows may have no tombstone. The module also warns of incomplete rows, which only a
+declared table can fill in.
 """
 
 from __future__ import annotations
@@ -28,30 +29,35 @@ from moldau.serialization.schemas import exact_json
 from moldau.sql.filters import Mask
 from moldau.sql.topics.table import TopicBatch
 
-# A flattened row may have no other sign than the placeholder of an omitted value, as text or as encoded bytes.
+# This also matches the placeholder of an omitted value, as text or encoded, which may be a flattened row's only sign of
+# capture.
 _MAY_BE_CHANGE = r'^[^{]|"(op|__op|__deleted)"|__debezium_unavailable|X19kZWJleml1bV91|5f5f646562657a69|95, ?95, ?100'
 _FINISHED = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
 
 
 class CapturedDeletes:
-    """It has to see the whole topic before it is asked."""
+    """Decides which rows of a captured topic no longer exist.
+
+    Pass the whole topic to the `note_*` methods before calling `are_gone`.
+    """
 
     def __init__(self) -> None:
         self._events = ChangeEventReader(json_payload, {}, has_all_columns=False, is_table=False)
         self._no_headers = RowHeaders(())
-        self._truncates: dict[str, tuple[int, int]] = {}  # the last order, by table
+        self._truncates: dict[str, tuple[int, int]] = {}  # the sort key of the last truncate, by table
         self._snapshot_ms = 0  # the id of the last finished snapshot, which is its start
         self._follows_snapshots = True
         self._renames = b""  # the longest header, which lists all renames so far
 
     def note_truncates(self, keyless: TopicBatch) -> int:
-        """Return how many of the records are truncates."""
+        """Remember the truncate events among these records, and return their number."""
         truncates = [event for _, event in self._changes(_candidates(keyless)) if event.is_truncate]
         for event in truncates:
             self._truncates[event.table] = max(event.order or (0, 0), self._truncates.get(event.table, (0, 0)))
         return len(truncates)
 
     def note_snapshots(self, batch: TopicBatch) -> None:
+        """Remember the latest finished snapshot, and whether older rows may be treated as deleted."""
         for mark in filter(None, _marks(batch)):
             self._follows_snapshots &= not mark.routed and mark.state != SnapshotState.KEPT
             if mark.state in _FINISHED:
@@ -62,6 +68,7 @@ class CapturedDeletes:
             self._renames = max(self._renames, *_renames(batch), key=len)
 
     def are_gone(self, batch: TopicBatch) -> Mask:
+        """Return a mask of the records whose rows no longer exist. Warn if remaining rows are incomplete."""
         are_gone = self._are_missing_from_snapshot(batch)
         values = _candidates(batch)
         for index, event in self._changes(values):
@@ -74,6 +81,7 @@ class CapturedDeletes:
         return are_gone
 
     def _are_missing_from_snapshot(self, batch: TopicBatch) -> Mask:
+        """Return a mask of the rows that count as deleted because the last snapshot did not repeat them."""
         if self._snapshot_ms:
             times = zip(_marks(batch), batch.records.timestamps.tolist(), strict=True)
             are_older = np.array([(mark.id if mark else time) < self._snapshot_ms for mark, time in times])
@@ -119,7 +127,7 @@ def _warn(batch: TopicBatch, problem: str) -> None:
 
 
 def _marks(batch: TopicBatch) -> list[SnapshotMark | None]:
-    """A stream program may have passed on the marks of another topic."""
+    """Return each record's snapshot mark or None. Ignore marks that were passed on from other topics."""
     if not batch.may_have_header(SNAPSHOT_HEADER):
         return [None] * len(batch)
     return [mark if mark and mark.topic == batch.reader.log.name else None for mark in map(find_mark, batch.headers)]

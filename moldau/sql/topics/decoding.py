@@ -37,9 +37,10 @@ _row_headers = lru_cache(CACHED_SCHEMAS)(RowHeaders)
 
 
 class DecodedRecord(NamedTuple):
-    """A key or value is None, a JSON value, plain text, or the bytes that could not be decoded.
+    """A record in the form that masking rules work on.
 
-    `synonyms` has all names for each name of a renamed field. A rule for one of them must hide the others too.
+    A key or value is None, a JSON value, plain text, or bytes that could not be decoded. `synonyms` maps each name of a
+    renamed field to all its names. A rule for one name must hide the others too.
     """
 
     key: Any
@@ -55,12 +56,14 @@ class _Payload(NamedTuple):
     value: Any
     types: ColumnType = UNKNOWN_TYPE
     is_avro: bool = False
-    problem: Unreadable | None = None  # `value` has the bytes then
+    problem: Unreadable | None = None  # if set, `value` has the raw bytes
     upgrade: Upgrade | None = None
     message: str = ""  # the only name in `value`, for a Protobuf message that is not the first of its file
 
 
 class TopicDecoder:
+    """Decodes and masks the keys, values and headers of one topic for a query."""
+
     def __init__(self, run: QueryRun, topic: str, mask: RecordMask | None) -> None:
         self.mask = mask
         self.schemas = TopicSchemas(run, topic, "value", is_masked=mask is not None)
@@ -71,12 +74,12 @@ class TopicDecoder:
         self._new_shapes: dict[int, Sequence[Shape]] = {}
 
     def take_shapes(self) -> list[Shape]:
-        """Return what the schemas of the values since the last call declare."""
+        """Return the column types that were declared by the schemas used since the last call."""
         shapes, self._new_shapes = self._new_shapes, {}
         return list(chain.from_iterable(shapes.values()))
 
     def value(self, data: bytes | None, headers: list[Header]) -> Any:
-        """Return the value of a row, or an Unreadable."""
+        """Decode and mask a record's value, and upgrade it to the newest schema. May return an Unreadable."""
         payload = self._payload(data, headers, is_key=False)
         value = self._restored(payload, headers)
         if payload.upgrade is None or type(value) is Unreadable:
@@ -85,6 +88,7 @@ class TopicDecoder:
         return self._masked_payload(payload._replace(value=value), is_key=False)  # defaults are masked too
 
     def _restored(self, payload: _Payload, headers: list[Header]) -> Any:
+        """Mask a decoded value, remove its wrappers, and restore its captured dates and decimals."""
         value, types, is_avro, problem, *_ = payload
         if problem is not None:
             return problem if self.mask is None else Unreadable("it cannot be decoded with a registered schema")
@@ -113,10 +117,11 @@ class TopicDecoder:
             return value["payload"]
         if frame(data, headers, is_key=is_key) is not None or value != payload.value:
             return value
-        # Bytes may hold more than a mask has seen: an object can have a name twice.
+        # Return the parsed value, because the bytes could have a duplicate key that the mask did not see.
         return value if self.mask is not None and isinstance(value, dict | list) else data
 
     def headers(self, headers: list[Header]) -> list[Header]:
+        """Return the masked headers. If keys are masked, drop the headers that may reveal stream names."""
         if self.mask is None:
             return headers
         key, _, masked, _ = self.mask(DecodedRecord("stream", None, headers))
@@ -143,6 +148,7 @@ class TopicDecoder:
         return masked
 
     def _warn_if_used(self, name: str, value: Any, masked: Any) -> None:
+        """Warn if the query uses a field that the mask has changed."""
         if value == masked:
             return
         has_fields = name != "_key" and type(value) is dict and type(masked) is dict
@@ -154,6 +160,7 @@ class TopicDecoder:
             self._run.warn(f"{self._topic}: {part} is masked, so conditions, joins and aggregates see the mask")
 
     def _described(self, value: Any, types: ColumnType, is_avro: bool, headers: RowHeaders) -> Any:
+        """Apply the column types and exact values from a captured record's headers to its value."""
         row = value.get("after") if is_envelope(value) else value
         has_exact_values = type(row) is dict and self.mask is None  # they would replace masked ones
         if has_exact_values and headers.values:
@@ -164,6 +171,7 @@ class TopicDecoder:
         return value
 
     def _payload(self, data: bytes | None, headers: Sequence[Header], *, is_key: bool) -> _Payload:
+        """Decode a key or value with its registered schema, or guess its format if it has no schema id."""
         if data is None:
             return _Payload(None)
         if (framed := frame(data, headers, is_key=is_key)) is None:
@@ -187,6 +195,7 @@ class TopicDecoder:
 
 
 def _without_schema(data: bytes) -> _Payload:
+    """Decode data as JSON, MessagePack or text. Keep the bytes if it is none of these."""
     with suppress(*UNREADABLE):
         return _Payload(exact_json.loads(data))
     try:
@@ -204,5 +213,5 @@ def _without_schema(data: bytes) -> _Payload:
 
 
 def _lenient_json(text: str) -> Any:
-    """Accept NaN and Infinity without quotes, as Python writes them. Half of a surrogate pair is still rejected."""
+    """Parse JSON that may have unquoted NaN and Infinity, as Python writes them. Reject lone surrogates."""
     return exact_json.loads(exact_json.dumps(json.loads(text, parse_float=exact_json.number, parse_constant=str)))

@@ -1,4 +1,4 @@
-"""`latest('topic')`: the newest record of each key.
+"""Implements the SQL function `latest('topic')`, which returns the newest record of each key.
 
 A first pass finds the offsets of these records from the real keys, which a query never sees if they are masked. Scans
 then decode only these records, so replaced values affect neither the conditions of a query nor the types of columns.
@@ -31,8 +31,8 @@ from moldau.streams.columnar.records import Numbers
 
 _DECODED_AT_ONCE = 2048
 _KEY_COLUMNS = pa.schema(map(RECORD_COLUMNS.field, (KEY, TIMESTAMP, PARTITION, OFFSET))).append(REVISION)
-# Offsets decide within a partition. For a key that has moved to another one, timestamps and then revisions decide.
-# Digests and numbers need a fraction of the memory of texts and structs.
+# Within a partition, the highest offset wins. Across partitions, timestamps and then revisions decide. The query uses
+# digests and packed numbers, which need far less memory than texts and structs.
 _NEWEST = """
 SELECT arg_max(_partition, rank) AS partitions, arg_max(last_offset, rank) AS offsets FROM (
     SELECT md5_number(_key) AS digest, _partition, max(_offset) AS last_offset,
@@ -45,6 +45,7 @@ _PASSES_MAX = 64
 
 
 def latest_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
+    """Return the table with the newest record of each key in a topic, without deleted keys."""
     newest, reader = _NewestRecords(TopicReader(run, topic, None)), TopicReader(run, topic, mask)
 
     def batches(scan: Scan) -> Iterator[TopicBatch]:
@@ -72,6 +73,8 @@ class _Position(NamedTuple):
 
 
 class _NewestRecords:
+    """Finds the offset of each key's newest record in a topic, and then reads only those records."""
+
     def __init__(self, reader: TopicReader) -> None:
         self._reader = reader
         self._topic = reader.log.name
@@ -81,6 +84,7 @@ class _NewestRecords:
         self.count = sum(map(len, self._offsets.values()))
 
     def batches(self, scan: Scan) -> Iterator[TopicBatch]:
+        """Yield the current rows. Raise QueryError if compaction or retention has removed some meanwhile."""
         count = 0
         for batch in self._reader.batches(Scan((), scan.filter)):
             wanted, offsets = self._offsets[batch.partition], batch.records.offsets
@@ -100,7 +104,10 @@ class _NewestRecords:
         return {partition: np.sort(offsets[partitions == partition]) for partition in self._reader.log.ranges}
 
     def _newest_positions(self, passes: int = 1) -> list[Iterable[Any]]:
-        """If the keys do not fit in memory and cannot spill, each of several passes takes a part of them."""
+        """Return arrays with the partition and offset of each key's newest record, one pair per pass.
+
+        If the keys do not fit in memory, retry with more passes that each handle a share of the keys.
+        """
         engine = self._reader.run.engine
         try:
             with registered(engine, "keys of latest", ScannedTable(_KEY_COLUMNS, self._keys)):
@@ -112,6 +119,7 @@ class _NewestRecords:
         return self._newest_positions(4 * passes)
 
     def _keys(self, scan: Scan) -> Iterator[pa.Table]:
+        """Yield the keys and positions of all records, and note truncates, snapshots and retractions."""
         keyless = 0
         for batch in self._reader.batches(scan):
             has_key = batch.records.keys.is_not_null().to_numpy()
@@ -127,6 +135,7 @@ class _NewestRecords:
             self._reader.run.warn(f"latest('{self._topic}') skipped the records without a key: {keyless:,}")
 
     def _note_retractions(self, batch: TopicBatch) -> Mask:
+        """Remember the retractions in a batch, and return a mask of those records."""
         if not batch.may_have_header(RETRACTION_HEADER):
             return np.zeros(len(batch), np.bool_)
         are_retractions = np.array([RETRACTION_HEADER in dict(headers) for headers in batch.headers])
@@ -139,6 +148,7 @@ class _NewestRecords:
         return any(retraction.is_after(position) for retraction in self._retractions.get(identity, ()))
 
     def _are_rows(self, batch: TopicBatch) -> Mask:
+        """Return a mask of the records that are live rows: not tombstones, retracted or deleted."""
         are_rows = np.array([value not in (None, b"null") for value in batch.records.values])
         if self._retractions:
             are_rows &= [not self._is_retracted(identity, position) for identity, position in _identities(batch)]
@@ -154,7 +164,7 @@ def _only(batch: TopicBatch, mask: Mask) -> TopicBatch:
 
 
 def _identities(batch: TopicBatch) -> Iterator[tuple[bytes, _Position]]:
-    """Yield what a retraction has in common with the record that it takes back, and the position."""
+    """Yield a digest of each record's key and value, and its position. Retractions match by this digest."""
     records = batch.records
     numbers = zip(records.offsets.tolist(), records.timestamps.tolist(), revisions(batch).to_pylist(), strict=True)
     for key, value, place in zip(records.keys, records.values, numbers, strict=True):

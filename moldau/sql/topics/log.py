@@ -31,9 +31,9 @@ T = TypeVar("T")
 Chunks = Iterator[tuple[int, RecordColumns]]  # each with its partition
 
 _POLL_S = 0.1
-_STALL_TIMEOUTS = 3  # of the connection: an election may take longer than one
+_STALL_TIMEOUTS = 3  # multiples of the connection's timeout, because an election may take longer than one
 _SAMPLE_PARTITIONS, _SAMPLE_RECORDS = 16, 100
-# Short scans use small fetches and no kernels. A long one starts like that if a LIMIT may end it at once.
+# Short scans use small fetches and no compiled kernels. A long scan starts the same way if a LIMIT may end it early.
 _START_RECORDS, _START_FETCH_BYTES = 30_000, 128 << 10
 _LONG_SCAN_RECORDS = 50_000
 _COMPACTION_MIN_S = 2.0  # for a new record to replace an older one, its segment must be rolled and cleaned
@@ -53,7 +53,10 @@ _ELECTING = (
 
 
 class TopicLog:
-    """`ranges` has the offsets of each partition. `has_limit` and `has_filter` are guesses that affect only speed."""
+    """Fetches the committed records of one topic for a query, up to fixed end offsets.
+
+    `ranges` has the offsets of each partition. `has_limit` and `has_filter` are guesses that affect only speed.
+    """
 
     def __init__(
         self,
@@ -80,7 +83,7 @@ class TopicLog:
         return sum(map(len, self.ranges.values()))
 
     def is_compacted(self) -> bool | None:
-        """Return None if the user may not describe the topic's configs."""
+        """Return whether the topic is compacted, or None if the user may not describe its configs."""
         with BrokerPool(self._connection) as brokers:
             [topic] = describe_configs(brokers.any, TOPIC_RESOURCE, [self.name], ["cleanup.policy"])
         return None if topic.error_code else any("compact" in (config.value or "") for config in topic.configs)
@@ -107,7 +110,7 @@ class TopicLog:
             yield from _chunks(parts, sampled, columns if needs_kernels else columns_without_kernels)
 
     def _add_offline_partitions(self, condition: RecordFilter | None) -> None:
-        """Wait for the leaders of only those that the scan needs."""
+        """Look up the offsets of the partitions that were offline at the start, if the scan needs them."""
         for partition in range(self._snapshot.partition_count):
             if partition in self.ranges or (condition is not None and _excludes(condition, partition)):
                 continue
@@ -121,7 +124,7 @@ class TopicLog:
                 self._report.warn(f"{self.name}: partition {partition} was offline at the start, so it ends later")
 
     def _warn_of_open_transactions(self, ranges: Mapping[int, range]) -> None:
-        """A transaction that has ended during the scan was only in flight."""
+        """Warn if a transaction that hid records at the start of the query is still open."""
         partitions = [partition for partition in self._snapshot.with_open_transaction if partition in ranges]
         ends = self._offsets(partitions, LATEST) if partitions else {}
         if blocked := [partition for partition, end in ends.items() if end <= self.ranges[partition].stop]:
@@ -131,6 +134,7 @@ class TopicLog:
             )
 
     def _narrowed(self, condition: RecordFilter) -> dict[int, range]:
+        """Return the offset range of each partition in which records can match the condition."""
         ranges: dict[int, range] = {}
         by_earliest_ms: dict[int, list[int]] = {}
         by_latest_ms: dict[int, list[int]] = {}
@@ -152,9 +156,10 @@ class TopicLog:
         return ranges
 
     def _appended_after(self, partitions: list[int], time_ms: int) -> dict[int, int]:
-        """Return the offsets from which all records are later. Only the brokers' own timestamps rise with offsets.
+        """Return, by partition, the offset from which all records are later than `time_ms`.
 
-        The batches at both ends tell who has set them, because a topic's setting may have changed.
+        Only partitions with LogAppendTime are included, because only those timestamps rise with offsets. The batches at
+        both ends are checked, since the topic's setting may have changed.
         """
         firsts = self._offsets(partitions, time_ms + 1).items()
         later = {partition: range(first, self.ranges[partition].stop) for partition, first in firsts if first >= 0}
@@ -167,6 +172,7 @@ class TopicLog:
         return {partition: offsets.start for partition, offsets in later.items()}
 
     def _fetch(self, ranges: Mapping[int, range]) -> Chunks:
+        """Yield the records in these offset ranges. A long scan uses large fetches and reads ahead."""
         progress = self._report
         left = {partition: offsets for partition, offsets in ranges.items() if offsets}
         total = sum(map(len, left.values()))
@@ -192,7 +198,7 @@ class TopicLog:
                 yield chunk
 
     def _parts(self, left: dict[int, range], fetch_bytes: int, progress: ScanReport) -> Iterator[FetchedPartition]:
-        """Removes the offsets that it yields from `left`."""
+        """Fetch and yield the batches in the offset ranges `left`, and shrink the ranges along the way."""
         ends = {(self.name, partition): offsets.stop for partition, offsets in left.items()}
         with BulkReader(
             self._connection, max_bytes=2 * fetch_bytes, partition_max_bytes=fetch_bytes, max_wait_ms=50
@@ -214,12 +220,16 @@ class TopicLog:
                     yield part._replace(batches=batches)
 
     def _warn_of_compaction(self, part: FetchedPartition, report: ScanReport) -> None:
-        """A broker does not tell when a gap has formed. A record after the query's end may have caused it."""
+        """Warn if a gap in the offsets may come from a compaction during the query.
+
+        A broker does not say when a gap formed. A record after the query's end may have replaced an earlier one.
+        """
         is_suspect = part.first_gap is not None and part.first_gap < self.ranges[part.partition].stop < part.end
         if is_suspect and time.monotonic() - self._snapshot.taken_s >= _COMPACTION_MIN_S:
             report.warn(f"{self.name}: if compaction has run during the query, keys updated meanwhile may be missing")
 
     def _next_parts(self, reader: BulkReader) -> list[FetchedPartition]:
+        """Wait for the next fetched batches, skipping deleted offsets. Raise ReadStalled if none arrive."""
         deadline_s = time.monotonic() + _STALL_TIMEOUTS * self._connection.timeout_s
         while time.monotonic() < deadline_s:
             self._report.check()
@@ -246,6 +256,7 @@ class TopicLog:
             raise QueryError(f"topic {self.name} was deleted and created again during the query")
 
     def _start_after(self, error: OffsetOutOfRange) -> int:
+        """Return the new log start offset after unread records were deleted, and mark the result incomplete."""
         partition = error.key[1]
         start = self._offsets([partition], EARLIEST)[partition]
         if start <= error.offset:
@@ -261,6 +272,7 @@ class TopicLog:
         return {partition: offset for (_, partition), offset in offsets.items()}
 
     def _with_retries(self, request: Callable[[], T]) -> T:
+        """Call `request`, and retry it during leader elections until the connection's timeout."""
         deadline_s = time.monotonic() + self._connection.timeout_s
         while True:
             self._report.check()
@@ -283,7 +295,10 @@ def _excludes(condition: RecordFilter, partition: int) -> bool:
 
 
 def positions(partition: int, records: RecordColumns) -> dict[str, Numbers]:
-    """Return the columns that filters test. A timestamp is NULL if it is missing, or beyond DuckDB's year 294,247."""
+    """Return the timestamp, partition and offset columns of the records.
+
+    A timestamp is NULL if it is missing, or beyond DuckDB's last year, 294,247.
+    """
     times = records.timestamps
     is_valid = (times != -1) & (times > -_TIMESTAMP_MAX_MS) & (times < _TIMESTAMP_MAX_MS)
     return {
@@ -300,6 +315,7 @@ def selected(records: RecordColumns, mask: Mask) -> RecordColumns:
 def _chunks(
     parts: Iterable[FetchedPartition], ranges: Mapping[int, range], decode: Callable[[FetchedPartition], RecordColumns]
 ) -> Generator[tuple[int, RecordColumns]]:
+    """Decode fetched batches into chunks of records, and cut them at each partition's end offset."""
     for part in parts:
         for records in map(decode, _pieces(part)):
             if stop := int(np.searchsorted(records.offsets, ranges[part.partition].stop)):
@@ -307,6 +323,7 @@ def _chunks(
 
 
 def _pieces(part: FetchedPartition) -> Iterator[FetchedPartition]:
+    """Split a partition's fetched batches into groups that take bounded memory when decoded."""
     start = count = size = 0
     for stop, batch in enumerate(part.batches, 1):
         count += batch.count

@@ -1,6 +1,7 @@
-"""Gives the JSON form of a Protobuf message what a consumer with the newest schema would see.
+"""Upgrades the JSON form of a Protobuf message to what a consumer with the newest schema would see.
 
-That is its names and defaults, and one value for each date, time or decimal. Dropped fields and old names stay.
+It adds the newest field names and defaults, and turns each date, time or decimal message into one value. Dropped fields
+and old names stay.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _TIME = "{hours:02d}:{minutes:02d}:{seconds:02d}.{nanos:09d}"
 
 
 class MessageUpgrade:
-    """Changes a value in place. `old` and `new` are descriptors, and may be the same."""
+    """Upgrades a message's JSON in place from the descriptor `old` to `new`, which may be the same."""
 
     def __init__(self, old: Any, new: Any, messages: dict[tuple[Any, Any], MessageUpgrade]) -> None:
         messages[old, new] = self  # a message may contain itself
@@ -56,6 +57,7 @@ class MessageUpgrade:
         return partial(_converted_items, item) if item and is_repeated(old) else item
 
     def _item_conversion(self, old: Any, new: Any) -> _Conversion | None:
+        """Return the function that upgrades one enum or message value, or None if it needs no change."""
         if old.enum_type is not None:
             by_number = {value.number: value.name for value in reversed(new.enum_type.values)}  # the first alias wins
             names = by_number | {value.name: by_number.get(value.number, value.name) for value in old.enum_type.values}
@@ -77,7 +79,10 @@ def _item(field: Any) -> Any:
 
 
 def _kind(field: Any) -> tuple[object, ...]:
-    """Return what a field keeps when it is renamed. An integer may change its size."""
+    """Return a summary of a field's type, to tell a renamed field from a reused field number.
+
+    All integer types count as the same.
+    """
     item = _item(field)
     is_integer = item.cpp_type <= item.CPPTYPE_UINT64
     kind = item.message_type.full_name if item.message_type else "integer" if is_integer else item.type
@@ -85,6 +90,7 @@ def _kind(field: Any) -> tuple[object, ...]:
 
 
 def _default(field: Any) -> Any:
+    """Return the JSON value of a Protobuf field that is not set."""
     if is_repeated(field):
         return {} if _is_map(field) else []
     if field.has_presence and not field.has_default_value:

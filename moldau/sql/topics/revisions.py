@@ -1,4 +1,7 @@
-"""Orders the results of a window that are in different partitions. They all have the window's timestamp."""
+"""Orders the successive results of a window by their headers.
+
+Timestamps cannot order them across partitions, because all results have the window's timestamp.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,10 @@ _DIGITS_MAX = 9  # fits the column
 
 
 def revisions(batch: TopicBatch) -> pa.Array:
-    """Return numbers that order early results, the first result and its revisions, each before its retraction."""
+    """Return a sort key for each record among the results of its window.
+
+    Early results come first, then the first regular result, then its revisions. A retraction follows its result.
+    """
     if not batch.may_have_header(_EARLY_HEADER, _REVISION_HEADER, RETRACTION_HEADER):
         return pa.array(np.zeros(len(batch), np.int32))
     numbers = [2 * _revision(headers) + (RETRACTION_HEADER in headers) for headers in map(dict, batch.headers)]

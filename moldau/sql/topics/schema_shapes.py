@@ -1,4 +1,4 @@
-"""The column types that a registered schema declares for the JSON form of its values.
+"""Derives SQL column types from registered Avro, Protobuf and JSON schemas.
 
 What a schema leaves open, such as a union or a recursive type, is inferred from the values.
 """
@@ -49,7 +49,7 @@ _CONVERTED = ("io.debezium.time.", "io.debezium.data.VariableScale", "org.apache
 
 
 def declared_shape(schema: Any) -> Shape:
-    """`schema` is a ParsedSchema."""
+    """Return the column types that a ParsedSchema declares."""
     if schema.kind == "AVRO":
         return _avro(schema.type, ())
     if schema.kind == "JSON":
@@ -58,6 +58,7 @@ def declared_shape(schema: Any) -> Shape:
 
 
 def _avro(kind: AvroType, outer: tuple[AvroType, ...]) -> Shape:
+    """Return the column type for an Avro type. `outer` has the enclosing types, to stop recursion."""
     if kind.logical == "decimal":
         return scalars.decimal_type(kind.properties["precision"], kind.properties.get("scale", 0))
     if kind.logical in _LOGICAL:
@@ -79,6 +80,7 @@ def _avro(kind: AvroType, outer: tuple[AvroType, ...]) -> Shape:
 
 
 def _json(node: Any, outer: tuple[int, ...]) -> Shape:
+    """Return the column type for a JSON Schema node. `outer` identifies the enclosing schemas."""
     if (node := only_branch(node)) is None or id(node.schema) in outer or len(outer) > _DEPTH_MAX:
         return UNKNOWN
     content, outer = node.schema, (*outer, id(node.schema))
@@ -86,8 +88,8 @@ def _json(node: Any, outer: tuple[int, ...]) -> Shape:
         return UNKNOWN
     if properties := content.get("properties"):
         return StructShape({name: _json(node.child(inner), outer) for name, inner in properties.items()})
-    given = content.get("type")
-    match [name for name in (given if isinstance(given, list) else [given]) if name != "null"]:
+    types = content.get("type")
+    match [name for name in (types if isinstance(types, list) else [types]) if name != "null"]:
         case ["array"]:
             return ListShape(_json(node.child(content.get("items")), outer))
         case ["string"]:
@@ -98,7 +100,7 @@ def _json(node: Any, outer: tuple[int, ...]) -> Shape:
 
 
 def message_shape(message: Any, outer: tuple[str, ...] = ()) -> Shape:
-    """`message` is a Protobuf descriptor."""
+    """Return the column type for a Protobuf message descriptor."""
     if (name := message.full_name) in _WELL_KNOWN:
         return _WELL_KNOWN[name]
     if name.startswith("google.protobuf.") or name in outer or len(outer) > _DEPTH_MAX:

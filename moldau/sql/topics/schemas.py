@@ -1,4 +1,4 @@
-"""Looks up the schemas of one topic, each once in a query."""
+"""Looks up the registered schemas of one topic, and caches them for the duration of a query."""
 
 from __future__ import annotations
 
@@ -34,14 +34,17 @@ class TopicSchema(NamedTuple):
 
 
 class Layout(NamedTuple):
-    """What the newest schema and a value's own declare, and what adds the fields of the newest to the value."""
+    """The column types of a value's schema and of the newest schema, and the upgrade between them."""
 
     shapes: Sequence[Shape]
     upgrade: Upgrade | None
 
 
 class TopicSchemas:
-    """Of either the keys or the values. If they are masked, `paths` covers all versions of each schema in use."""
+    """Caches the schemas of a topic's keys or values during one query.
+
+    If the topic is masked, `paths` collects the field names from all versions of each schema in use.
+    """
 
     def __init__(self, run: QueryRun, topic: str, part: str, *, is_masked: bool) -> None:
         self._is_masked = is_masked
@@ -58,7 +61,10 @@ class TopicSchemas:
         return UNKNOWN if self._latest is None else declared_shape(self._latest.parsed)
 
     def layout(self, schema: ParsedSchema, message: str) -> Layout:
-        """Return how to read the values of a schema. `message` is the full name of their type in Protobuf."""
+        """Return the column types for a schema's values, and their upgrade to the newest schema.
+
+        `message` is the full name of the Protobuf message, and is empty for other formats.
+        """
         if (schema, message) not in self._layouts:
             latest = self._latest.parsed if self._latest else schema
             self._layouts[schema, message] = (
@@ -74,7 +80,7 @@ class TopicSchemas:
         return None
 
     def get(self, name: int | str, topics: str) -> TopicSchema | Unreadable:
-        """Return the schema with an id or GUID. `topics` is from `schema_topics`."""
+        """Return the schema with this id or GUID, or why it is unavailable. See `schema_topics` for `topics`."""
         if (name, topics) not in self._schemas:
             if len(self._schemas) >= _LOOKUPS_MAX:
                 return Unreadable(f"the topic has more than {_LOOKUPS_MAX:,} schema ids")
@@ -82,6 +88,10 @@ class TopicSchemas:
         return self._schemas[name, topics]
 
     def _fetched(self, name: int | str, topics: str) -> TopicSchema | Unreadable:
+        """Fetch and parse a schema, or return why that failed.
+
+        A registry outage raises QueryError only if the topic is already known to use schemas.
+        """
         self._run.check()
         if (registry := self._run.registry) is None:
             return Unreadable(_NO_REGISTRY)

@@ -1,4 +1,4 @@
-"""Fixes the offsets at which the topics of a query end, for all of them at one moment."""
+"""Determines the offsets at which a query's topics end, all as of the same moment."""
 
 from __future__ import annotations
 
@@ -30,7 +30,11 @@ _Tails = Mapping[PartitionKey, TransactionTail]
 
 @dataclass
 class TopicSnapshot:
-    """`ranges` lacks the partitions that were offline. `skipped` is that of each partition's TransactionTail."""
+    """The offset ranges of a topic that a query reads.
+
+    `ranges` lacks the partitions that were offline. `skipped` has the first offset of each transaction to leave out, by
+    partition and producer id. `may_be_torn` means that the ranges may include only a part of a transaction.
+    """
 
     topic_id: bytes
     partition_count: int
@@ -46,20 +50,23 @@ def take_snapshots(
 ) -> dict[str, TopicSnapshot]:
     """Return the snapshots of the topic `name`, and of the other readable topics that the query may use."""
     with BrokerPool(connection) as brokers:
-        [own] = topic_metadata(brokers, [name]).topics
-        if own.error_code in (*UNKNOWN_TOPIC, ErrorCode.INVALID_TOPIC_EXCEPTION):
+        [requested] = topic_metadata(brokers, [name]).topics
+        if requested.error_code in (*UNKNOWN_TOPIC, ErrorCode.INVALID_TOPIC_EXCEPTION):
             raise QueryError(f"topic {name} does not exist. SHOW TABLES lists the tables.")
-        raise_for_error(own.error_code, resource=f"topic {name}")
+        raise_for_error(requested.error_code, resource=f"topic {name}")
         others = {
             topic.name: topic
             for topic in topic_metadata(brokers, None).topics
             if topic.name and may_use(topic.name) and "READ" in operation_names(topic.topic_authorized_operations)
         }
-        return _Partitions(brokers, others | {name: own}, limits, report).snapshots()
+        return _Partitions(brokers, others | {name: requested}, limits, report).snapshots()
 
 
 class _Partitions:
-    """A partition whose offsets cannot be listed is offline, and is not asked again."""
+    """Finds end offsets for the partitions of several topics that do not split any transaction.
+
+    A partition whose offsets cannot be listed counts as offline, and is not asked again.
+    """
 
     def __init__(
         self, brokers: BrokerPool, topics: Mapping[str, MetadataResponseTopic], limits: Limits, report: ScanReport
@@ -91,7 +98,7 @@ class _Partitions:
         return topics
 
     def _tails(self) -> _Tails:
-        """Try one moment after another, until no commit is in progress at one."""
+        """Find the end of each partition. Retry while a commit is in progress, up to `transaction_wait_s`."""
         deadline_s = time.monotonic() + self._limits.transaction_wait_s
         while True:
             is_last = time.monotonic() >= deadline_s
@@ -105,7 +112,10 @@ class _Partitions:
                 return tails
 
     def _follow(self, tails: _Tails, deadline_s: float) -> Iterator[None]:
-        """Read the tails until they are decided or have stayed silent. Yields after each round of fetches."""
+        """Read the partitions' newest batches until their ends are decided, or they stay idle or time out.
+
+        Yield after each round of fetches.
+        """
         silent_at_s = time.monotonic() + self._limits.commit_skew_s
         left = {key: tail for key, tail in tails.items() if not tail.is_decided}
         while left:
@@ -124,7 +134,10 @@ class _Partitions:
                 time.sleep(_POLL_S)
 
     def _wait_for_skipped(self, tails: _Tails) -> None:
-        """A broker returns the committed records after an open transaction only when that has ended."""
+        """Wait for the open transactions that hide committed records, because brokers withhold those records.
+
+        After the timeout, a blocked partition ends at its last stable offset.
+        """
         deadline_s = time.monotonic() + self._limits.transaction_wait_s
         while any(tail.skipped for tail in tails.values()):
             stable = self._offsets(LATEST, read_committed=True)
@@ -143,7 +156,10 @@ class _Partitions:
         return {key: offset for key, (offset, _) in listed.items()}
 
     def _fetch(self, tails: _Tails) -> Iterator[tuple[PartitionKey, PartitionData]]:
-        """Yield the responses without an error. BulkReader would drop the markers."""
+        """Fetch from each tail's position, and yield the successful responses.
+
+        BulkReader is not used, because it drops transaction markers.
+        """
         by_leader: dict[int, dict[str, FetchTopic]] = {}
         for (name, partition), tail in tails.items():
             topics = by_leader.setdefault(self._leaders[name, partition], {})

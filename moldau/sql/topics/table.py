@@ -1,4 +1,4 @@
-"""A topic as a table, with a row for each record."""
+"""Presents a topic as a SQL table, with one row for each record."""
 
 from __future__ import annotations
 
@@ -45,13 +45,18 @@ _NEEDS_DECODING = r'^\x01|\x00|"payload"'
 
 
 class TopicReader:
+    """Reads a topic as batches that decode and mask their records on demand."""
+
     def __init__(self, run: QueryRun, topic: str, mask: RecordMask | None) -> None:
         self.run = run
         self.log = run.topic(topic)
         self.decoder = TopicDecoder(run, topic, mask)
 
     def visible(self, partition: int, records: RecordColumns) -> Iterator[TopicBatch]:
-        """An event store's own records repeat stream names and fields where no masking rule expects them."""
+        """Yield the records as a batch. In a masked topic, leave out an event store's internal records.
+
+        Those records repeat stream names and fields in places that masking rules do not cover.
+        """
         if self.decoder.mask is not None:
             prefixes = tuple(map(str.encode, STORE_PREFIXES))
             are_own = [key is not None and key.startswith(prefixes) for key in records.keys.to_list()]
@@ -73,7 +78,7 @@ class TopicReader:
 
 @dataclass(frozen=True)
 class TopicBatch:
-    """Implements `DocumentBatch`."""
+    """Records of one partition, which are decoded on demand. It implements `DocumentBatch`."""
 
     reader: TopicReader
     partition: int
@@ -86,6 +91,7 @@ class TopicBatch:
         return replace(self, records=self.records.slice(start, stop))
 
     def fixed(self, name: str) -> pa.Array:
+        """Return a column that every record has, such as `_key`, `_timestamp` or `_headers`."""
         if name == KEY:
             return self._texts(self.records.keys.to_arrow(), is_key=True)
         if name == VALUE:
@@ -128,6 +134,7 @@ class TopicBatch:
 
     @cached_property
     def _is_plain(self) -> bool:
+        """Whether the records have neither a mask nor headers that affect their decoding."""
         return self.reader.decoder.mask is None and not self.may_have_header(*DECODING_HEADERS)
 
     def _texts(self, data: pa.Array, *, is_key: bool) -> pa.Array:
@@ -153,6 +160,7 @@ def _text(value: Any) -> str | None:
 
 
 def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
+    """Return the table of all of a topic's records. Warn if the user probably wants only current rows."""
     reader = TopicReader(run, topic, mask)
     count = reader.log.offset_count
     declared = UNKNOWN if count else reader.decoder.schemas.latest_shape()
@@ -183,7 +191,7 @@ def _repeats_keys(batch: TopicBatch) -> bool:
 
 
 def records_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
-    """Return every record, readable or not, with its whole value as text."""
+    """Return a table with every record of a topic, readable or not, and its whole value as text."""
     reader = TopicReader(run, topic, mask)
 
     def rows(scan: Scan) -> Iterator[pa.Table]:

@@ -1,10 +1,12 @@
-"""Decides where a partition ends for a query, so that it has each transaction whole or not at all. Pure.
+"""Decides where a partition ends for a query, so that each transaction is read whole or not at all.
 
-Last stable offsets do not give that. The markers of a commit reach their partitions one by one, and an open transaction
-hides the committed ones after it. So a query has the transactions whose markers are before the high watermarks.
+Last stable offsets do not guarantee this. The markers of a commit reach their partitions one by one, and an open
+transaction hides the committed transactions after it. A query therefore reads the transactions whose markers are before
+the high watermarks.
 
-A transaction without a marker here may have one elsewhere. It has none if it writes again, because a commit starts only
-after all records are acknowledged. If it stays silent, only time can tell.
+A transaction without a marker in this partition may already have one in another. If it writes again, it was not
+committing, because a commit starts only after all records are acknowledged. If it writes nothing, the caller must wait
+for a possible marker. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -16,10 +18,13 @@ from moldau.core.protocol.batch import RecordBatch
 
 @dataclass
 class TransactionTail:
-    """Follows a partition from its last stable offset, which is the first `end` and `position`.
+    """Tracks the transactions after a partition's last stable offset, to find where a query ends.
 
-    `later_watermark` was read after the `high_watermark` of all partitions. `skipped` has the first offset of each
-    transaction that is open at `end`, by producer id. `may_be_torn`: one has ended too soon after the high watermark.
+    `end` and `position` start at the last stable offset. `later_watermark` is a second high watermark, read after the
+    `high_watermark` of all partitions.
+
+    `skipped` has the first offset of each transaction that is open at `end`, by producer id. `may_be_torn` means that a
+    transaction ended just after the high watermark, so other partitions may already include it.
     """
 
     end: int
@@ -35,6 +40,7 @@ class TransactionTail:
         return self.may_be_torn or (self.position >= self.later_watermark and not self._open)
 
     def add(self, batch: RecordBatch) -> None:
+        """Update the open transactions and the query's end offset with the partition's next batch."""
         self.position = batch.next_offset
         if batch.is_control and batch.base_offset < self.high_watermark:
             self._open.pop(batch.producer_id, None)
