@@ -116,7 +116,7 @@ class SchemaCache:
             return self._lookups.get(_IdInTopic(schema_id, topic), fetch)
         except SchemaNotFound as error:
             if not error.is_id:
-                raise ConfigError(f"schema {schema_id} references one that the registry lacks: {error}") from None
+                raise ConfigError(f"schema {schema_id} references a missing schema: {error}") from None
             reason = str(error).partition(" not found: ")[2]
             raise InvalidData(f"the registry does not have schema {schema_id}{reason and f': {reason}'}") from None
         except (RegistryRejected, SchemaError) as error:
@@ -231,12 +231,12 @@ class SchemaCache:
                 schema_id = client.register(subject, text, kind, references, normalize=normalize, migration=True)
             except RegistryRejected as error:
                 command = shlex.join(["moldau", "schema", "compat", subject, "--set", "NONE", "--registry", client.url])
-                why = f"{why}. The table has changed. To let its records follow, run `{command}`"
+                why = f"{why}. The table has changed. To allow its new schema, run `{command}`"
                 raise RegistryRejected(
                     error.status, error.code, why if error.status == INCOMPATIBLE else str(error)
                 ) from None
             logger.warning(
-                "%s follows its table, and readers with an older schema may have to change: %s", subject, why
+                "%s changed incompatibly with its table; update readers with an older schema: %s", subject, why
             )
             return schema_id
 

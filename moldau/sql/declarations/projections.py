@@ -13,7 +13,7 @@ from moldau.streams.sql.topics.tables import DeclaredTable
 
 VERSIONS = "versions"  # the table's name in the expressions
 
-_TOO_COMPLEX = "ASOF JOIN cannot see the versions of a keyed table through this: compute it after the join"
+_TOO_COMPLEX = "this expression is too complex for an ASOF JOIN with a keyed table: compute it after the join"
 
 
 class Projection(NamedTuple):

@@ -130,7 +130,7 @@ class TopicLog:
         if blocked := [partition for partition, end in ends.items() if end <= self.ranges[partition].stop]:
             self._report.warn(
                 f"{self.name}: the records after the start of an open transaction are not read, "
-                f"as from offset {ends[blocked[0]]} of partition {blocked[0]}; run the query again when it has ended"
+                f"from offset {ends[blocked[0]]} of partition {blocked[0]}; run the query again when it has ended"
             )
 
     def _narrowed(self, condition: RecordFilter) -> dict[int, range]:

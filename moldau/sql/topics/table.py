@@ -176,7 +176,7 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
                 run.warn(f"{topic}: corrections of earlier results count as rows; {advice}")
             elif not scan.is_sample and (is_compacted or (is_compacted is None and _repeats_keys(batch))):
                 run.warn(
-                    f"{topic}: replaced and deleted rows of a compacted topic, such as an updating view's, count too; "
+                    f"{topic}: replaced and deleted rows of a compacted topic are included in the result; "
                     f"write latest('{topic}') for the current rows, or topic('{topic}') for all records"
                     + ("" if is_compacted else ". Its keys repeat, and you may not read its cleanup.policy")
                 )

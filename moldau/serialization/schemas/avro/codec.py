@@ -394,7 +394,7 @@ def _read_count(data: bytes, position: int) -> tuple[int, int]:
         count = -count
         _, position = read_long(data, position)
     if count > max(len(data) - position, limits.MAX_EMPTY_ITEMS):
-        raise SchemaError(f"the data announces {count:,} items and ends before: it was written with another schema")
+        raise SchemaError(f"the data announces {count:,} items, but is too short: it was written with another schema")
     return count, position
 
 

@@ -57,9 +57,7 @@ class AvroParser:
         if not isinstance(kind, str):
             if kind is None:
                 raise SchemaError(f'{where} has no "type"')
-            raise SchemaError(
-                f'{where}: "type" holds a whole type; write that type itself, without the object around it'
-            )
+            raise SchemaError(f'{where}: "type" is not a name; write that type itself, without the object around it')
         if kind in PRIMITIVES:
             return AvroType(kind=kind, properties=_extra_properties(node, _TYPE_KEYS))
         match kind:
