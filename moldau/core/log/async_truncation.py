@@ -142,9 +142,8 @@ class AsyncTruncation:
         if known is not None:
             producers.load_snapshot(log.files.read_file(snapshot_path(log.directory, known)))
         start = log.segments[0].base_offset if known is None else known
-        for segment in [
-            candidate for candidate in log.segments if log.segment_of(start).base_offset <= candidate.base_offset < end
-        ]:
+        first = log.segment_of(start).base_offset
+        for segment in [candidate for candidate in log.segments if first <= candidate.base_offset < end]:
             if not segment.size:
                 continue
             file = segment.borrow_file()

@@ -6,8 +6,10 @@ It is saved with the first batch of a new epoch. Recovery rebuilds lost entries 
 from __future__ import annotations
 
 from bisect import bisect_right
+from operator import itemgetter
 
 UNDEFINED = -1
+_EPOCH, _START = itemgetter(0), itemgetter(1)
 
 
 class LeaderEpochCache:
@@ -54,7 +56,7 @@ class LeaderEpochCache:
         entries = self.entries if current <= self.latest else [*self.entries, (current, log_end)]
         if epoch == UNDEFINED or not entries or epoch > entries[-1][0]:
             return UNDEFINED, UNDEFINED
-        following = bisect_right(entries, epoch, key=_epoch)
+        following = bisect_right(entries, epoch, key=_EPOCH)
         if following == len(entries):
             return epoch, log_end
         if following == 0:
@@ -68,7 +70,7 @@ class LeaderEpochCache:
 
     def entry_at(self, offset: int) -> tuple[int, int] | None:
         """Return the epoch of the batch that holds `offset` and the epoch's start offset, or None."""
-        following = bisect_right(self.entries, offset, key=_start)
+        following = bisect_right(self.entries, offset, key=_START)
         return self.entries[following - 1] if following else None
 
     def truncate_to(self, end_offset: int) -> None:
@@ -80,16 +82,8 @@ class LeaderEpochCache:
     def advance_start(self, start_offset: int) -> None:
         """Remove the epochs that end before `start_offset`, and let the first remaining epoch start there."""
         entries = self.entries
-        following = bisect_right(entries, start_offset, key=_start)
+        following = bisect_right(entries, start_offset, key=_START)
         if following == 0 or entries[0][1] >= start_offset:
             return
         entries[:following] = [(entries[following - 1][0], start_offset)]
         self.version += 1
-
-
-def _epoch(entry: tuple[int, int]) -> int:
-    return entry[0]
-
-
-def _start(entry: tuple[int, int]) -> int:
-    return entry[1]

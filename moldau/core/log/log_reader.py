@@ -84,19 +84,15 @@ class LogReader:
     def mark_damaged(self, reason: str, below: int | None = None) -> None:
         """Record that a batch below the offset `below`, by default the log end, is unreadable. This is thread-safe."""
         if self.damage is None:
-            self.damage = Damage(
-                DamageKind.CORRUPT, self.start_offset, self.end_offset if below is None else below, reason
-            )
+            end = self.end_offset if below is None else below
+            self.damage = Damage(DamageKind.CORRUPT, self.start_offset, end, reason)
 
     def mark_missing(self, damage: Damage) -> None:
         """Record on the disk that records are missing. Several losses are merged into one range. This blocks."""
         known = self.damage
         if known is not None and known.kind is not DamageKind.CORRUPT:
-            kind = next(
-                worst
-                for worst in (DamageKind.TAIL, DamageKind.HEAD, DamageKind.GAP)
-                if worst in (known.kind, damage.kind)
-            )
+            worst_first = (DamageKind.TAIL, DamageKind.HEAD, DamageKind.GAP)
+            kind = next(worst for worst in worst_first if worst in (known.kind, damage.kind))
             damage = Damage(kind, min(known.start, damage.start), max(known.end, damage.end), known.reason)
         if damage != known:
             self.damage = damage

@@ -443,13 +443,8 @@ class PartitionLog(LogReader):
         """Set the start offset of a new log that was never written."""
         if self.end_offset != self.segments[0].base_offset:
             raise InvariantBroken(f"{self.directory} holds records: it cannot restart at {offset}")
-        self.adopt(
-            [LogSegment(self.files, self.directory, offset)],
-            offset,
-            offset,
-            LeaderEpochCache(),
-            clean=self._closed_cleanly,
-        )
+        empty = LogSegment(self.files, self.directory, offset)
+        self.adopt([empty], offset, offset, LeaderEpochCache(), clean=self._closed_cleanly)
 
     def make_file(self) -> None:
         """Schedule creating the file of the empty active segment, whose name preserves the offset across a restart.
@@ -731,15 +726,9 @@ class PartitionLog(LogReader):
     def last_write_from(self, offset: int) -> list[Buffer] | None:
         """Return the buffers of the last write if it has exactly the records from `offset` on, or else None."""
         newest = self.writer.newest
-        if (
-            newest is None
-            or newest.log is not self
-            or newest.offset != offset
-            or newest.end_offset != self.written_offset
-            or offset < self.start_offset
-        ):
+        if newest is None or newest.log is not self or newest.offset != offset:
             return None
-        return newest.pieces
+        return newest.pieces if newest.end_offset == self.written_offset and offset >= self.start_offset else None
 
     # Called by the writer.
 

@@ -153,11 +153,10 @@ def clean_batch(
         return CleanedBatch(b"", NO_TIMESTAMP, 0, count)
     if discard:
         return CleanedBatch(empty_batch(header), header[MAX_TIMESTAMP], 0, count)
-    retained = (
-        _RetainedRecords(content, count, 0)
-        if attributes & CONTROL
-        else _retained_records(content, header, offset_map, expired)
-    )
+    if attributes & CONTROL:
+        retained = _RetainedRecords(content, count, 0)
+    else:
+        retained = _retained_records(content, header, offset_map, expired)
     if not retained.kept:
         return CleanedBatch(empty_batch(header) if keep_header else b"", header[MAX_TIMESTAMP], 0, count)
     sets_horizon = horizon is None and (marker_unused or retained.tombstones > 0)
@@ -250,9 +249,8 @@ def _rebuilt(header: BatchHeader, left: _RetainedRecords, horizon: int | None) -
         max_timestamp = _as_long(base_timestamp + max(delta for _, _, _, delta in _timestamps(content)))
     codec = attributes & CODEC_MASK
     packed = BY_NUMBER[codec].compress(content) if codec else content
-    return CleanedBatch(
-        _build_batch(header, packed, attributes, base_timestamp, max_timestamp, kept), max_timestamp, kept, read
-    )
+    batch = _build_batch(header, packed, attributes, base_timestamp, max_timestamp, kept)
+    return CleanedBatch(batch, max_timestamp, kept, read)
 
 
 def _timestamps(content: bytes) -> Iterator[tuple[int, int, int, int]]:

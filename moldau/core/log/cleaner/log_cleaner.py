@@ -363,12 +363,8 @@ class LogCleaner:
     def _failed(self, running: _ActiveRound, failure: RoundFailed) -> None:
         """Abort a failed round, report any damage that it found, and delay the next attempt for this log."""
         log = running.log
-        bases = {segment.base_offset for segment in log.segments}
-        if (
-            self._is_obsolete(running)
-            or running.job.segments[0].base_offset not in bases
-            or _lost_runs(running, failure)
-        ):
+        lost_segments = running.job.segments[0].base_offset not in {segment.base_offset for segment in log.segments}
+        if self._is_obsolete(running) or lost_segments or _lost_runs(running, failure):
             self._abort(running)  # retention, a deletion or a merge of the index removed the input; not an error
             return
         self.stats.failures += 1

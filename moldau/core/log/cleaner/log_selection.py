@@ -51,21 +51,14 @@ def dirty_range(log: PartitionLog, cleaned_to: int, now_ms: int) -> DirtyRange:
     dirty = [number for number in range(len(segments) - 1) if segments[number + 1].base_offset > first_dirty]
     stop = _first_uncleanable(log, dirty, now_ms)
     cleanable = [segments[number] for number in dirty if number < stop]
-    clean = [segment for segment in segments[:stop] if segment.base_offset < first_dirty]
-    upto = segments[stop].base_offset
-    return DirtyRange(
-        first_dirty,
-        max(upto, first_dirty),
-        sum(segment.size for segment in clean),
-        sum(segment.size for segment in cleanable),
-        _overdue(log, cleanable, now_ms),
-    )
+    clean_bytes = sum(segment.size for segment in segments[:stop] if segment.base_offset < first_dirty)
+    cleanable_bytes = sum(segment.size for segment in cleanable)
+    upto = max(segments[stop].base_offset, first_dirty)
+    return DirtyRange(first_dirty, upto, clean_bytes, cleanable_bytes, _overdue(log, cleanable, now_ms))
 
 
 def needs_cleaning(log: PartitionLog, dirt: DirtyRange) -> bool:
-    if not dirt.cleanable_bytes:
-        return False
-    return dirt.overdue or dirt.ratio > log.config.min_cleanable_dirty_ratio
+    return dirt.cleanable_bytes > 0 and (dirt.overdue or dirt.ratio > log.config.min_cleanable_dirty_ratio)
 
 
 def dirtiest_first(candidates: Iterable[LogToClean]) -> list[LogToClean]:

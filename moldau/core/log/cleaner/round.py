@@ -194,10 +194,8 @@ class CleanerRound:
                     if cleaned.content is not batch and cleaned.content != batch:
                         changed = True
                     if cleaned.content:
-                        written = target.add(
-                            cleaned.content, header[BASE_OFFSET] + header[LAST_OFFSET_DELTA], cleaned.max_timestamp
-                        )
-                        if written:
+                        last_offset = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
+                        if written := target.add(cleaned.content, last_offset, cleaned.max_timestamp):
                             self._spent(written)
             self._before += sum(segment.size for segment in group)
             self._after += target.size

@@ -100,15 +100,10 @@ class SegmentSwap:
             return
         log = self._log
         log.replace_segments(self._old, new)
-        paths = [
-            path
-            for segment in self._old
-            for path in segment_paths(log.directory, segment.base_offset)
-            if not path.endswith(SNAPSHOT_SUFFIX)
-        ]
-        self._worker.submit(
-            partial(rename_to_deleted, self._worker_files, paths), partial(self._old_segments_renamed, new)
-        )
+        paths = [path for segment in self._old for path in segment_paths(log.directory, segment.base_offset)]
+        obsolete = [path for path in paths if not path.endswith(SNAPSHOT_SUFFIX)]
+        rename = partial(rename_to_deleted, self._worker_files, obsolete)
+        self._worker.submit(rename, partial(self._old_segments_renamed, new))
 
     def _old_segments_renamed(self, new: LogSegment, renamed: list[str] | None, failure: BaseException | None) -> None:
         """Finish the swap: schedule the old files for deletion and give the new segment its final name."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from functools import partial
+from itertools import count
 
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.executors import DoneCallback, Work, do_nothing
@@ -41,6 +42,7 @@ from moldau.core.protocol.batch import CONTROL, CRC_FROM, HEADER, HEADER_SIZE, L
 logger = logging.getLogger(__name__)
 
 READ_BYTES = 256 * KIB
+_download_numbers = count()
 
 
 class RemoteSource:
@@ -116,7 +118,7 @@ class RemoteSource:
         """Start downloading a copy of the index into the log's directory, and call `on_ready` afterwards."""
         remote, directory = self._remote, self._log.directory
         names = [stream_run_file(run.base_offset, run.end_offset) for run in copy.runs]
-        suffix = f".{remote.unique_number()}{TEMPORARY_SUFFIX}"  # the download of an earlier load may still run
+        suffix = f".{next(_download_numbers)}{TEMPORARY_SUFFIX}"  # the download of an earlier load may still run
         targets = [f"{directory}/{name}{suffix}" for name in names]
 
         def downloaded(_: object, failure: BaseException | None) -> None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from heapq import merge
 from itertools import groupby
@@ -52,18 +53,16 @@ _pack = ENTRY.pack
 _Lookup = tuple[bytes, bytes | None]  # a key's name and its newest entry
 
 
+@dataclass(slots=True, eq=False)
 class _Transaction:
     """The index entries of a transaction, and the hashed keys that it locks."""
 
-    __slots__ = ("aborted", "entries", "first_offset", "held", "new_keys", "producer_id")
-
-    def __init__(self, producer_id: int, first_offset: int) -> None:
-        self.producer_id = producer_id
-        self.first_offset = first_offset
-        self.entries: list[bytes] = []
-        self.held: list[bytes] = []
-        self.new_keys = 0
-        self.aborted = False
+    producer_id: int
+    first_offset: int
+    entries: list[bytes] = field(default_factory=list)
+    held: list[bytes] = field(default_factory=list)
+    new_keys: int = 0
+    aborted: bool = False
 
 
 # A batch that is not settled: base offset, next offset, entries (none for a marker), new keys, and its transaction.
@@ -517,11 +516,10 @@ class VersionIndex:
         self.table, self.final = table, 0
         self.older.insert(0, frozen)
         end = self.settled_offset
-        return FrozenEntries(
-            frozen,
-            end,
-            {pending.producer_id: pending.first_offset for pending in transactions if pending.first_offset < end},
-        )
+        still_open = {
+            pending.producer_id: pending.first_offset for pending in transactions if pending.first_offset < end
+        }
+        return FrozenEntries(frozen, end, still_open)
 
 
 def _hash(content: bytes) -> bytes:

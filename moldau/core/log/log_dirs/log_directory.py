@@ -208,14 +208,9 @@ class LogDirectory:
                 continue
             self._workers.files.submit(partial(remove_tree, self.files, path), _removed)
         recovery = prune_checkpoint(self.files, self.path, file_names.RECOVERY_POINTS_FILE, known, ends)
-        starts, cleaned, watermarks = (
-            prune_checkpoint(self.files, self.path, name, known)
-            for name in (
-                file_names.START_OFFSETS_FILE,
-                file_names.CLEANER_OFFSETS_FILE,
-                file_names.HIGH_WATERMARKS_FILE,
-            )
-        )
+        starts = prune_checkpoint(self.files, self.path, file_names.START_OFFSETS_FILE, known)
+        cleaned = prune_checkpoint(self.files, self.path, file_names.CLEANER_OFFSETS_FILE, known)
+        watermarks = prune_checkpoint(self.files, self.path, file_names.HIGH_WATERMARKS_FILE, known)
         prune_checkpoint(self.files, self.path, file_names.REMOVAL_OFFSETS_FILE, known)
         loaders: dict[PartitionLog, LogLoader] = {}
         for key in listing.keys:
@@ -374,8 +369,7 @@ class LogDirectory:
     def delete_log(self, topic: str, partition: int) -> None:
         """Delete a log: rename its directory now, and remove it in the background. May raise OSError."""
         log = self.logs[topic, partition]
-        pointed = self.checkpoints.recovery_points.get((topic, partition), 0) > 0
-        self._forget((topic, partition))
+        pointed = self._forget((topic, partition))
         if not self.offline:
             self._discard(log, pointed=pointed)
             self.erase_offsets(log, pointed=pointed)
@@ -415,8 +409,7 @@ class LogDirectory:
         Other files in its directory, such as the quorum state and metadata snapshots, are kept.
         """
         key = (log.topic, log.partition)
-        pointed = self.checkpoints.recovery_points.get(key, 0) > 0
-        self._forget(key)
+        pointed = self._forget(key)
         for segment in reversed(log.segments):
             unlink_all(self.files, segment_paths(log.directory, segment.base_offset))
         unlink_all(self.files, [f"{log.directory}/{file_names.EPOCHS_FILE}"])
@@ -462,23 +455,22 @@ class LogDirectory:
                 self.writer.resume(newcomer)
         self._continue_shutdown()
 
-    def _forget(self, key: Key) -> PartitionLog:
-        """Mark a log as deleted and stop tracking it, without removing its files."""
+    def _forget(self, key: Key) -> bool:
+        """Mark a log as deleted and stop tracking it, but keep its files. Return whether it had a recovery point."""
+        pointed = self.checkpoints.recovery_points.get(key, 0) > 0
         log = self.logs.pop(key)
         log.delete()
         self.checkpoints.forget(log)
         self.writer.durable_rounds.forget(log)
         self.writer.background_rounds.forget(log)
-        return log
+        return pointed
 
     def rename_stray(self, log: PartitionLog) -> None:
         """Rename the directory of a log that is not in the metadata to `-stray`, and forget the log.
 
         May raise OSError.
         """
-        key = (log.topic, log.partition)
-        pointed = self.checkpoints.recovery_points.get(key, 0) > 0
-        self._forget(key)
+        pointed = self._forget((log.topic, log.partition))
         self.erase_offsets(log, pointed=pointed)
         if not self.files.exists(log.directory):
             return
@@ -566,14 +558,9 @@ class LogDirectory:
                 remove()
 
     def _new_log(self, topic: str, partition: int, topic_id: bytes, config: LogConfig) -> PartitionLog:
+        directory = f"{self.path}/{file_names.partition_directory(topic, partition)}"
         log = PartitionLog(
-            topic,
-            partition,
-            topic_id,
-            files=self.files,
-            clock=self._clock,
-            writer=self.writer,
-            directory=f"{self.path}/{file_names.partition_directory(topic, partition)}",
+            topic, partition, topic_id, files=self.files, clock=self._clock, writer=self.writer, directory=directory
         )
         log.reconfigure(config)
         return log

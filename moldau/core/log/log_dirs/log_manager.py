@@ -69,10 +69,7 @@ class LogManager:
         return None
 
     def directory_of(self, topic: str, partition: int) -> LogDirectory | None:
-        for directory in self.all:
-            if (topic, partition) in directory.logs:
-                return directory
-        return None
+        return next((directory for directory in self.all if (topic, partition) in directory.logs), None)
 
     def create_log(
         self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes, size: int | None = None
@@ -110,10 +107,7 @@ class LogManager:
 
     def by_id(self, id: bytes) -> LogDirectory | None:
         """Return the directory with this id, or None. A directory that could not be read has no id."""
-        for directory in self.all:
-            if directory.id == id:
-                return directory
-        return None
+        return next((directory for directory in self.all if directory.id == id), None)
 
     @property
     def available(self) -> list[LogDirectory]:

@@ -219,22 +219,15 @@ class ReplicaMove:
         This is called between two writes.
         """
         log = self.log
-        settled = all(not segment.suffix for segment in log.segments)
-        if (
-            self._busy
-            or self.over
-            or log.deleted
-            or log.offline
-            or log.checkpoint.blockers
-            or not settled
-            or self._moves.is_being_cleaned(log)
-        ):
+        if self._busy or self.over or log.deleted or log.offline or log.checkpoint.blockers:
+            return
+        if any(segment.suffix for segment in log.segments) or self._moves.is_being_cleaned(log):
             return
         self._busy = self.swapping = True
         self.source.writer.pause(log)
         log.checkpoint.block()  # so that no checkpoint touches its files
         # Wait for the file operations that are already queued.
-        self.source.in_background(_barrier, self._save_start_offset)
+        self.source.in_background(do_nothing, self._save_start_offset)
 
     def _save_start_offset(self, _: object, _failure: BaseException | None) -> None:
         """Persist the log start offset in the target directory, so that deleted records cannot reappear."""
@@ -260,7 +253,7 @@ class ReplicaMove:
         if log.deleted or log.offline or not saved or self.target.case_conflict(*self.key):
             self._swap_done([], None, failure=StorageError("one of the directories cannot be used"))
             return
-        name = file_names.partition_directory(log.topic, log.partition)
+        new = f"{self.target.path}/{file_names.partition_directory(log.topic, log.partition)}"
         try:
             if not files.exists(log.directory):  # nothing was ever written
                 self._swap_done([], None)
@@ -284,14 +277,7 @@ class ReplicaMove:
             for segment in log.segments
             if not segment.size
         ]
-        arrival = FinalCopy(
-            work,
-            contents,
-            self._path,
-            log.directory,
-            f"{self.source.path}/{moved}",
-            f"{self.target.path}/{name}",
-        )
+        arrival = FinalCopy(work, contents, self._path, log.directory, f"{self.source.path}/{moved}", new)
         self._moves.worker.submit(
             partial(complete_move, log.exclusive_files(), arrival), partial(self._swap_done, held, arrival)
         )
@@ -366,7 +352,8 @@ class ReplicaMove:
         self._moves.ended(self)
         self._moves.on_moved(log, target)
         if log.start_offset != self._start:
-            target.when_start_offsets_saved(_ignore_result)  # retention advanced it meanwhile
+            # Retention advanced it meanwhile. A failure is harmless: retention is applied again after a restart.
+            target.when_start_offsets_saved(do_nothing)
         if log.listener is not None:
             log.listener.on_synced()
 
@@ -446,11 +433,3 @@ class AlterLogDirsManager:
     def stop(self) -> None:
         """Stop copying for shutdown. The next start resumes the moves."""
         self._stopped = True
-
-
-def _barrier() -> None:
-    """Do nothing. The completion of this job shows that all earlier jobs of the file thread are done."""
-
-
-def _ignore_result(_saved: bool) -> None:
-    """Ignore a failure to save the start offsets, because retention is applied again after a restart."""

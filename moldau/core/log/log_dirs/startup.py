@@ -50,9 +50,7 @@ def read_meta(files: Files, root: str) -> MetaProperties | None:
 def read_offsets(files: Files, root: str, name: str) -> dict[Key, int]:
     """Return the offsets in the checkpoint file `name`, or an empty dict if it is missing or malformed."""
     path = f"{root}/{name}"
-    if not files.exists(path):
-        return {}
-    content = files.read_file(path)
+    content = files.read_file(path) if files.exists(path) else b""
     if not content:
         return {}  # Kafka creates the file empty
     try:

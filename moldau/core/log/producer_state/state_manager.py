@@ -372,16 +372,8 @@ class ProducerStateManager:
         if google_crc32c.value(body) != crc or len(body) != _COUNT.size + count * _ENTRY.size:
             raise CorruptData("a producer snapshot does not match its checksum")
         self.clear()
-        for (
-            producer_id,
-            epoch,
-            last,
-            last_offset,
-            delta,
-            timestamp,
-            coordinator_epoch,
-            first_offset,
-        ) in _ENTRY.iter_unpack(body[_COUNT.size :]):
+        for entry in _ENTRY.iter_unpack(body[_COUNT.size :]):
+            producer_id, epoch, last, last_offset, delta, timestamp, coordinator_epoch, first_offset = entry
             if last_offset >= 0:
                 first = (last - delta) & SEQUENCE_MASK
                 self.replay(producer_id, epoch, first, delta, last_offset - delta, timestamp)

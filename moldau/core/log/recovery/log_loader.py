@@ -15,7 +15,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.files import Files, unlink_all
+from moldau.core.base.files import Files, reading, unlink_all
 from moldau.core.base.options import INT_MAX, LONG_MAX
 from moldau.core.log.cleaner.segment_swap import complete_interrupted_swaps
 from moldau.core.log.file_names import (
@@ -123,13 +123,10 @@ class LogLoader:
         self._list_directory()
         segments = [LogSegment(self._files, log.directory, base) for base in self._found[LOG_SUFFIX]]
         for segment in segments:
-            handle = self._files.open_read(segment.path())
-            segment.size = self._files.size(handle)
-            self._files.close(handle)
+            with reading(self._files, segment.path()) as handle:
+                segment.size = self._files.size(handle)
             segment.durable = segment.size > 0  # an empty file was never synced, nor was its directory
-        segments = self._drop_below_start(segments)
-        if not segments:
-            segments = [LogSegment(self._files, log.directory, self._start_offset or 0)]
+        segments = self._drop_below_start(segments) or [LogSegment(self._files, log.directory, self._start_offset or 0)]
         # Offsets below the first segment need no recovery.
         self._point = max(self._point, segments[0].base_offset)
         self._load_epochs(segments)
@@ -234,9 +231,7 @@ class LogLoader:
     def _drop_below_start(self, segments: list[LogSegment]) -> list[LogSegment]:
         """Finish deleting the segments that are entirely below the log start offset."""
         start = self._start_offset
-        if start is None:
-            return segments
-        while len(segments) > 1 and segments[1].base_offset <= start:
+        while start is not None and len(segments) > 1 and segments[1].base_offset <= start:
             self._remove(segments.pop(0))
         return segments
 
@@ -317,10 +312,7 @@ class LogLoader:
         `check` also verifies the checksums of the batches that no checkpoint covers. Return the finished scan.
         """
         handle = segment.opened().handle if segment.size else -1
-        if segment.times.last is not None:
-            segment.max_timestamp, segment.max_timestamp_offset = segment.times.last
-        else:
-            segment.max_timestamp, segment.max_timestamp_offset = NO_TIMESTAMP, segment.base_offset
+        segment.max_timestamp, segment.max_timestamp_offset = segment.times.last or (NO_TIMESTAMP, segment.base_offset)
         base, below = segment.base_offset, self._trusted_below if check else LONG_MAX
         end = segment.size if below > base else start  # avoids reading twice if nothing is trusted
         scan = BatchScan(self._files, handle, start, end, check=False, next_offset=base, below=below)

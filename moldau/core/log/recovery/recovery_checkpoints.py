@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
@@ -210,16 +211,14 @@ def read_written_points(files: Files, root: str) -> dict[Key, int]:
         return {}
 
 
+@dataclass(slots=True, eq=False)
 class UncheckpointedBytes:
     """Counts how much recovery would have to scan after a crash. Writes add to it and checkpoints reduce it."""
 
-    __slots__ = ("checkpointed", "cost", "due", "written")
-
-    def __init__(self) -> None:
-        self.written = 0  # bytes, since the directory was opened
-        self.cost = 0  # bytes written or scanned at startup, plus an overhead per batch
-        self.checkpointed = 0  # the cost as of the last checkpoint that is done
-        self.due = NEVER  # the cost at which the next checkpoint is taken
+    written: int = 0  # bytes, since the directory was opened
+    cost: int = 0  # bytes written or scanned at startup, plus an overhead per batch
+    checkpointed: int = 0  # the cost as of the last checkpoint that is done
+    due: int = NEVER  # the cost at which the next checkpoint is taken
 
 
 class Checkpointer:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from google_crc32c import value as crc32c
@@ -93,6 +94,7 @@ def may_delete(claim: Claim, writer: Writer) -> bool:
     return claim.stamp >= writer.started_ms or claim.generation >= writer.started_ms // 1000
 
 
+@dataclass(eq=False, repr=False)
 class Bucket:
     """Gives access to one cluster's objects in the store. All methods may raise RemoteError.
 
@@ -100,19 +102,11 @@ class Bucket:
     before this cluster writes, and may reject the store. Its argument tells whether the prefix is already in use.
     """
 
-    def __init__(
-        self,
-        store: ObjectStore,
-        keys: KeyRing | None,
-        clock: Clock,
-        transferred: Callable[[int], None],
-        check_store: Callable[[bool], None] = do_nothing,
-    ) -> None:
-        self.store = store
-        self.clock = clock
-        self._keys = keys
-        self._transferred = transferred
-        self._check_store = check_store
+    store: ObjectStore
+    keys: KeyRing | None
+    clock: Clock
+    transferred: Callable[[int], None]
+    check_store: Callable[[bool], None] = do_nothing
 
     # -- the claim
 
@@ -151,15 +145,15 @@ class Bucket:
             # Use the time, so that the generation rises even if the file was lost.
             generation = max(self.clock.wall_ms() // 1000, 0 if claim is None else claim.generation + 1)
             checks = () if claim is None else claim.key_checks
-            claim = Claim(writer.cluster_id, generation, writer.takeover, self._keys is not None, checks)
+            claim = Claim(writer.cluster_id, generation, writer.takeover, self.keys is not None, checks)
         else:
-            _require_owner(claim, writer, lacks_keys=uploads and self._keys is None)
-        if uploads and self._keys is not None:
-            claim = _with_key_check(claim, self._keys)
+            _require_owner(claim, writer, lacks_keys=uploads and self.keys is None)
+        if uploads and self.keys is not None:
+            claim = _with_key_check(claim, self.keys)
         if not uploads:
             require_known_stamp(claim, writer)
             claim = replace(claim, confirmed=True, stamp=writer.stamps[1])
-        self._check_store(known is not None)
+        self.check_store(known is not None)
         if claim != known:
             self.store.replace(CLAIM, encode(claim), version)
         return claim
@@ -177,8 +171,8 @@ class Bucket:
         """
         if version is None:  # if folders exist already, their manifest was lost, so keep them
             manifest = replace(manifest, kept=tuple(sorted(self.store.folders(path))))
-        if self._keys is not None:
-            manifest = _rewrapped(manifest, self._keys)
+        if self.keys is not None:
+            manifest = _rewrapped(manifest, self.keys)
         version = self.store.replace(f"{path}/{MANIFEST}", encode(manifest), version)
         listed = {*manifest.kept, *(segment.name for segment in manifest.segments)}
         listed.update(run.name for run in manifest.runs)
@@ -204,11 +198,11 @@ class Bucket:
 
     def new_key(self) -> str:
         """Return a wrapped data key for a new segment, or an empty string if encryption is off."""
-        return "" if self._keys is None else self._keys.new_key()
+        return "" if self.keys is None else self.keys.new_key()
 
     def put(self, folder: str, name: str, content: bytes, key: str) -> None:
         """Upload and verify the object `name` of a segment's folder."""
-        self._transferred(len(content))
+        self.transferred(len(content))
         if key:
             content = self._cipher(folder, key).encrypt(name, content)
         self.store.put(f"{folder}/{name}", content)
@@ -223,7 +217,7 @@ class Bucket:
             if self.store.get(CLAIM) is None:
                 raise RemoteError(f"this store has no {CLAIM}. Check {URL}, and that a folder is mounted")
             raise DamagedObject(f"the object {path} is missing")
-        self._transferred(len(stored.content))
+        self.transferred(len(stored.content))
         try:
             content = self._cipher(folder, key).decrypt(name, stored.content) if key else stored.content
         except ValueError:
@@ -240,9 +234,9 @@ class Bucket:
     def _cipher(self, folder: str, key: str) -> Cipher:
         """Return the cipher for the wrapped data key `key`. Raise DamagedObject if this node cannot unwrap it."""
         try:
-            if self._keys is None:
+            if self.keys is None:
                 raise ValueError(f"this node has no key {key.partition(':')[0]}")
-            return self._keys.cipher(key)
+            return self.keys.cipher(key)
         except ValueError as error:
             raise DamagedObject(f"{folder} is encrypted, but {error}: check {KEYS} or {KEY_FILE}") from None
 

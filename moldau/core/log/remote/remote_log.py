@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from itertools import count, islice
+from itertools import islice
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
@@ -28,7 +28,6 @@ from moldau.core.protocol.batch import NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
 
-_numbers = count()
 
 ChunkKey = tuple[str, int]
 
@@ -86,11 +85,6 @@ class RemoteLog:
             self.on_manifest_wanted()
             raise NotCached
         return self.manifest
-
-    @staticmethod
-    def unique_number() -> int:
-        """Return a number that is unique in this process, for naming a temporary file."""
-        return next(_numbers)
 
     def wait(self, waiter: Callable[[], None]) -> None:
         """Call `waiter` once, when a download may have arrived."""

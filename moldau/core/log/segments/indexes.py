@@ -63,8 +63,8 @@ class SparseIndex(ABC):
         """Return the last entry whose first number is at most `key`, or None."""
         tail = self._tail
         if tail and tail[0][0] <= key:
-            return tail[bisect_right(tail, key, key=_first) - 1]
-        return self._floor_in_file(key)
+            return tail[bisect_right(tail, key, key=itemgetter(0)) - 1]
+        return self._search_file(key + 1, 0)[1]
 
     def load(self) -> bool:
         """Load the index file. Return False if it is missing or malformed and must be rebuilt."""
@@ -113,8 +113,7 @@ class SparseIndex(ABC):
         """Forget every entry, and empty the file if there is one."""
         self._tail.clear()
         self.flushed, self.last = 0, None
-        if self._files.exists(self.path):
-            self._truncate_file(0)
+        self.trim_file()
 
     def trim_file(self) -> None:
         """Truncate the file to the valid entries."""
@@ -126,7 +125,7 @@ class SparseIndex(ABC):
         tail = self._tail
         if tail and tail[0][field] < keep:
             return self.flushed + bisect_left(tail, keep, key=itemgetter(field))
-        return self._count_in_file(keep, field)
+        return self._search_file(keep, field)[0]
 
     def last_below(self, keep: int, field: int) -> IndexEntry | None:
         """Return the last entry for which `entry[field] < keep`, or None."""
@@ -157,14 +156,8 @@ class SparseIndex(ABC):
 
     def _count_before_zeros(self, handle: int, count: int) -> int:
         """Return the number of entries before the file's trailing zeros. Only the first real entry can be all zeros."""
-        size, low, high = self.layout.size, 0, count
-        while low < high:
-            middle = (low + high) // 2
-            if any(self._files.pread(handle, size, middle * size)):
-                low = middle + 1
-            else:
-                high = middle
-        return low
+        size = self.layout.size
+        return bisect_left(range(count), True, key=lambda index: not any(self._files.pread(handle, size, index * size)))
 
     def _read_entries(self, start: int, end: int) -> list[IndexEntry]:
         if start >= end:
@@ -177,13 +170,6 @@ class SparseIndex(ABC):
     def _last_in_file(self) -> IndexEntry | None:
         entries = self._read_entries(self.flushed - 1, self.flushed) if self.flushed else []
         return entries[0] if entries else None
-
-    def _floor_in_file(self, key: int) -> IndexEntry | None:
-        return self._search_file(key + 1, 0)[1]
-
-    def _count_in_file(self, keep: int, field: int) -> int:
-        """Return the number of entries in the file for which `entry[field] < keep`."""
-        return self._search_file(keep, field)[0]
 
     def _search_file(self, keep: int, field: int) -> tuple[int, IndexEntry | None]:
         """Return how many entries in the file have `entry[field] < keep`, and the last such entry.
@@ -251,7 +237,3 @@ class TimeIndex(SparseIndex):
 
     def _absolute(self, entry: IndexEntry) -> IndexEntry:
         return entry[0], entry[1] + self._base
-
-
-def _first(entry: IndexEntry) -> int:
-    return entry[0]

@@ -39,9 +39,7 @@ def check_timestamps(
     config: LogConfig, clock: Clock, attributes: int, base: int, newest: int, batch: Buffer
 ) -> Refusal | None:
     """Return a Refusal if the batch's timestamps or timestamp type break the topic's rules, or else None."""
-    if config.log_append_time:
-        return _rejection_with_records(config, clock.wall_ms(), batch) if attributes & APPEND_TIME else None
-    if newest == NO_TIMESTAMP:
+    if config.log_append_time or newest == NO_TIMESTAMP:
         return _rejection_with_records(config, clock.wall_ms(), batch) if attributes & APPEND_TIME else None
     now = clock.wall_ms()
     if newest - now > config.message_timestamp_after_max_ms:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import struct
 from collections.abc import Callable
+from io import BytesIO
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
@@ -92,30 +93,17 @@ class ValidationResultReader:
 
 def _decode_result(frame: bytes) -> ValidationResult:
     """Decode one frame into the batch to store or a Refusal. Raise CorruptData if it is malformed."""
-    place = SIZES.size
-
-    def read(size: int) -> bytes:
-        nonlocal place
-        place += size
-        return frame[place - size : place]
-
-    head, batch = _unframed(frame[:place], read)
+    read = BytesIO(frame).read
+    head, batch = _unframed(read(SIZES.size), read)
     if head is None:
         return batch
     try:
         if isinstance(head, dict):
-            return BatchWithClaims.of(
-                batch,
-                [
-                    VersionClaim(
-                        key.encode("latin-1"),
-                        version,
-                        id.encode("latin-1"),
-                        tuple((k.encode("latin-1"), v) for k, v in checks),
-                    )
-                    for key, version, id, checks in head["claims"]
-                ],
-            )
+            claims = []
+            for key, version, id, checks in head["claims"]:
+                expected = tuple((k.encode("latin-1"), v) for k, v in checks)
+                claims.append(VersionClaim(key.encode("latin-1"), version, id.encode("latin-1"), expected))
+            return BatchWithClaims.of(batch, claims)
         code, message, records = head
         return Refusal(ErrorCode(code), message, tuple((number, text) for number, text in records))
     except (TypeError, ValueError, KeyError, AttributeError) as error:

@@ -424,9 +424,7 @@ class LogWriter:
         """
         waiting = self._in_flight_bytes
         if waiting or self._held:
-            waiting += sum(log.buffered_bytes for log in self._in_flight) + sum(
-                log.buffered_bytes for log in self._held
-            )
+            waiting += sum(log.buffered_bytes for log in (*self._in_flight, *self._held))
         bound = self._config.pending_bytes_max
         behind = waiting > bound // (8 if self.backpressure else 4)
         if behind != self.backpressure:

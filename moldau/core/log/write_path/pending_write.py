@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import os
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.core.base.errors import StorageError
@@ -24,16 +25,14 @@ JOIN_PIECES = 16
 JOIN_BYTES = 128 * KIB
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class SegmentWrite:
     """Pieces for one segment's file, to be appended at `position`."""
 
-    __slots__ = ("pieces", "position", "segment", "size")
-
-    def __init__(self, segment: LogSegment, position: int, pieces: list[Buffer], size: int) -> None:
-        self.segment = segment
-        self.position = position
-        self.pieces = pieces
-        self.size = size
+    segment: LogSegment
+    position: int
+    pieces: list[Buffer]
+    size: int
 
 
 class WriteTarget(NamedTuple):
