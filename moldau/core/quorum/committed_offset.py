@@ -73,10 +73,8 @@ class CommittedOffsetFile:
             return
         for entry in read_entries(batch):
             for _, record in entry.control:
-                if isinstance(record, LeaderChangeMessage) and len(record.voters) > 1:
-                    self._epoch_opened = view.next_offset
-                elif isinstance(record, LeaderChangeMessage):
-                    self._epoch_opened = 0
+                if isinstance(record, LeaderChangeMessage):
+                    self._epoch_opened = view.next_offset if len(record.voters) > 1 else 0
 
     def load(self) -> None:
         """Read the committed offset from its file, ignoring a file that is unreadable or does not match the log."""
@@ -88,10 +86,8 @@ class CommittedOffsetFile:
         except (OSError, ValueError) as error:
             log.warning("%s is ignored: %s", self._path, error)
             return
-        if (
-            metadata_log.start_offset < offset <= metadata_log.end_offset
-            and metadata_log.leader_epochs.epoch_at(offset - 1) == epoch
-        ):
+        is_in_log = metadata_log.start_offset < offset <= metadata_log.end_offset
+        if is_in_log and metadata_log.leader_epochs.epoch_at(offset - 1) == epoch:
             self._loaded = max(self._loaded, offset)
             self._written = offset
 

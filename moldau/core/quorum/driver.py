@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -423,12 +424,8 @@ class QuorumDriver(QuorumReplica):
     def _set_timer(self) -> None:
         """Set the timer for the earliest deadline of Raft, a waiting fetch or a voter change."""
         raft = self.raft
-        if (
-            raft.alone
-            and raft.progress is not None
-            and not self._request_handler.waiting
-            and not self.membership.changing
-        ):
+        is_idle = not self._request_handler.waiting and not self.membership.changing
+        if raft.alone and raft.progress is not None and is_idle:
             return  # a single-node quorum needs no timer
         due_ms = min(self.raft.deadline_ms, self._request_handler.deadline_ms, self.membership.deadline_ms)
         if due_ms < self._timer_due_ms:
@@ -458,12 +455,20 @@ class QuorumDriver(QuorumReplica):
         if claimed_by:
             raise StorageError(self_formatted.claimed_message(self._directory, self.me.id, claimed_by))
 
+    @contextmanager
+    def _storage_errors(self) -> Iterator[None]:
+        """Turn a failed read into a StorageError that names the directory."""
+        try:
+            yield
+        except (CorruptData, OSError) as error:
+            raise StorageError(f"{self._directory}: {error}") from error
+
     def _scan_storage(self) -> int:
         """Scan the newest snapshot and the log for voter sets and committed offsets. Return the snapshot's size."""
         self.snapshot = newest = self.snapshots.newest()
         self.oldest = min((id for id in self.snapshots.ids() if id.offset >= self.log.start_offset), default=newest)
         size = 0
-        try:
+        with self._storage_errors():
             if newest is not None:
                 content = self.snapshots.read(newest)
                 size = len(content)
@@ -480,8 +485,6 @@ class QuorumDriver(QuorumReplica):
                 if RecordBatch(batch).is_control:
                     for entry in read_entries(batch):
                         record_voters(self.history, entry, entry.last_offset)
-        except (CorruptData, OSError) as error:
-            raise StorageError(f"{self._directory}: {error}") from error
         return size
 
     def _is_superseded_by(self, id: SnapshotId) -> bool:
@@ -504,28 +507,22 @@ class QuorumDriver(QuorumReplica):
             self._snapshot_generator.recovery = recovery_of(header)
 
     def _stored_snapshot(self, id: SnapshotId) -> Iterator[LogEntry]:
-        try:
+        with self._storage_errors():
             yield from _entries_of(id, self.snapshots.read(id))
-        except (CorruptData, OSError) as error:
-            raise StorageError(f"{self._directory}: {error}") from error
 
     def _stored_log(self) -> Iterator[LogEntry]:
         offset = self.snapshot.offset if self.snapshot is not None else 0
-        try:
+        with self._storage_errors():
             self._check_no_gap(offset)
             for batch in self.log.batches(offset, self.log.end_offset):
                 yield from read_entries(batch)
-        except (CorruptData, OSError) as error:
-            raise StorageError(f"{self._directory}: {error}") from error
 
     def _stored_election(self) -> ElectionState:
         path = f"{self._directory}/{quorum_state.FILE}"
-        try:
+        with self._storage_errors():
             if not self.host.files.exists(path):
                 return ElectionState()
             return quorum_state.decode(self.host.files.read_file(path))
-        except (CorruptData, OSError) as error:
-            raise StorageError(f"{self._directory}: {error}") from error
 
     def _check_no_gap(self, offset: int) -> None:
         """Raise CorruptData if the log does not continue at `offset`, where the newest snapshot ends."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple, Protocol
 
 from moldau.core.base.clock import Clock
-from moldau.core.base.executors import Executor
+from moldau.core.base.executors import Executor, do_nothing
 from moldau.core.base.files import Files
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.net.node_client import NodeAddress, NodeClient
@@ -15,10 +15,6 @@ from moldau.core.quorum.entries import LogEntry
 from moldau.core.quorum.voters import Voter, VoterEndpoint
 
 log = logging.getLogger("moldau.quorum")
-
-
-def _no_timer(_after_ms: int, _call: Callable[[], None]) -> None:
-    """Do nothing, because a single-node quorum needs no timers."""
 
 
 def _no_choice(_count: int) -> int:
@@ -38,7 +34,7 @@ class QuorumEnvironment(NamedTuple):
     worker: Executor
     defer: Callable[[Callable[[], None]], None]
     links: NodeClient | None = None
-    after: Callable[[int, Callable[[], None]], None] = _no_timer
+    after: Callable[[int, Callable[[], None]], None] = do_nothing  # a single-node quorum needs no timers
     random: Callable[[int], int] = _no_choice
     renew: Callable[[int], PartitionLog] | None = None
     fail: Callable[[str], None] = log.critical

@@ -92,12 +92,8 @@ class QuorumFetcher:
         """Send the next request, if one is due."""
         quorum = self._quorum
         links = quorum.host.links
-        if (
-            self._busy
-            or links is None
-            or quorum.retired
-            or quorum.raft.role not in (RaftRole.FOLLOWER, RaftRole.UNATTACHED)
-        ):
+        fetches = quorum.raft.role in (RaftRole.FOLLOWER, RaftRole.UNATTACHED)
+        if self._busy or links is None or quorum.retired or not fetches:
             return
         if quorum.log.offline or quorum.log.synced_offset < quorum.log.end_offset:
             return  # `on_synced` polls again
@@ -172,7 +168,10 @@ class QuorumFetcher:
             return None if is_known else raft_messages.update_voter_request(cluster_id, quorum.epoch, mine)
         if not is_logged or not quorum.config.auto_join:
             if is_logged and known is not None:
-                self._warn_about_new_directory()
+                self._warnings.warn(
+                    "this controller does not vote, because the voter with its id had another disk: restart it with "
+                    "controller.quorum.auto.join.enable=true to take that voter's place"
+                )
             return None
         if not quorum.may_join():
             self._update_due_ms = 0  # check again before the next fetch
@@ -182,12 +181,6 @@ class QuorumFetcher:
             return RemoveRaftVoterRequest(cluster_id, *known.key)
         listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
         return AddRaftVoterRequest(cluster_id, quorum.config.request_timeout_ms, *mine.key, listeners, False)
-
-    def _warn_about_new_directory(self) -> None:
-        self._warnings.warn(
-            "this controller does not vote, because the voter with its id had another disk: restart it with "
-            "controller.quorum.auto.join.enable=true to take that voter's place"
-        )
 
     def _warn_if_join_is_late(self) -> None:
         """Warn periodically while this controller is not accepted as a voter.

@@ -63,7 +63,7 @@ class LeaderState:
         if key.matches(self.me.key):
             return self.me
         matches = [known for known in self._others.values() if key.matches(known.key)]
-        return max(matches, key=_last_heard, default=None) or QuorumReplicaState(key)
+        return max(matches, key=lambda replica: replica.fetched_ms, default=None) or QuorumReplicaState(key)
 
     def observers(self, voters: VoterSet, now_ms: int) -> list[QuorumReplicaState]:
         """Return the replicas that fetch but do not vote, after dropping observers whose session has expired."""
@@ -118,7 +118,3 @@ class LeaderState:
         """Return the other voters, longest log first."""
         others = [voter.key for voter in voters.voters if not voter.key.matches(self.me.key)]
         return sorted(others, key=lambda key: (-self.voter(key).end_offset, key))
-
-
-def _last_heard(replica: QuorumReplicaState) -> int:
-    return replica.fetched_ms

@@ -69,6 +69,14 @@ class RaftRequestType(Enum):
     END_EPOCH = "end epoch"
 
 
+_REQUEST_OF_ROLE = {
+    RaftRole.PROSPECTIVE: RaftRequestType.PRE_VOTE,
+    RaftRole.CANDIDATE: RaftRequestType.VOTE,
+    RaftRole.LEADER: RaftRequestType.BEGIN_EPOCH,
+    RaftRole.RESIGNED: RaftRequestType.END_EPOCH,
+}
+
+
 class RaftRequest(NamedTuple):
     """A request to send. Report its outcome with `on_vote_response`, `on_epoch_response` or `on_request_failed`."""
 
@@ -91,35 +99,6 @@ class RaftActions:
 
 class Raft:
     """The Raft state machine of one replica. `random(n)` must return a number in `range(n)`."""
-
-    __slots__ = (
-        "_asked",
-        "_deadline_ms",
-        "_first_wait_ends_ms",
-        "_granted",
-        "_heard_ms",
-        "_leader_left",
-        "_log_end",
-        "_losses",
-        "_random",
-        "_ready",
-        "_rejected",
-        "_retry_ms",
-        "_successors",
-        "_timing",
-        "alone",
-        "election",
-        "endpoints",
-        "first_wait_ms",
-        "high_watermark",
-        "leader_endpoints",
-        "may_be_candidate",
-        "me",
-        "progress",
-        "role",
-        "voters",
-        "votes",
-    )
 
     def __init__(
         self,
@@ -358,21 +337,14 @@ class Raft:
 
     def _send(self, voter: Voter) -> None:
         """Send this role's request to a voter, unless it is in flight or already has a response."""
-        id = voter.key.id
-        if id == self.me.id or id in self._asked:
+        id, ask = voter.key.id, _REQUEST_OF_ROLE.get(self.role)
+        if ask is None or id == self.me.id or id in self._asked:
             return
-        if self.role is RaftRole.LEADER:
-            ask = RaftRequestType.BEGIN_EPOCH
-        elif self.role is RaftRole.RESIGNED:
-            ask = RaftRequestType.END_EPOCH
-        elif self.role in (RaftRole.PROSPECTIVE, RaftRole.CANDIDATE) and id not in self._granted | self._rejected:
-            ask = RaftRequestType.VOTE if self.role is RaftRole.CANDIDATE else RaftRequestType.PRE_VOTE
-        else:
+        if self.role in (RaftRole.PROSPECTIVE, RaftRole.CANDIDATE) and id in self._granted | self._rejected:
             return
         self._asked.add(id)
-        self._ready.sending.append(
-            RaftRequest(ask, voter, self.epoch, self._successors if ask is RaftRequestType.END_EPOCH else ())
-        )
+        successors = self._successors if ask is RaftRequestType.END_EPOCH else ()
+        self._ready.sending.append(RaftRequest(ask, voter, self.epoch, successors))
 
     def on_request_failed(self, sent: RaftRequest, now_ms: int, *, knows: bool = True) -> None:
         """Schedule a retry of a failed request. `knows` is False if the voter does not support its version."""
@@ -444,13 +416,7 @@ class Raft:
 
     def _is_current(self, sent: RaftRequest) -> bool:
         """Return whether a request was sent in the current epoch and role, so that its outcome still matters."""
-        expected = {
-            RaftRole.PROSPECTIVE: RaftRequestType.PRE_VOTE,
-            RaftRole.CANDIDATE: RaftRequestType.VOTE,
-            RaftRole.LEADER: RaftRequestType.BEGIN_EPOCH,
-            RaftRole.RESIGNED: RaftRequestType.END_EPOCH,
-        }
-        return sent.epoch == self.epoch and expected.get(self.role) is sent.ask
+        return sent.epoch == self.epoch and _REQUEST_OF_ROLE.get(self.role) is sent.ask
 
     # --- messages from other replicas --------------------------------------------------------------------------------
 

@@ -63,12 +63,9 @@ def election_request(
     to, epoch = sending.to.key, sending.epoch
     if sending.ask is RaftRequestType.BEGIN_EPOCH:
         begun = begin_quorum_epoch.BegunEpoch(0, to.directory_id, me.id, epoch)
-        return begin_quorum_epoch.BeginQuorumEpochRequest(
-            cluster_id,
-            to.id,
-            [begin_quorum_epoch.BegunTopic(TOPIC, [begun])],
-            [begin_quorum_epoch.LeaderEndpoint(*endpoint) for endpoint in mine],
-        )
+        topic = begin_quorum_epoch.BegunTopic(TOPIC, [begun])
+        endpoints = [begin_quorum_epoch.LeaderEndpoint(*endpoint) for endpoint in mine]
+        return begin_quorum_epoch.BeginQuorumEpochRequest(cluster_id, to.id, [topic], endpoints)
     if sending.ask is RaftRequestType.END_EPOCH:
         candidates = [end_quorum_epoch.ReplicaInfo(*key) for key in sending.successors]
         ended = end_quorum_epoch.EndedEpoch(0, me.id, epoch, [key.id for key in sending.successors], candidates)
@@ -77,16 +74,8 @@ def election_request(
             [end_quorum_epoch.EndedTopic(TOPIC, [ended])],
             [end_quorum_epoch.LeaderEndpoint(*endpoint) for endpoint in mine],
         )
-    asked = vote.AskedVote(
-        0,
-        epoch,
-        me.id,
-        me.directory_id,
-        to.directory_id,
-        end.epoch,
-        end.offset,
-        sending.ask is RaftRequestType.PRE_VOTE,
-    )
+    pre_vote = sending.ask is RaftRequestType.PRE_VOTE
+    asked = vote.AskedVote(0, epoch, me.id, me.directory_id, to.directory_id, end.epoch, end.offset, pre_vote)
     return vote.VoteRequest(cluster_id, to.id, [vote.AskedTopic(TOPIC, [asked])])
 
 
@@ -129,13 +118,9 @@ def fetch_snapshot_request(
 
 
 def update_voter_request(cluster_id: str | None, epoch: int, voter: Voter) -> update_raft_voter.UpdateRaftVoterRequest:
-    return update_raft_voter.UpdateRaftVoterRequest(
-        cluster_id,
-        epoch,
-        *voter.key,
-        [update_raft_voter.Listener(*endpoint) for endpoint in voter.endpoints],
-        update_raft_voter.KRaftVersionFeature(*voter.kraft_versions),
-    )
+    listeners = [update_raft_voter.Listener(*endpoint) for endpoint in voter.endpoints]
+    versions = update_raft_voter.KRaftVersionFeature(*voter.kraft_versions)
+    return update_raft_voter.UpdateRaftVoterRequest(cluster_id, epoch, *voter.key, listeners, versions)
 
 
 # --- parsing ---------------------------------------------------------------------------------------------------------
@@ -169,11 +154,8 @@ def leadership_of(response: Any, listener: str) -> QuorumLeadership | None:
     if partition is None:
         return None
     reported = getattr(partition, "current_leader", partition)
-    endpoints = tuple(
-        VoterEndpoint(listener, node.host, node.port)
-        for node in response.node_endpoints
-        if node.node_id == reported.leader_id
-    )
+    leader_nodes = (node for node in response.node_endpoints if node.node_id == reported.leader_id)
+    endpoints = tuple(VoterEndpoint(listener, node.host, node.port) for node in leader_nodes)
     return QuorumLeadership(reported.leader_epoch, reported.leader_id, endpoints)
 
 

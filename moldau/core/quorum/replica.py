@@ -73,7 +73,7 @@ class QuorumReplica(ABC):
         self._leader_watermark = 0  # the leader's high watermark; this log may end below it
         self.retired = False
         # Whether auto-join is allowed now: a node that is about to stop would take a vote with it.
-        self.may_join: Callable[[], bool] = _always
+        self.may_join: Callable[[], bool] = lambda: True
         self.halted = False  # after a fatal error, the node stops responding and exits
         self._snapshot_generator = SnapshotGenerator(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
         self._uncommitted: deque[tuple[int, int, int]] = deque()  # end offset, entry count, append time
@@ -279,8 +279,6 @@ class QuorumReplica(ABC):
 
 def record_voters(history: VoterHistory, entry: LogEntry, offset: int) -> bool:
     """Add the entry's voter set to the history, and return whether the entry had one."""
-    if not entry.control:
-        return False
     voters = before = history.latest
     for kind, record in entry.control:
         if kind is ControlType.KRAFT_VERSION and isinstance(record, KRaftVersionRecord):
@@ -290,8 +288,4 @@ def record_voters(history: VoterHistory, entry: LogEntry, offset: int) -> bool:
     if voters is before:
         return False
     history.add(offset, voters)
-    return True
-
-
-def _always() -> bool:
     return True

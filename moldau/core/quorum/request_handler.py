@@ -85,7 +85,7 @@ class QuorumRequestHandler:
         if cluster_id and request.cluster_id not in (None, cluster_id):
             return _RESPONSES[kind](error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
         asked = raft_messages.partition_of(request)
-        if asked is None or not _VALID[kind](request, asked):
+        if asked is None or not _is_valid(asked):
             return _RESPONSES[kind](error_code=ErrorCode.INVALID_REQUEST)
         answer = self._kinds[kind](request, asked, version, listener)
         return _RESPONSES[kind](error_code=ErrorCode.BROKER_NOT_AVAILABLE) if self._quorum.halted else answer
@@ -131,9 +131,8 @@ class QuorumRequestHandler:
             if not self._is_addressed_to_me(request.voter_id, asked.voter_directory_id):
                 code = ErrorCode.INVALID_VOTER_KEY
         quorum.process_ready()
-        return raft_messages.begin_epoch_response(
-            code, quorum.leadership.as_reported_to(asked.leader_id, asked.leader_epoch), listener, version
-        )
+        leadership = quorum.leadership.as_reported_to(asked.leader_id, asked.leader_epoch)
+        return raft_messages.begin_epoch_response(code, leadership, listener, version)
 
     def _end_epoch(
         self, request: EndQuorumEpochRequest, asked: EndedEpoch, version: int, listener: str
@@ -153,9 +152,8 @@ class QuorumRequestHandler:
             successors = successors or [ReplicaKey(id, ZERO_UUID) for id in asked.preferred_successors]
             quorum.raft.on_end_epoch(asked.leader_id, successors, now_ms)
         quorum.process_ready()
-        return raft_messages.end_epoch_response(
-            code, quorum.leadership.as_reported_to(asked.leader_id, asked.leader_epoch), listener, version
-        )
+        leadership = quorum.leadership.as_reported_to(asked.leader_id, asked.leader_epoch)
+        return raft_messages.end_epoch_response(code, leadership, listener, version)
 
     def _is_addressed_to_me(self, id: int, directory_id: bytes) -> bool:
         """Return whether a request is addressed to this voter, and not to an earlier voter at the same address."""
@@ -326,27 +324,16 @@ def _replica_id(request: FetchRequest) -> int:
     return request.replica_state.replica_id if request.replica_id < 0 else request.replica_id
 
 
-def _valid_vote(_request: VoteRequest, asked: AskedVote) -> bool:
-    """Return whether a Vote request is well-formed. Only for a pre-vote may the log end in the request's epoch."""
-    latest = asked.replica_epoch if asked.pre_vote else asked.replica_epoch - 1
-    return asked.replica_id >= 0 and asked.last_offset >= 0 and 0 <= asked.last_offset_epoch <= latest
+def _is_valid(asked: AskedVote | BegunEpoch | EndedEpoch | FetchPartition | AskedSnapshot) -> bool:
+    """Return whether the ids, epochs and offsets in a request's partition are possible."""
+    if isinstance(asked, AskedVote):
+        # Only for a pre-vote may the log end in the request's epoch.
+        latest = asked.replica_epoch if asked.pre_vote else asked.replica_epoch - 1
+        return asked.replica_id >= 0 and asked.last_offset >= 0 and 0 <= asked.last_offset_epoch <= latest
+    if isinstance(asked, FetchPartition):
+        return asked.fetch_offset >= 0 and asked.last_fetched_epoch >= 0
+    return isinstance(asked, AskedSnapshot) or asked.leader_id >= 0
 
-
-def _valid_fetch(_request: FetchRequest, asked: FetchPartition) -> bool:
-    return asked.fetch_offset >= 0 and asked.last_fetched_epoch >= 0
-
-
-def _names_leader(_request: Any, asked: BegunEpoch | EndedEpoch) -> bool:
-    return asked.leader_id >= 0
-
-
-_VALID: dict[type[Any], Callable[[Any, Any], bool]] = {
-    VoteRequest: _valid_vote,
-    BeginQuorumEpochRequest: _names_leader,
-    EndQuorumEpochRequest: _names_leader,
-    FetchRequest: _valid_fetch,
-    FetchSnapshotRequest: lambda _request, _asked: True,
-}
 
 _RESPONSES: dict[type[Any], type[Any]] = {
     VoteRequest: VoteResponse,

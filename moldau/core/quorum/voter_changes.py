@@ -86,17 +86,16 @@ class VoterChangeHandler:
         if self._change is not change:
             return
         quorum = self._quorum
-        known = None
-        if not isinstance(answer, RequestFailure) and not answer.error_code:
-            known = next((feature for feature in answer.supported_features if feature.name == FEATURE), None)
-        progress = quorum.raft.progress
-        replica = progress.replica(voter.key) if progress is not None else None
-        now_ms = quorum.host.clock.monotonic_ms()
         if isinstance(answer, RequestFailure) or answer.error_code:
             why = answer.value if isinstance(answer, RequestFailure) else ErrorCode(answer.error_code).name
             text = f"Aborted add voter operation since API_VERSIONS returned an error {why}"
             self._end(Refusal(ErrorCode.REQUEST_TIMED_OUT, text))
-        elif known is None or not known.min_version <= quorum.voters.kraft_version <= known.max_version:
+            return
+        known = next((feature for feature in answer.supported_features if feature.name == FEATURE), None)
+        progress = quorum.raft.progress
+        replica = progress.replica(voter.key) if progress is not None else None
+        now_ms = quorum.host.clock.monotonic_ms()
+        if known is None or not known.min_version <= quorum.voters.kraft_version <= known.max_version:
             text = f"Aborted add voter operation for {voter.key.id} since it doesn't support the finalized {FEATURE}"
             self._end(Refusal(ErrorCode.INVALID_REQUEST, text))
         elif replica is None or replica.caught_up_ms < 0 or now_ms - replica.fetched_ms >= CAUGHT_UP_MS:
@@ -206,12 +205,8 @@ class VoterChangeHandler:
             return Refusal(ErrorCode.REQUEST_TIMED_OUT, "another change of the voters is in progress")
         if validate_only:
             return None
-        outcome = quorum.append_control(
-            [
-                (ControlType.KRAFT_VERSION, KRaftVersionRecord(kraft_version=level)),
-                (ControlType.KRAFT_VOTERS, to_record(known)),
-            ]
-        )
+        version_record = (ControlType.KRAFT_VERSION, KRaftVersionRecord(kraft_version=level))
+        outcome = quorum.append_control([version_record, (ControlType.KRAFT_VOTERS, to_record(known))])
         return outcome if isinstance(outcome, Refusal) else None
 
     # --- one change at a time ----------------------------------------------------------------------------------------

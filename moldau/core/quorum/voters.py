@@ -150,19 +150,13 @@ def to_record(voters: VoterSet) -> VotersRecord:
 
 
 def from_record(record: VotersRecord) -> VoterSet:
-    return VoterSet(
-        tuple(
-            Voter(
-                ReplicaKey(voter.voter_id, voter.voter_directory_id),
-                tuple(VoterEndpoint(endpoint.name, endpoint.host, endpoint.port) for endpoint in voter.endpoints),
-                (
-                    voter.kraft_version_feature.min_supported_version,
-                    voter.kraft_version_feature.max_supported_version,
-                ),
-            )
-            for voter in record.voters
-        )
-    )
+    voters = []
+    for voter in record.voters:
+        endpoints = tuple(VoterEndpoint(endpoint.name, endpoint.host, endpoint.port) for endpoint in voter.endpoints)
+        feature = voter.kraft_version_feature
+        versions = (feature.min_supported_version, feature.max_supported_version)
+        voters.append(Voter(ReplicaKey(voter.voter_id, voter.voter_directory_id), endpoints, versions))
+    return VoterSet(tuple(voters))
 
 
 def leader_change_voters(ids: Iterable[int]) -> list[LeaderChangeVoter]:
