@@ -215,16 +215,13 @@ class _ManagedConnection:
             context = self._login.tls() if self._login.tls is not None else None
         except ConfigError as error:  # for example, the certificate files are being replaced
             raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
+        server_name = None if context is None else self._to.host
         refused, problem = True, ""
         for host in await self._addresses():
             channel = NodeConnection(self._loop, self._client_id, self._lost)
             try:
                 await self._loop.create_connection(
-                    lambda protocol=channel: protocol,
-                    host,
-                    self._to.port,
-                    ssl=context,
-                    server_hostname=self._to.host if context is not None else None,
+                    lambda protocol=channel: protocol, host, self._to.port, ssl=context, server_hostname=server_name
                 )
                 return channel
             except ssl.SSLError as error:

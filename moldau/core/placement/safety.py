@@ -124,13 +124,8 @@ def spread_over_racks(layout: Layout) -> None:
         while partition.mobility >= Mobility.COUNTS and len({layout.racks[id] for id in replicas}) < len(replicas):
             racks = _rack_counts(layout, replicas)
             crowded, most = racks.most_common(1)[0]
-            hosts = [
-                id
-                for rack, ids in members.items()
-                if racks[rack] <= most - 2
-                for id in ids
-                if layout.may_host(number, id)
-            ]
+            in_emptier_racks = (id for rack, ids in members.items() if racks[rack] <= most - 2 for id in ids)
+            hosts = [id for id in in_emptier_racks if layout.may_host(number, id)]
             taker = _best_taker(layout, number, _with_room(layout, hosts, partition.size), ())
             if taker is None:
                 break
@@ -155,11 +150,8 @@ def relieve_disks(layout: Layout) -> list[str]:
         while candidates and (excess := layout.final_used_bytes(giver) - allowed) > 0:
             # Take the smallest replica that removes the excess, or else the largest replica.
             size, number = candidates.pop(min(bisect_left(candidates, (excess,)), len(candidates) - 1))
-            hosts = [
-                id
-                for id in layout.active
-                if size <= layout.room_below(id, limit - DISK_HEADROOM) and layout.may_move(number, giver, id)
-            ]
+            with_room = (id for id in layout.active if size <= layout.room_below(id, limit - DISK_HEADROOM))
+            hosts = [id for id in with_room if layout.may_move(number, giver, id)]
             if (taker := _best_taker(layout, number, hosts, (giver,))) is not None:
                 layout.replace(number, giver, taker, Goal.DISK, reason)
         if layout.final_used_bytes(giver) > allowed:

@@ -280,7 +280,7 @@ class Partition(LocalReplica):
         if not waits or waits[-1][0] <= end_offset:
             waits.append((end_offset, who, part))
         else:  # a retry of an earlier batch: keep the waits sorted by offset
-            waits.insert(bisect_right(waits, end_offset, key=_end_offset), (end_offset, who, part))
+            waits.insert(bisect_right(waits, end_offset, key=lambda wait: wait[0]), (end_offset, who, part))
 
     def count_failure(self, code: int) -> None:
         if self.failures is NO_FAILURES:
@@ -459,7 +459,3 @@ class Partition(LocalReplica):
     def notify_fetchers(self) -> None:
         super().notify_fetchers()
         self._notify(self.follower_waiters)
-
-
-def _end_offset(wait: Wait) -> int:
-    return wait[0]

@@ -543,13 +543,8 @@ class ReplicaManager:
         """Open a partition's log and return a new leader replica for it, with version checks if the topic has them."""
         state = topic.partitions[index]
         partition_log = self._log_of(image, topic, index, state)
-        partition = Partition(
-            partition_log,
-            state.leader_epoch,
-            internal=topic.name in INTERNAL_TOPICS,
-            gates=self.validation_queues,
-            refused=self.refused,
-        )
+        internal, gates = topic.name in INTERNAL_TOPICS, self.validation_queues
+        partition = Partition(partition_log, state.leader_epoch, internal=internal, gates=gates, refused=self.refused)
         self._update_replication(partition, state, partition_log.replica.last_watermark)
         home = self.directories.directory_of(topic.name, index)
         if partition_log.config.conditional:

@@ -8,6 +8,7 @@ Offsets of deleted topics expire at once: a topic may have been deleted while th
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.coordinators.group import records
@@ -25,46 +26,38 @@ STEP_OFFSETS = 2000
 STEP_PAUSE_MS = 5
 
 
+@dataclass(slots=True, eq=False)
 class OffsetExpiry:
     """Periodically checks the groups of a shard for expired offsets."""
 
-    __slots__ = ("_config", "_consumers", "_groups", "_left", "_offsets")
-
-    def __init__(
-        self,
-        groups: Mapping[str, ClassicGroup],
-        consumers: ConsumerGroupManager,
-        offsets: OffsetStore,
-        config: GroupConfig,
-    ) -> None:
-        self._groups = groups
-        self._consumers = consumers
-        self._offsets = offsets
-        self._config = config
-        self._left: list[str] = []  # groups still to look at in this round
+    groups: Mapping[str, ClassicGroup]
+    consumers: ConsumerGroupManager
+    offsets: OffsetStore
+    config: GroupConfig
+    left: list[str] = field(default_factory=list)  # groups still to look at in this round
 
     def step(self, wall_ms: int, out: CoordinatorResult) -> int:
         """Check the next groups, and add tombstones for expired offsets and groups to `out`.
 
         Return the milliseconds until the next step.
         """
-        if not self._left:
-            self._left = [*self._groups, *self._consumers.by_id]
+        if not self.left:
+            self.left = [*self.groups, *self.consumers.by_id]
         budget = STEP_OFFSETS
-        while self._left:
+        while self.left:
             if budget <= 0:
                 return STEP_PAUSE_MS
-            group_id = self._left.pop()
-            group, consumers = self._groups.get(group_id), self._consumers.by_id.get(group_id)
+            group_id = self.left.pop()
+            group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
             if group is not None:
                 budget -= 1 + self._expire_classic(group, wall_ms, out)
             elif consumers is not None:
-                topics = self._consumers.topics_in_use(consumers) or frozenset()
+                topics = self.consumers.topics_in_use(consumers) or frozenset()
                 looked_at, kept = self._expire_offsets(group_id, topics, -1, wall_ms, out)
-                if not consumers.subscriptions and not kept and not self._offsets.has_pending(group_id):
+                if not consumers.subscriptions and not kept and not self.offsets.has_pending(group_id):
                     out.records += tombstones(consumers)
                 budget -= 1 + looked_at
-        return self._config.offsets_retention_check_interval_ms
+        return self.config.offsets_retention_check_interval_ms
 
     def _expire_classic(self, group: ClassicGroup, wall_ms: int, out: CoordinatorResult) -> int:
         """Expire a classic group's offsets, and return how many were checked.
@@ -76,14 +69,14 @@ class OffsetExpiry:
         # Without a protocol type no member ever joined: the group only holds offsets.
         topics: frozenset[str] = frozenset()
         if group.protocol_type is not None and not is_empty:
-            subscribed = self._consumers.topics_in_use(group) if group.state is ClassicGroupState.STABLE else None
+            subscribed = self.consumers.topics_in_use(group) if group.state is ClassicGroupState.STABLE else None
             if subscribed is None:
                 return 0  # rebalancing, or its subscriptions are unknown
             topics = subscribed
         since_ms = group.state_since_ms if group.protocol_type is not None and is_empty else -1
         looked_at, kept = self._expire_offsets(group_id, topics, since_ms, wall_ms, out)
         is_unused = is_empty and not kept and not group.members.pending
-        if is_unused and not self._offsets.has_pending(group_id):
+        if is_unused and not self.offsets.has_pending(group_id):
             out.records.append(records.group_tombstone(group_id))
         return looked_at
 
@@ -95,11 +88,11 @@ class OffsetExpiry:
         `topics` holds the subscribed topics. `since_ms` is the time when the group became empty, or -1.
         """
         looked_at, kept = 0, False
-        for topic, partition, offset in self._offsets.of_group(group_id):
+        for topic, partition, offset in self.offsets.of_group(group_id):
             looked_at += 1
             key = OffsetKey(group_id, topic, partition)
             is_used = topic in topics or not self._is_expired(offset, since_ms, wall_ms)
-            if (is_used and not self._is_gone(offset.topic_id)) or self._offsets.is_pending(key):
+            if (is_used and not self._is_gone(offset.topic_id)) or self.offsets.is_pending(key):
                 kept = True
             else:
                 out.records.append(CoordinatorRecord(records.offset_key(key), None))
@@ -107,10 +100,10 @@ class OffsetExpiry:
 
     def _is_gone(self, topic_id: bytes) -> bool:
         """Return whether the topic with this id was deleted. ZERO_UUID stands for an unknown id."""
-        return topic_id != ZERO_UUID and topic_id not in self._consumers.image.topics_by_id
+        return topic_id != ZERO_UUID and topic_id not in self.consumers.image.topics_by_id
 
     def _is_expired(self, offset: OffsetAndMetadata, since_ms: int, wall_ms: int) -> bool:
         if offset.expires_ms != records.NO_EXPIRY:
             return wall_ms >= offset.expires_ms
         base_ms = since_ms if since_ms >= 0 else offset.committed_ms
-        return wall_ms - base_ms >= self._config.offsets_retention_ms
+        return wall_ms - base_ms >= self.config.offsets_retention_ms

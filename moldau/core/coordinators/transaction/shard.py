@@ -69,17 +69,6 @@ class TransactionShard:
     and call `abort`. `id_expires_ms` is how long an unused transactional id is kept.
     """
 
-    __slots__ = (
-        "_abort_with_fresh_id",
-        "_check_ms",
-        "_decided",
-        "_id_expires_ms",
-        "_on_prepared",
-        "_timers",
-        "_unchecked_ids",
-        "transactions",
-    )
-
     def __init__(
         self,
         on_prepared: Callable[[PreparedTransaction], None],

@@ -42,7 +42,7 @@ def remove_from_isrs(
             return False
         return broker_id in partition.isr or partition.leader == broker_id or (lost and broker_id in partition.eligible)
 
-    yield from _changes(image, concerned, without, candidates, settings, lambda rules: rules.choice)
+    yield from _changes(image, concerned, without, candidates, settings)
 
 
 def move_leadership_away(
@@ -75,7 +75,7 @@ def elect_for_unfenced(
     def leaderless(partition: PartitionImage) -> bool:
         return partition.leader == NO_LEADER and broker_id in partition.replicas
 
-    yield from _changes(image, leaderless, _unchanged, candidates, settings, lambda rules: rules.choice)
+    yield from _changes(image, leaderless, _unchanged, candidates, settings)
 
 
 def elect_preferred(image: MetadataImage, settings: TopicConfigLookup) -> Iterator[PartitionChangeRecord]:
@@ -84,9 +84,7 @@ def elect_preferred(image: MetadataImage, settings: TopicConfigLookup) -> Iterat
     def elsewhere(partition: PartitionImage) -> bool:
         return partition.leader != partition.replicas[0] and partition.replicas[0] in partition.isr
 
-    yield from _changes(
-        image, elsewhere, _unchanged, LeaderCandidates(image), settings, lambda _rules: ElectionStrategy.PREFERRED
-    )
+    yield from _changes(image, elsewhere, _unchanged, LeaderCandidates(image), settings, ElectionStrategy.PREFERRED)
 
 
 def elect_uncleanly(image: MetadataImage, settings: TopicConfigLookup) -> Iterator[PartitionChangeRecord]:
@@ -96,7 +94,7 @@ def elect_uncleanly(image: MetadataImage, settings: TopicConfigLookup) -> Iterat
         return partition.leader == NO_LEADER
 
     candidates = LeaderCandidates(image)
-    for record in _changes(image, leaderless, _unchanged, candidates, settings, lambda rules: rules.choice):
+    for record in _changes(image, leaderless, _unchanged, candidates, settings):
         if record.leader >= 0:
             yield record
 
@@ -128,15 +126,19 @@ def _changes(
     target: Callable[[PartitionImage], PartitionTarget],
     candidates: LeaderCandidates,
     settings: TopicConfigLookup,
-    choice: Callable[[ElectionRules], ElectionStrategy],
+    choice: ElectionStrategy | None = None,
 ) -> Iterator[PartitionChangeRecord]:
-    """Yield the records that move each partition selected by `concerned` towards its `target`."""
+    """Yield the records that move each partition selected by `concerned` towards its `target`.
+
+    Without `choice`, the rules of each topic decide the election strategy.
+    """
     for topic in image.topics_by_id.values():
         rules: ElectionRules | None = None
         for index, partition in enumerate(topic.partitions):
             if not concerned(partition):
                 continue
             rules = rules or election_rules(image, topic, settings)
-            record = build_partition_change((topic, index), target(partition), candidates, rules, choice(rules))
+            strategy = choice or rules.choice
+            record = build_partition_change((topic, index), target(partition), candidates, rules, strategy)
             if record is not None:
                 yield record

@@ -6,7 +6,7 @@ in another directory.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -77,7 +77,9 @@ def decide_elections(
     """
     records: list[MetadataRecord] = []
     outcome: ElectionResults = []
-    for name, indexes in _partitions(image, wanted):
+    everything = ((topic.name, range(len(topic.partitions))) for topic in image.topics_by_name.values())
+    chosen: Iterable[tuple[str, Sequence[int]]] = everything if wanted is None else wanted
+    for name, indexes in chosen:
         results: list[PartitionElectionResult] = []
         for index in indexes:
             elected = _elect(image, (name, index), kind, settings, best_leader)
@@ -106,14 +108,6 @@ def count_unclean(image: MetadataImage, records: Iterable[MetadataRecord]) -> in
                 marked = record.leader_recovery_state == LeaderRecoveryState.RECOVERING
                 count += marked or (again and record.leader not in (*before.isr, *before.eligible))
     return count
-
-
-def _partitions(image: MetadataImage, wanted: ElectionPartitions) -> Iterator[tuple[str, Sequence[int]]]:
-    if wanted is not None:
-        yield from wanted
-        return
-    for topic in image.topics_by_name.values():
-        yield topic.name, range(len(topic.partitions))
 
 
 def _elect(

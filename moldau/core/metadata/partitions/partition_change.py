@@ -240,13 +240,8 @@ def _eligible(
         return old.eligible  # left from when ELR was enabled; used for one last election
     if len(in_sync) >= rules.min_in_sync:
         return ()
-    return tuple(
-        sorted(
-            replica
-            for replica in {*old.eligible, *old.isr, *target.complete}
-            if replica not in in_sync and replica not in target.lost and replica in replicas
-        )
-    )
+    complete = {*old.eligible, *old.isr, *target.complete}
+    return tuple(sorted(complete.intersection(replicas).difference(in_sync, target.lost)))
 
 
 def _elect(

@@ -143,14 +143,10 @@ def _target(state: PartitionImage, wanted: Sequence[int]) -> PartitionTarget:
     left = [replica for replica in state.isr if replica not in dropped]
     if not left:
         dropped, left = set(), list(state.isr)
-    had = [replica for replica in state.replicas if replica not in state.adding]
+    had = set(state.replicas) - set(state.adding)
     removing = sorted(set(state.replicas) - set(wanted) - dropped)
-    return PartitionTarget(
-        in_sync=left,
-        replicas=[*wanted, *removing],
-        adding=sorted(set(wanted) - set(had)),
-        removing=removing,
-    )
+    adding = sorted(set(wanted) - had)
+    return PartitionTarget(in_sync=left, replicas=[*wanted, *removing], adding=adding, removing=removing)
 
 
 def _cancel(

@@ -212,7 +212,10 @@ class ConditionalLog:
         return outcome
 
     def _is_too_large(self, claims: list[VersionClaim]) -> bool:
-        return _exceed(claims, EXPANSION_MAX * self._log.config.max_message_bytes)
+        """Return whether the keys that `claims` write or expect exceed the limit for one batch."""
+        limit_bytes = EXPANSION_MAX * self._log.config.max_message_bytes
+        keys = chain((claim.key for claim in claims), (key for claim in claims for key, _ in claim.checks))
+        return any(total > limit_bytes for total in accumulate(len(key) + KEY_OVERHEAD for key in keys))
 
     def prefetch_batch(self, pool: Executor, batch: bytes, then: Callable[[], None]) -> bool:
         """Start reading the index entries for a validated batch on `pool`, if they are not cached.
@@ -335,9 +338,3 @@ class ConditionalLog:
             self.index.end(producer_id, outcome, commit=marker_type(marker[HEADER_SIZE:]) == COMMIT)
             self._end_offset = self._log.end_offset
         return outcome
-
-
-def _exceed(claims: list[VersionClaim], limit_bytes: int) -> bool:
-    """Return whether the keys that `claims` write or expect take more than `limit_bytes`."""
-    keys = chain((claim.key for claim in claims), (key for claim in claims for key, _ in claim.checks))
-    return any(total > limit_bytes for total in accumulate(len(key) + KEY_OVERHEAD for key in keys))

@@ -27,19 +27,6 @@ SLICES_PER_TICK = 20  # each takes a few milliseconds
 class StandbyVersions:
     """Builds the stream index of a follower's log. Call `follow` often."""
 
-    __slots__ = (
-        "_broken",
-        "_busy",
-        "_in_background",
-        "_left",
-        "_memory",
-        "_partitions",
-        "_slices",
-        "index",
-        "keeper",
-        "log",
-    )
-
     def __init__(
         self,
         partition_log: PartitionLog,

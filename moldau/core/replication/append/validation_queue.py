@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
@@ -46,27 +47,25 @@ class BatchProcessor(Protocol):
         """Start `job`, and later call `done` on the loop with its result. Jobs may complete in any order."""
 
 
+@dataclass(eq=False)
 class ValidationQueues:
     """What all validation queues of a broker share. `bytes_max` limits their total size."""
 
-    def __init__(self, recoder: BatchProcessor, clock: Clock, bytes_max: int) -> None:
-        self.recoder = recoder
-        self.clock = clock
-        self.bytes_max = bytes_max
-        self.bytes_held = 0
+    recoder: BatchProcessor
+    clock: Clock
+    bytes_max: int
+    bytes_held: int = 0
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class _QueuedBatch:
     """A batch that waits for its own validation, or for earlier batches."""
 
-    __slots__ = ("deadline_ms", "outcome", "prefetch", "size", "then")
-
-    def __init__(self, size: int, then: OutcomeCallback, deadline_ms: int, prefetch: Prefetch | None) -> None:
-        self.size = size
-        self.prefetch = prefetch
-        self.then: OutcomeCallback | None = then
-        self.deadline_ms = deadline_ms
-        self.outcome: ValidationResult | None = None
+    size: int
+    then: OutcomeCallback | None
+    deadline_ms: int
+    prefetch: Prefetch | None
+    outcome: ValidationResult | None
 
 
 class ValidationQueue:
@@ -122,8 +121,7 @@ class ValidationQueue:
         outcome = self._validate_inline(batch, size) if free or prefetch is not None else None
         if free and outcome is not None and (prefetch is None or isinstance(outcome, Refusal)):
             return outcome
-        held = _QueuedBatch(size, then, deadline_ms, prefetch)
-        held.outcome = outcome
+        held = _QueuedBatch(size, then, deadline_ms, prefetch, outcome)
         if free and outcome is not None and not self._starts_prefetch(held):
             return outcome
         if gates.bytes_held + size > gates.bytes_max:

@@ -121,10 +121,7 @@ class Follower(LocalReplica):
             if self.log.writes.in_flight is not None:
                 return _LOG_IS_MOVING
             diverging = answer.diverging_epoch
-            partition_log = self.log
-            ends = truncation_offset(
-                partition_log.leader_epochs, partition_log.end_offset, diverging.epoch, diverging.end_offset
-            )
+            ends = truncation_offset(self.log.leader_epochs, self.log.end_offset, diverging.epoch, diverging.end_offset)
             self.truncate_to(ends, answer.log_start_offset)
             return None
         refusal = self._append(answer) if answer.records else None

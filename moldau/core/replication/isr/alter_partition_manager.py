@@ -56,14 +56,10 @@ class AlterPartitionManager:
                 BrokerState(id, request.broker_epoch if id == self._node_id else in_sync.broker_epoch(id))
                 for id in change.isr
             ]
-            topics[topic_id].partitions.append(
-                AlteredPartition(
-                    index,
-                    change.leader_epoch,
-                    new_isr_with_epochs=brokers,
-                    partition_epoch=change.partition_epoch,
-                )
+            altered = AlteredPartition(
+                index, change.leader_epoch, new_isr_with_epochs=brokers, partition_epoch=change.partition_epoch
             )
+            topics[topic_id].partitions.append(altered)
         if request.topics:
             self._waiting = True
             self._controller.ask(request, lambda outcome: self._on_response(wanted, outcome), TIMEOUT_MS)
@@ -90,8 +86,5 @@ class AlterPartitionManager:
                 self.expansions += len(answer.isr) > len(in_sync.isr)
                 in_sync.on_change_accepted(change, tuple(answer.isr), answer.leader_epoch, answer.partition_epoch)
                 partition.advance()
-            elif (
-                in_sync.on_change_failed(change, answer.error_code if answer is not None else -1)
-                is IsrChangeRetry.AGAIN
-            ):
+            elif in_sync.on_change_failed(change, -1 if answer is None else answer.error_code) is IsrChangeRetry.AGAIN:
                 self._wanted.setdefault(key, (partition, change))

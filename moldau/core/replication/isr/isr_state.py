@@ -7,6 +7,7 @@ once, and one that is being removed counts until the controller confirms.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
@@ -23,27 +24,16 @@ LOST_DIRECTORY = bytes(15) + b"\x02"
 IsrEligibility = Callable[[int, int], bool]
 
 
+@dataclass(slots=True, eq=False)
 class FollowerState:
-    __slots__ = (
-        "broker_epoch",
-        "caught_up_ms",
-        "contact",
-        "end_offset",
-        "fetched_ms",
-        "repeats",
-        "seen_end",
-        "start_offset",
-    )
-
-    def __init__(self, caught_up_ms: int) -> None:
-        self.end_offset = UNKNOWN  # unknown until its first fetch in this leader epoch
-        self.start_offset = UNKNOWN
-        self.caught_up_ms = caught_up_ms  # when it last had the leader's whole log
-        self.fetched_ms = 0
-        self.contact = PeerContact()
-        self.repeats = 0  # fetches in a row at the same offset although there were records
-        self.seen_end = UNKNOWN  # the leader's log end offset at the last fetch
-        self.broker_epoch = UNKNOWN
+    caught_up_ms: int  # when it last had the leader's whole log
+    end_offset: int = UNKNOWN  # unknown until its first fetch in this leader epoch
+    start_offset: int = UNKNOWN
+    fetched_ms: int = 0
+    contact: PeerContact = field(default_factory=PeerContact)
+    repeats: int = 0  # fetches in a row at the same offset although there were records
+    seen_end: int = UNKNOWN  # the leader's log end offset at the last fetch
+    broker_epoch: int = UNKNOWN
 
     def fetched(self, offset: int, leader_end: int, now_ms: int) -> None:
         """Record a fetch from `offset`, and update the time at which the follower was last caught up."""

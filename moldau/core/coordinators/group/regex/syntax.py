@@ -203,14 +203,13 @@ class _RegexParser:
             counts = (1, None)
         elif self._take("?"):
             counts = (0, 1)
-        else:
-            match = self._match(_COUNTS)
-            if match is None:
-                return None
+        elif match := self._match(_COUNTS):
             least, comma, most = match.groups()
             counts = (_count(least), _count(most) if most else None if comma else _count(least))
             if counts[1] is not None and counts[0] > counts[1]:
                 raise BadPattern(f"invalid repeat count: {match[0]}")
+        else:
+            return None
         self._take("?")  # greediness does not matter for a full match
         return counts
 
@@ -222,9 +221,8 @@ class _RegexParser:
         if self._take("("):
             return self._group()
         if self._take("\\Q"):
-            end = self._text.find("\\E", self._at)
-            quoted = self._text[self._at :] if end < 0 else self._text[self._at : end]
-            self._at = len(self._text) if end < 0 else end + 2
+            quoted, closing, _ = self._text[self._at :].partition("\\E")
+            self._at += len(quoted) + len(closing)
             return [CharSet(self._between(ord(character), ord(character))) for character in quoted]
         if self._take("["):
             return [CharSet(self._class())]
@@ -245,19 +243,16 @@ class _RegexParser:
     def _group(self) -> list[RegexNode]:
         """Parse a group or a change of flags, after its opening parenthesis."""
         outside = self._fold
-        if self._text.startswith("?", self._at):
-            name = self._match(_GROUP_NAME)
-            if name is not None:
-                if name[1] in self._names:
-                    raise BadPattern(f"duplicate capture group name: {name[1]}")
-                self._names.add(name[1])
-            else:
-                flags = self._match(_GROUP_FLAGS)
-                if flags is None:
-                    raise BadPattern("invalid or unsupported Perl syntax")
-                self._fold = (self._fold or "i" in flags[1]) and "i" not in (flags[2] or "")
-                if flags[3] == ")":
-                    return []
+        if name := self._match(_GROUP_NAME):
+            if name[1] in self._names:
+                raise BadPattern(f"duplicate capture group name: {name[1]}")
+            self._names.add(name[1])
+        elif flags := self._match(_GROUP_FLAGS):
+            self._fold = (self._fold or "i" in flags[1]) and "i" not in (flags[2] or "")
+            if flags[3] == ")":
+                return []
+        elif self._text.startswith("?", self._at):
+            raise BadPattern("invalid or unsupported Perl syntax")
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise BadPattern(f"more than {DEPTH_MAX} nested groups")
