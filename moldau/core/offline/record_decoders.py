@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from base64 import b64encode
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import fields
 from types import ModuleType
 from typing import Any
@@ -91,16 +92,13 @@ def _group(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
     """Decode the key and value of a `__consumer_offsets` record for display."""
     if record.key is None or batch.is_control:
         return _plain(batch, record)
-    try:
+    with suppress(CorruptData):
         key = parse_key(record.key)
         if isinstance(key, OffsetKey):
-            return _to_json(key._asdict()), None if record.value is None else _to_json(
-                parse_offset(record.value)._asdict()
-            )
+            offset = None if record.value is None else parse_offset(record.value)._asdict()
+            return _to_json(key._asdict()), _to_json(offset)
         if isinstance(key, GroupKey):
             return _to_json(key._asdict()), None if record.value is None else _to_json(parse_group(record.value))
-    except CorruptData:
-        pass
     return _share_group(batch, record)
 
 

@@ -83,7 +83,8 @@ def _read(topic: str, directory: Path) -> _StoredTopic:
     topic_id, end = b"", -1
     configs: dict[str, str] = {}
     partitions: dict[int, PartitionRecord] = {}
-    try:
+    # If the log is being written or is damaged, the records read so far are still valid.
+    with suppress(CorruptData, OSError):
         for end, value in _values(directory):  # noqa: B007 - the last one is returned
             match record_serde.decode(value):
                 case TopicRecord() as record if record.name == topic:
@@ -99,8 +100,6 @@ def _read(topic: str, directory: Path) -> _StoredTopic:
                 case ConfigRecord(resource_type=ResourceType.TOPIC) as record if record.resource_name == topic:
                     configs.pop(record.name, None)
                     configs.update({} if record.value is None else {record.name: record.value})
-    except (CorruptData, OSError):
-        pass  # the log is being written or is damaged; the records read so far are still valid
     return _StoredTopic(end, configs, partitions)
 
 

@@ -169,12 +169,10 @@ def _copies(files: Files, topic: str, directories: Sequence[str]) -> dict[int, l
             elif key is not None and key[0].partition(NAME_SEPARATOR)[2] == topic:
                 of_tenants.add(key[0])
     if not copies:
-        hint = (
-            f". A tenant's topic is stored as TENANT.TOPIC; there is {some_of(sorted(of_tenants))}"
-            if of_tenants
-            else ""
-        )
-        raise StorageError(f"{', '.join(directories)}: there are no records of the topic {topic}{hint}")
+        problem = f"{', '.join(directories)}: there are no records of the topic {topic}"
+        if of_tenants:
+            problem += f". A tenant's topic is stored as TENANT.TOPIC; there is {some_of(sorted(of_tenants))}"
+        raise StorageError(problem)
     return copies
 
 

@@ -81,9 +81,8 @@ class _TransactionIndexCheck:
 
     def __init__(self, report: PartitionReport, files: Files) -> None:
         root, name = os.path.split(os.path.abspath(report.path))
-        self._synced = read_offsets(files, root, RECOVERY_POINTS_FILE).get(
-            parse_partition_directory(name) or ("", 0), 0
-        )
+        key = parse_partition_directory(name) or ("", 0)
+        self._synced = read_offsets(files, root, RECOVERY_POINTS_FILE).get(key, 0)
         self._report = report
         self._stored = {base: _stored_aborts(self._path(base), files) for base in report.segments}
         self._entries = AbortCheck(entry for entries in self._stored.values() for entry in entries)
@@ -140,11 +139,8 @@ def partitions_below(path: str) -> list[str]:
     path = os.path.normpath(path)
     if segments_of(path):
         return [path]
-    partitions = sorted(
-        os.path.join(path, name)
-        for name in os.listdir(path)
-        if parse_partition_directory(name) is not None and segments_of(os.path.join(path, name))
-    )
+    candidates = (os.path.join(path, name) for name in os.listdir(path) if parse_partition_directory(name) is not None)
+    partitions = sorted(filter(segments_of, candidates))
     if not partitions:
         raise StorageError(f"{path} is not a partition directory and contains none with segments")
     return partitions

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+from contextlib import suppress
 from typing import Any, Self
 
 import msgspec
@@ -34,10 +35,8 @@ class BrokerControlClient:
 
     def ask(self, request: str, kind: Any = Any) -> Any:
         """Send a request and decode the response as `kind`."""
-        try:
+        with suppress(BrokenPipeError):  # the broker has closed the connection, but its reason can still be read
             self._socket.sendall(f"{request}\n".encode())
-        except BrokenPipeError:
-            pass  # the broker has closed the connection, but its reason can still be read
         line = self._lines.readline()
         if not line:
             raise StorageError("the broker closed the connection: it is stopping, or the backup took too long")
@@ -64,8 +63,6 @@ def connect_to_broker(paths: list[str]) -> BrokerControlClient | None:
     """
     for path in paths:
         if os.path.exists(f"{path}/{CONTROL_FILE}"):
-            try:
+            with suppress(ConnectionRefusedError, FileNotFoundError):  # a killed broker left its socket file behind
                 return BrokerControlClient(path)
-            except (ConnectionRefusedError, FileNotFoundError):
-                continue  # a killed broker left its socket file behind
     return None

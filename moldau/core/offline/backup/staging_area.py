@@ -87,7 +87,10 @@ class StagingArea:
 
         Afterwards the broker might already have replaced a metadata snapshot that the backup needs.
         """
-        self._take_snapshots(METADATA_DIRECTORY, None)
+        source = f"{self.root}/{METADATA_DIRECTORY}"
+        for name in os.listdir(source) if os.path.isdir(source) else ():
+            if name.endswith(_METADATA_SNAPSHOT):
+                self._take(METADATA_DIRECTORY, name)
 
     def take(self, cut: DirectorySnapshot) -> list[str]:
         """Link every file of the snapshot `cut`, and return the paths that were missing."""
@@ -123,7 +126,8 @@ class StagingArea:
                     # If a merge has just deleted it, the broker rebuilds it at startup.
                     self._take(partition.name, name)
         if partition.name == METADATA_DIRECTORY:
-            self._take_snapshots(partition.name, partition.end_offset)
+            self.take_metadata_snapshots()
+            self.pieces = [piece for piece in self.pieces if not _is_after(piece, partition.end_offset)]
 
     def _shorten(self, suffix: str, base: int, end: int) -> None:
         """Leave the entries from offset `end` on out of the backup of the index that was just linked."""
@@ -134,15 +138,6 @@ class StagingArea:
         if index.load():
             size = index.count_while(end, field) * index.layout.size
             self.pieces[-1] = self.pieces[-1]._replace(size=size)
-
-    def _take_snapshots(self, directory: str, end: int | None) -> None:
-        """Link the metadata snapshots, except those after the offset `end`."""
-        source = f"{self.root}/{directory}"
-        for name in os.listdir(source) if os.path.isdir(source) else ():
-            if name.endswith(_METADATA_SNAPSHOT):
-                self._take(directory, name)
-        if end is not None:
-            self.pieces = [piece for piece in self.pieces if not _is_after(piece, end)]
 
     def _make_folder(self, path: str) -> None:
         """Create a folder owned by the broker's user, even as root, so that the broker can remove it."""

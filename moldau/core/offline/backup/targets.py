@@ -12,6 +12,7 @@ import os
 import shutil
 import tarfile
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import IO, Protocol, cast
 
 from moldau.core.base.errors import StorageError
@@ -68,13 +69,10 @@ class FolderTarget:
         state = os.stat(piece.path)
         size = state.st_size if piece.size is None else piece.size
         if piece.settled:
-            for source in (piece.path, self._earlier(piece, state)):
-                try:
-                    if source is not None:
-                        os.link(source, target)
-                        return size
-                except OSError:
-                    continue  # another file system, or one without links
+            for source in filter(None, (piece.path, self._earlier(piece, state))):
+                with suppress(OSError):  # another file system, or one without links
+                    os.link(source, target)
+                    return size
         copy_file(piece.path, target, size)
         os.utime(target, ns=(state.st_atime_ns, state.st_mtime_ns))  # the next backup recognizes it by this
         self.copied += size

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.log.producer_state.state_manager import ProducerStateManager
@@ -39,17 +38,17 @@ def _check(bucket: Bucket, path: str, segment: RemoteSegment) -> Iterator[str]:
     except DamagedObject as error:
         yield f"offsets {segment.base_offset} to {segment.end_offset - 1}: {error}"
         return
-    checks: dict[str, Callable[[], object]] = {
-        f"offsets {chunk.base_offset} to {chunk.end_offset - 1}": partial(
-            bucket.get, folder, chunk.name, segment.key, chunk.crc32c
-        )
-        for chunk in index.chunks
-    }
-    if segment.producers_of:
-        checks[f"the producer state at offset {segment.end_offset}"] = partial(_load_producers, bucket, folder, segment)
-    for content, check in checks.items():
+    for chunk in index.chunks:
         try:
-            check()
+            bucket.get(folder, chunk.name, segment.key, chunk.crc32c)
+        except DamagedObject as error:
+            yield f"offsets {chunk.base_offset} to {chunk.end_offset - 1}: {error}"
+    if segment.producers_of:
+        content = f"the producer state at offset {segment.end_offset}"
+        try:
+            ProducerStateManager().load_snapshot(bucket.get(folder, PRODUCERS, segment.key, None))
+        except CorruptData as error:
+            yield f"{content}: the object {folder}/{PRODUCERS} is damaged: {error}"
         except DamagedObject as error:
             yield f"{content}: {error}"
 
@@ -61,11 +60,3 @@ def _check_run(bucket: Bucket, path: str, run: RemoteRun) -> Iterator[str]:
             bucket.get(f"{path}/{run.name}", run_piece(number), run.key, checksum)
         except DamagedObject as error:
             yield f"the stream index, which brokers can rebuild: {error}"
-
-
-def _load_producers(bucket: Bucket, folder: str, segment: RemoteSegment) -> None:
-    """Download a segment's producer snapshot, and raise DamagedObject if it cannot be decoded."""
-    try:
-        ProducerStateManager().load_snapshot(bucket.get(folder, PRODUCERS, segment.key, None))
-    except CorruptData as error:
-        raise DamagedObject(f"the object {folder}/{PRODUCERS} is damaged: {error}") from None
