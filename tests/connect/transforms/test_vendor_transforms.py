@@ -48,6 +48,14 @@ def test_tombstones_are_dropped_and_counted(behavior: str, warnings: int, caplog
     assert (step.counts["tombstones"], caplog.text.count("drops a tombstone")) == (2, warnings)
 
 
+def test_tombstones_of_later_batches_are_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    step = transform("TombstoneHandler", {})
+    for _ in range(2):
+        step.apply(Record("t", None))
+        step.counts.clear()  # as the chain does after each batch
+    assert caplog.text.count("drops a tombstone") == 1
+
+
 def test_tombstones_can_be_rejected() -> None:
     with pytest.raises(TransformFailed, match="tombstone"):
         transform("TombstoneHandler", {"behavior": "fail"}).apply(Record("t", None))

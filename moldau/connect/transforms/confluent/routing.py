@@ -5,15 +5,12 @@ They follow Confluent's documentation, and have not been compared with its class
 
 from __future__ import annotations
 
-import logging
 from typing import Any
 
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import Record, Transform, TransformFailed
 from moldau.connect.transforms.data import fields_of, parsed
 from moldau.serialization.changes.snapshot_marks import Deletes
-
-logger = logging.getLogger("moldau.connect")
 
 
 class TombstoneHandler(Transform):
@@ -36,8 +33,8 @@ class TombstoneHandler(Transform):
             return record
         if self.behavior == "fail":
             raise TransformFailed("the record is a tombstone; to drop tombstones, set behavior=ignore")
-        if self.behavior == "warn" and not self.counts["tombstones"]:
-            logger.warning("TombstoneHandler drops a tombstone of %s. Later ones are only counted.", record.topic)
+        if self.behavior == "warn" and not self._warnings.logged:
+            self._warnings.warn("TombstoneHandler drops a tombstone of %s. Later ones are only counted.", record.topic)
         self.counts["tombstones"] += 1
         return None
 

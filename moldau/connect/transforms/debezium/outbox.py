@@ -16,10 +16,7 @@ from moldau.connect.transforms.debezium.json_payload import PayloadExpander
 from moldau.connect.transforms.java.regex import Rewriter
 from moldau.connect.transforms.java.values import header_value, millis_of, truncated_division
 from moldau.connect.transforms.schemas import SchemaFitter
-from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, RENAMES_HEADER, SNAPSHOT_HEADER, Deletes
-
-logger = logging.getLogger("moldau.connect")
 
 _BEHAVIORS = ["warn", "error", "fatal"]
 _TABLE_HEADERS = (SNAPSHOT_HEADER, RENAMES_HEADER, AWAITS_SNAPSHOT[0])  # these describe the table, not the events
@@ -139,7 +136,6 @@ class EventRouter(Transform):
         self._expander = PayloadExpander(self.nulls != "ignore", self.empty_arrays != "ignore")
         self._read = StructReader(replaces_nulls=True).read
         self._schemas = SchemaFitter()
-        self._warnings = LogLimiter(logger)
 
     def deletes_after(self, forms: Deletes) -> Deletes:
         del forms
