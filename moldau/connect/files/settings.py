@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import codecs
+
 from moldau.connect.files import oversized
 from moldau.connect.files.following.follow_context import MAX_LINE_BYTES, MAX_OPEN_FILES
 from moldau.connect.files.records.containers import FORMATS
@@ -147,7 +149,7 @@ class FileSettings(ParserSettings):
         if self.begins is not None and self.languages:
             problems["multiline.rules"] = "set either multiline.rules or multiline.start, not both"
         try:
-            if file_encoding(self.encoding) not in ("utf-8", "utf8") and self.container_format is not None:
+            if file_encoding(self.encoding) != "utf-8" and self.container_format is not None:
                 problems["encoding"] = "container logs are read as UTF-8; remove this setting"
         except (LookupError, ValueError):
             problems["encoding"] = f"unsupported encoding {self.encoding!r}; examples are UTF-8 and windows-1252"
@@ -165,7 +167,8 @@ def file_encoding(name: str) -> str:
 
     Raise LookupError if the encoding is unknown, and ValueError if line feeds cannot be found in it without decoding.
     """
-    codec = {"utf-16": "utf-16-le", "utf-8-sig": "utf-8"}.get(name.lower().replace("_", "-"), name.lower())
+    codec = codecs.lookup(name).name
+    codec = {"utf-16": "utf-16-le", "utf-8-sig": "utf-8"}.get(codec, codec)
     if "+\n".encode(codec) not in (b"+\n", b"+\0\n\0", b"\0+\0\n"):
         raise ValueError(name)
     return codec

@@ -13,6 +13,7 @@ from moldau.connect import BadSettings, Positions, SourceRecord
 from moldau.connect.files import source as file_source
 from moldau.connect.files.file_system import FileStat, OsLogFiles
 from moldau.connect.files.following import follower
+from moldau.connect.files.settings import file_encoding
 from moldau.connect.files.source import FileSource
 from moldau.connect.runtime.plugins import find
 from moldau.connect.testing import MemoryTopics, SourceContract
@@ -269,6 +270,11 @@ def test_files_are_read_in_any_encoding_and_line_ending(
         source = FileSource("c", {"file": f"{tmp_path}/a.log", "topic": "t", "encoding": encoding, "batch.size": "4"})
         topics.run(source, batches=stop)
     assert [each.value for each in topics.records] == lines
+
+
+@pytest.mark.parametrize(("name", "codec"), [("UTF8", "utf-8"), ("utf_8", "utf-8"), ("UTF16", "utf-16-le")])
+def test_the_spelling_of_an_encoding_does_not_matter(name: str, codec: str) -> None:
+    assert file_encoding(name) == codec
 
 
 def test_bytes_that_are_no_text_are_shown(tmp_path: Path) -> None:
