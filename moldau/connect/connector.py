@@ -463,8 +463,8 @@ def _nothing_pending() -> None:
 
 
 _METHODS = (
-    *("check", "start", "stop", "interrupt", "divide", "open_resource", "poll", "committed"),
-    *("open", "change_offsets", "put", "begin_put", "flush", "close", "tick", "finish"),
+    *("check", "start", "stop", "interrupt", "divide", "open_resource", "poll", "committed", "release_for_pause"),
+    *("open", "change_offsets", "put", "begin_put", "flush", "close", "tick", "finish", "takes_repeated_rows"),
 )
 
 

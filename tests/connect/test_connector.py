@@ -60,6 +60,8 @@ class Batches(JsonLines, BatchingSink):
     [
         (JsonLines, "put"),
         (JsonLines, "flush"),
+        (JsonLines, "takes_repeated_rows"),
+        (Lines, "release_for_pause"),
         (Lines, "poll"),
         (Lines, "stop"),
         (Batches, "tick"),
