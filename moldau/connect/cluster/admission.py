@@ -59,9 +59,8 @@ def _stored_state(context: ClusterContext) -> ConfigState:
     """Read the config topic. Return an empty state if the topic is missing or access is denied."""
     connection, topic = context.connection, context.settings.config_topic
     try:
-        if missing_permissions(connection, [RequiredAcl("read", TOPIC, topic)]) or not Admin(connection).has_topic(
-            topic
-        ):
+        may_read = not missing_permissions(connection, [RequiredAcl("read", TOPIC, topic)])
+        if not (may_read and Admin(connection).has_topic(topic)):
             return ConfigState()
     except KafkaException as error:
         if not is_authorization_error(error):

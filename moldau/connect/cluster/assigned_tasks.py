@@ -120,22 +120,21 @@ class AssignedTasks:
         if self.stops_sources and assigned.is_source:
             self._sources.add((task_id.connector, assigned.commit_offset))
             stored = None
+        task = assigned.task
         if (
             stored is None
             or stored.commit_offset != assigned.commit_offset
-            or assigned.task.stopping.is_requested
-            or stored.must_restart(
-                task_id.number, assigned.restart_offset, has_failed=assigned.task.state is TaskState.FAILED
-            )
+            or task.stopping.is_requested
+            or stored.must_restart(task_id.number, assigned.restart_offset, has_failed=task.state is TaskState.FAILED)
         ):
-            assigned.task.request_stop()
+            task.request_stop()
             assigned.stopper = threading.Thread(
-                target=self._stop, args=(assigned,), name=f"stop-{assigned.task.name}", daemon=True
+                target=self._stop, args=(assigned,), name=f"stop-{task.name}", daemon=True
             )
             assigned.stopper.start()
         else:
             assigned.restart_offset = stored.restart_offset
-            assigned.task.is_paused = stored.state is TaskState.PAUSED
+            task.is_paused = stored.state is TaskState.PAUSED
 
     def _stop(self, assigned: _AssignedTask) -> None:
         late = self._control.stop([assigned.task])

@@ -34,15 +34,10 @@ class ClusterContext:
         self.connection = connection
         self.worker_id = worker_id
         self.changed = threading.Event()
-        self.configs = TopicLog(
-            connection, settings.config_topic, ConfigState, self.changed.set, self._report_lost_configs
-        )
-        self.statuses = TopicLog(
-            connection, settings.status_topic, StatusState, self.changed.set, self._ensure_status_topic
-        )
-        self.membership = Membership(
-            connection, settings, worker_id, self.changed.set, lambda: self.configs.state.group
-        )
+        notify = self.changed.set
+        self.configs = TopicLog(connection, settings.config_topic, ConfigState, notify, self._report_lost_configs)
+        self.statuses = TopicLog(connection, settings.status_topic, StatusState, notify, self._ensure_status_topic)
+        self.membership = Membership(connection, settings, worker_id, notify, lambda: self.configs.state.group)
         self.store = ConfigStore(connection, settings.group, self.configs, self.membership)
 
     def prepare(self) -> None:

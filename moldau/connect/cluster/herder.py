@@ -218,11 +218,8 @@ class ClusterHerder:
         task_id = TaskId(stored.name, number)
         owner = state.assignment.get(task_id, "")
         status = statuses.written_by(task_key(task_id), owner)
-        if (
-            status is None
-            or not status.is_held(self._membership.members)
-            or status.moldau.offset != stored.commit_offset
-        ):
+        members = self._membership.members
+        if status is None or not status.is_held(members) or status.moldau.offset != stored.commit_offset:
             return TaskView(TaskState.UNASSIGNED, worker_of(owner))
         details = status.moldau
         if stored.must_restart(number, details.restart_offset, has_failed=status.state is TaskState.FAILED):

@@ -132,11 +132,8 @@ class ClusterMember:
         self._leader.update(is_closing=is_closing)
         self.apply_levels()
         if is_member:
-            owned = {
-                **({} if is_closing else self._file_statuses()),
-                **self._leader.statuses(),
-                **self.tasks.statuses(),
-            }
+            reserved = {} if is_closing else self._file_statuses()
+            owned = reserved | self._leader.statuses() | self.tasks.statuses()
             self.writer.publish(context.statuses.state, owned, map(task_key, self.tasks.running))
             self.writer.send([*topics, *self._leader.obsolete_statuses()])
 

@@ -13,6 +13,7 @@ import threading
 import time
 import zlib
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from typing import Any
 
@@ -190,8 +191,7 @@ class Membership:
     def _stay_in_group(self) -> None:
         """Join the group and keep refreshing its members, until the worker stops or its certificates change."""
         certificates = TlsWatch(self._connection.settings)
-        consumer = self._join()
-        try:
+        with closing(self._join()) as consumer:
             while not self._stops.is_set() and not certificates.is_outdated():
                 message = consumer.poll(0)
                 error = None if message is None else message.error()
@@ -205,8 +205,6 @@ class Membership:
                     logger.debug("group %s cannot be described: %s", self._settings.group, failure)
                     is_joining = False
                 self._stops.wait(_JOINING_DESCRIBE_S if is_joining else _DESCRIBE_S)
-        finally:
-            consumer.close()
 
     def _join(self) -> Consumer:
         """Return a consumer that joins the group but reads no partitions."""

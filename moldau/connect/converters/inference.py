@@ -59,9 +59,8 @@ def _common_schema(values: Iterable[Any]) -> Schema:
         for item in items:
             for name, value in item.items():
                 columns.setdefault(name, []).append(value)
-        return Schema(
-            "struct", optional=True, fields={name: _common_schema(column) for name, column in columns.items()}
-        )
+        fields = {name: _common_schema(column) for name, column in columns.items()}
+        return Schema("struct", optional=True, fields=fields)
     if classes and classes <= {list, tuple}:
         return infer_schema([inner for item in items for inner in item])
     if classes == {Decimal}:

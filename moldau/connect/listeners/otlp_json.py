@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -70,11 +71,9 @@ def _require_known_fields(data: bytes, array: bytes, *inner_arrays: bytes) -> No
 
 def _decoded_request(data: bytes, budget: ValueBudget) -> ExportRequest:
     """Decode an OTLP request with the fast decoder, or part by part if that is not possible."""
-    try:
+    with suppress(ValueError, RecursionError):
         if budget.covers_json(data):
             return _REQUEST.decode(data or b"{}")
-    except (ValueError, RecursionError):
-        pass
     try:
         requests = lenient_json.values(data)
         request = next(requests, b"{}")

@@ -40,11 +40,8 @@ class SyslogParser:
             return self._rfc_5424(line)
         priority, time, host, app, pid, text = match.groups()
         timestamp = self._time(time)
-        if (
-            timestamp is None
-            or (host is None and app is None and priority is None and text[:1] != "{")
-            or host in NAMED_ZONES
-        ):
+        is_plain_text = host is None and app is None and priority is None and text[:1] != "{"
+        if timestamp is None or is_plain_text or host in NAMED_ZONES:
             return None
         fields: dict[str, Any] = {"host": host, "app": app, "pid": pid}
         return ParsedLine(timestamp, _severity(priority, fields), text, fields)

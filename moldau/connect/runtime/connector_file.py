@@ -89,11 +89,8 @@ class ConnectorFile:
             with suppress(ConfigError, OSError):
                 content = self._read(path)
                 other = [f"{key} {text}" for key, text in content.worker.items() if self._worker.get(key) != text]
-                if (
-                    content.connectors
-                    and len(other) == 1
-                    and content.worker.get("tenant") == self._worker.get("tenant")
-                ):
+                is_same_tenant = content.worker.get("tenant") == self._worker.get("tenant")
+                if content.connectors and len(other) == 1 and is_same_tenant:
                     with open(f"{path}.lock", "rb") as lock:
                         fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
                     files.append((path, other[0]))

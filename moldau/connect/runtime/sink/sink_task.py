@@ -339,12 +339,8 @@ class SinkTask:
             self._check_tls()
             self._remote_wait.note_activity(self._paused)
             self._remote_wait.check(self._consumer, self._assigned)
-            if (
-                self._is_at_end()
-                and not self._target.is_on
-                and self._commit(draining=True)
-                and not self._delivery.unsent
-            ):
+            is_caught_up = self._is_at_end() and not self._target.is_on
+            if is_caught_up and self._commit(draining=True) and not self._delivery.unsent:
                 break
 
     def _check_tls(self) -> None:
@@ -494,7 +490,10 @@ class SinkTask:
                     self._consumer.seek(KafkaPartition(*place, offset))
             messages = [message for message in messages if (error := message.error()) and error.code() != _EOF]
         if any(map(Message.error, messages)):
-            messages = [message for message in messages if message.error() is None or self._is_record(message)]
+            for message in messages:
+                if (error := message.error()) is not None:
+                    self._handle_error(message, error)
+            messages = [message for message in messages if message.error() is None]
         if is_checked:
             self._history.read(self._config.name, self._last_messages(messages))
         return messages
@@ -508,13 +507,11 @@ class SinkTask:
         self._connection_failures += 1
         self._history.unchecked |= self._assigned
 
-    def _is_record(self, message: Message) -> bool:
-        """Handle a message that carries an error, and return False.
+    def _handle_error(self, message: Message, error: KafkaError) -> None:
+        """Handle a message that carries an error.
 
         The end of a partition is noted, a missing topic is logged, and any other error is raised.
         """
-        error = message.error()
-        assert error is not None
         if error.code() == _EOF:
             self._at_end.add(_place(message))
         elif error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART and message.topic() in self._found_topics:
@@ -527,7 +524,6 @@ class SinkTask:
             logger.warning("%s: topic %s does not exist yet; waiting for it", self._config.name, message.topic())
         else:
             raise authorization_error(error, "read", GROUP, group_of(self._config.name)) or consumer_error(message)
-        return False
 
     def _put(self, messages: Sequence[Message]) -> None:
         """Convert the messages of the assigned partitions, pass them to the sink, and track their offsets."""
