@@ -163,7 +163,10 @@ class FileGenerations:
             self._closed_changes.add(generation)
 
     def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, FilePosition, bool]]:
-        """Return and clear the changes of the `closed` flag. Generations in `busy` are kept for a later call."""
+        """Return and clear the generations that were closed or reopened, as (generation, position, is closed).
+
+        Generations in `busy` are kept for a later call.
+        """
         names = sorted(name for name in self._closed_changes if name not in busy)
         self._closed_changes.difference_update(names)
         return [(name, self.positions[name], name in self.closed) for name in names]

@@ -28,7 +28,7 @@ from __future__ import annotations
 
 import os
 import zlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
@@ -136,36 +136,14 @@ def batches_at(records: Sequence[SourceRecord], positions: Mapping[str, FilePosi
     yield SourceBatch([], partition, position)
 
 
-def with_content(batch: SourceBatch, headers: Mapping[str, str], checksums: Mapping[str, Checksum]) -> SourceBatch:
-    """Return the batch with its file's CSV header and content checksum added to the offset, if they exist."""
-    generation = str(batch.partition.get("generation"))
-    header, checksum = headers.get(generation), checksums.get(generation)
-    if batch.position is None or not (header or checksum):
-        return batch
-    position = {**batch.position, "header": header} if header else dict(batch.position)
-    if checksum:
-        position["checked"], position["checksum"] = checksum
-    return SourceBatch(batch.records, batch.partition, position)
-
-
-def with_later_header(batch: SourceBatch, header_before: Callable[[str, int], LaterHeader | None]) -> SourceBatch:
-    """Return the batch with the CSV header that applies at its offset, if the header changed within the file."""
-    position = batch.position or {}
-    header = header_before(str(batch.partition.get("generation")), int(position.get("position") or 0))
-    if header is None:
-        return batch
-    position = {**position, "later_header": header.text, "later_header_start": header.start}
-    return SourceBatch(batch.records, batch.partition, position)
-
-
-def with_times(batch: SourceBatch, **times: int | None) -> SourceBatch:
-    """Return the batch with `times` added to its offset. Times that are None are omitted.
+def with_fields(batch: SourceBatch, **fields: int | str | None) -> SourceBatch:
+    """Return the batch with `fields` added to its offset. Fields that are None are omitted.
 
     A batch whose offset is not a file position is returned unchanged.
     """
     if batch.position is None or "generation" not in batch.partition:
         return batch
-    known = {name: time for name, time in times.items() if time is not None}
+    known = {name: value for name, value in fields.items() if value is not None}
     return SourceBatch(batch.records, batch.partition, {**batch.position, **known})
 
 

@@ -22,7 +22,7 @@ from moldau.connect.encoded_records import encoded_same_key, writes_plain_json
 from moldau.connect.files import offsets, oversized
 from moldau.connect.files.checksums import ContentChecksums
 from moldau.connect.files.file_system import FileStat, OsLogFiles
-from moldau.connect.files.following.follow_context import FORGET_MS, FollowOptions
+from moldau.connect.files.following.follow_context import FORGET_MS, FollowOptions, Notices
 from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.generations import ReadHistory
 from moldau.connect.files.multiline import Assembler, MultilineAssembler, lines_of
@@ -145,9 +145,8 @@ class FileSource(FileSettings, SourceConnector):
         self._births, self._modified_ms = stored.births, stored.modified_ms
         self._prepare_records(stored)
         self._watched = WatchedFiles(0 if self.once else self.most_watches)
-        self._is_excluded = (
-            exclusion(list(map(_exclude_pattern, rejoin_braces(self.excludes)))) if self.excludes else None
-        )
+        excludes = list(map(_exclude_pattern, rejoin_braces(self.excludes or ())))
+        self._is_excluded = exclusion(excludes) if excludes else None
         folders = [path for path in paths if os.path.isdir(path)]
         patterns = [path for path in paths if is_pattern(path) and not os.path.exists(path)]
         others = {*folders, *patterns}
@@ -170,15 +169,19 @@ class FileSource(FileSettings, SourceConnector):
                 if now >= deadline and not (self._events and self._events.waiting):
                     return None
                 time.sleep(max(0.0, min(max(_LOOK_S, self._look_s - now), max(deadline - now, _LOOK_S))))
-        batch, headers = self._batches.popleft(), {}
+        batch = self._batches.popleft()
         if not self._batches and self._follower is not None:  # any earlier, a crash would skip queued batches
             self._searched_ms = self._follower.searched_ms or self._searched_ms
         generation = str(batch.partition.get("generation"))
         birth_us, modified_ms = self._births.get(generation), self._modified_ms.get(generation)
-        batch = offsets.with_times(batch, born=birth_us, modified=modified_ms, searched=self._searched_ms)
-        if self._headers is not None:
-            batch, headers = offsets.with_later_header(batch, self._headers.later_at), self._headers.by_generation
-        return offsets.with_content(batch, headers, self._checksums.by_generation)
+        batch = offsets.with_fields(batch, born=birth_us, modified=modified_ms, searched=self._searched_ms)
+        if self._headers is not None and batch.position is not None:
+            if later := self._headers.later_at(generation, int(batch.position.get("position") or 0)):
+                batch = offsets.with_fields(batch, later_header=later.text, later_header_start=later.start)
+            batch = offsets.with_fields(batch, header=self._headers.by_generation.get(generation) or None)
+        if checksum := self._checksums.by_generation.get(generation):
+            batch = offsets.with_fields(batch, checked=checksum.length, checksum=checksum.crc)
+        return batch
 
     def stop(self) -> None:
         if self._follower is not None:
@@ -299,12 +302,11 @@ class FileSource(FileSettings, SourceConnector):
                     self._queue_joined(self._joiner.end(block.key), now_ms)
                     self._queue_lines([block], now_ms)
             is_end = self.once and not blocks
-            self._queue_joined(
-                self._joiner.flush() if is_end else self._joiner.overdue(now_ms, follower.has_more), now_ms
-            )
+            released = self._joiner.flush() if is_end else self._joiner.overdue(now_ms, follower.has_more)
+            self._queue_joined(released, now_ms)
         holder = self._joiner or self._events
         held = () if holder is None else holder.generations
-        for generation, at, closed in follower.take_closed_changes(held):
+        for generation, at, closed in follower.generations.take_closed_changes(held):
             self._batches.append(offsets.batch_at([], generation, at, closed=closed))
         if self._skipping_since_ms is not None and not follower.is_skipping:
             self._batches.append(offsets.started_batch(self._skipping_since_ms))
@@ -312,8 +314,8 @@ class FileSource(FileSettings, SourceConnector):
         if not self._has_run and not blocks and not held:
             self._batches.append(offsets.started_batch(now_ms))
         self._has_run = True
-        self._warn_of_files()
-        for key, generation in follower.take_forgotten(held):
+        self._warn_of_files(follower.notices)
+        for key, generation in follower.generations.take_forgotten(held):
             self._batches.append(offsets.removal_batch(key, generation))
             if self._headers is not None:
                 self._headers.forget(key, generation)
@@ -355,9 +357,8 @@ class FileSource(FileSettings, SourceConnector):
         for block in blocks:
             for piece, texts in split(block, self.batch_size):
                 records = self._records(piece, printable(piece.key), texts, now_ms)
-                self._batches.append(offsets.batch_at(records, piece.generation, piece.position(now_ms)))
-                if self._hours.previous:
-                    self._batches.append(self._with_hour(self._batches.pop(), printable(piece.key)))
+                batch = offsets.batch_at(records, piece.generation, piece.position(now_ms))
+                self._batches.append(self._with_hour(batch, printable(piece.key)) if self._hours.previous else batch)
 
     def _queue_joined(self, released: Iterable[Released], now_ms: int) -> None:
         """Turn the records that the joiner has released into batches, and queue them for `poll`."""
@@ -374,7 +375,7 @@ class FileSource(FileSettings, SourceConnector):
 
     def _with_hour(self, batch: SourceBatch, key: str) -> SourceBatch:
         """Add to a batch's offset the file's last time in the hour that repeats when summer time ends."""
-        return offsets.with_times(batch, repeated_hour=self._hours.last_of({"file": key}))
+        return offsets.with_fields(batch, repeated_hour=self._hours.last_of({"file": key}))
 
     def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> Sequence[SourceRecord]:
         return self._keyed(key, self._values.of_block(key, piece, texts, self._most_value_bytes(key), now_ms))
@@ -384,10 +385,8 @@ class FileSource(FileSettings, SourceConnector):
             return encoded_same_key(self.converters, self.topic, key, values)
         return SameKeyRecords(self.topic, key, values)
 
-    def _warn_of_files(self) -> None:
+    def _warn_of_files(self, notices: Notices) -> None:
         """Log warnings and update counters for the follower's new notices, such as split lines or skipped files."""
-        assert self._follower is not None
-        notices = self._follower.notices
         while notices.split_lines:
             path, is_sure = notices.split_lines.popitem()
             self.counts.update(["split_lines"] if is_sure else [])

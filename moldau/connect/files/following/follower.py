@@ -14,8 +14,6 @@ descriptor. A file's rotations share its key.
 
 from __future__ import annotations
 
-from collections.abc import Collection
-
 from moldau.connect.files.file_system import LogFiles
 from moldau.connect.files.following.backlog import POLL_BYTES, Backlog
 from moldau.connect.files.following.follow_context import IDLE_MS, FollowContext, FollowOptions, Notices, PollClock
@@ -24,7 +22,7 @@ from moldau.connect.files.following.scanner import FileScanner
 from moldau.connect.files.following.trackers import TrackedFile, TrackedFiles
 from moldau.connect.files.generations import FileGenerations, ReadHistory
 from moldau.connect.files.gzip_files import GzipFiles
-from moldau.connect.files.positions import FilePosition, LineBlock
+from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.rotations.losses import Losses
 from moldau.connect.files.rotations.search_schedule import SearchSchedule
 from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder, FileSelection
@@ -56,14 +54,13 @@ class FileFollower:
         self.has_scanned_all = False  # whether the last `read` looked at every file
         self.notices = Notices()
         contents = GzipFiles(files)
+        self.generations = FileGenerations(contents, MAX_GENERATIONS, history)
+        clock, trackers = PollClock(history.ran_ms), TrackedFiles(contents, files, options.open_files_max)
         self._context = context = FollowContext(
-            *(options, PollClock(history.ran_ms), self.notices, files, contents),
-            FileGenerations(contents, MAX_GENERATIONS, history),
-            TrackedFiles(contents, files, options.open_files_max),
-            SearchSchedule(),
+            options, clock, self.notices, files, contents, self.generations, trackers, SearchSchedule()
         )
         self._watched = watched
-        self._finder = FileFinder(files, selection, self.notices.left_out, watched, context.generations.by_key)
+        self._finder = FileFinder(files, selection, self.notices.left_out, watched, self.generations.by_key)
         self._losses = Losses(context)
         self._reader = LineReader(context, self._losses)
         self._scanner = FileScanner(context, self._finder, self._reader, self._losses)
@@ -110,20 +107,6 @@ class FileFollower:
         files = len(self._context.trackers.by_id)
         return files >= MANY_FILES and not self._backlog and self._backlog.bytes_read < _BYTES_PER_SCAN * files
 
-    def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, FilePosition, bool]]:
-        """Return and clear the generations that were closed or reopened, as (generation, position, is closed).
-
-        Generations in `busy` are kept for a later call.
-        """
-        return self._context.generations.take_closed_changes(busy)
-
-    def take_forgotten(self, busy: Collection[str]) -> list[tuple[str, str]]:
-        """Return and clear the (key, generation) pairs whose stored positions can be deleted.
-
-        Generations in `busy` are kept for a later call.
-        """
-        return self._context.generations.take_forgotten(busy)
-
     def unread_deleted(self) -> list[tuple[str, int]]:
         """Return the key and the unread byte count of each deleted file that is still open and not fully read."""
         trackers = self._context.trackers
@@ -140,9 +123,8 @@ class FileFollower:
         limit = _BYTES_PER_SCAN * len(self._context.trackers.by_id)
         if self._watched is not None and self._watched.is_active:
             limit = min(limit, _BYTES_PER_PARTIAL_SCAN)
-        return self._context.searches.has_moved or (
-            not self._context.options.once and self._backlog.bytes_read >= limit
-        )
+        has_read_enough = not self._context.options.once and self._backlog.bytes_read >= limit
+        return self._context.searches.has_moved or has_read_enough
 
     def _read_all(self) -> list[LineBlock]:
         """Scan all selected files and return their new lines."""
@@ -221,7 +203,7 @@ class FileFollower:
             return True
         # Read a deleted file's line early, because a stop would lose it. But wait if a new log has taken the name,
         # because rsync may still deliver the rest of the line.
-        is_replaced_log = tracker.key in self._finder.matched and self._context.generations.checksums is None
+        is_replaced_log = tracker.key in self._finder.matched and self.generations.checksums is None
         may_be_copied = is_replaced_log and now_ms - tracker.moved_ms < options.copy_wait_ms
         return idle_ms >= _SETTLED_MS and not may_be_copied and self._context.trackers.is_deleted(tracker)
 
@@ -230,7 +212,7 @@ class FileFollower:
 
         Such a file stays watched, because a writer that has not reopened the log continues to write to it.
         """
-        if tracker.generation not in list(self._context.generations.by_key.get(tracker.key, ()))[-2:]:
+        if tracker.generation not in list(self.generations.by_key.get(tracker.key, ()))[-2:]:
             return False
         try:
             return self._context.plain_files.stat(tracker.path).id == tracker.id

@@ -183,9 +183,8 @@ class LineReader:
         first = last_line_end(data, feed, end - len(feed))
         tracker.offset = start + first
         tracker.exhausted = start + end == tracker.stat.size
-        return self._advance(
-            tracker, handle, self._block_at(tracker, handle, data[first:end])._replace(is_skipped=True)
-        )
+        block = self._block_at(tracker, handle, data[first:end])
+        return self._advance(tracker, handle, block._replace(is_skipped=True))
 
     def _end_of_cr_lines(self, tracker: TrackedFile, handle: int, data: bytes) -> int:
         """Return the offset after the last CR in `data` if the file's lines end with CR, and otherwise 0.

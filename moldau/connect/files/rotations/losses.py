@@ -30,10 +30,9 @@ class Losses:
     """
 
     def __init__(self, context: FollowContext) -> None:
-        self._context, options = context, context.options
-        self._replacements = Replacements(
-            context.files, context.generations, 0 if options.once else options.copy_wait_ms
-        )
+        self._context = context
+        self._wait_ms = 0 if context.options.once else context.options.copy_wait_ms
+        self._replacements = Replacements(context.files, context.generations, self._wait_ms)
         self._unreported: dict[str, str] = {}  # by key: a missing generation whose copy may still arrive
         self._last_lines: dict[str, LineBlock] = {}  # by key: an overwritten file's last line, while a copy is sought
         self._rescued: list[LineBlock] = []
@@ -93,12 +92,11 @@ class Losses:
         The log may instead have been truncated and rewritten with the same lines, which were then read only once.
         """
         context, now_ms = self._context, self._context.clock.now_ms
-        wait_ms = 0 if context.options.once else context.options.copy_wait_ms
         for copy in sorted(copies, key=lambda copy: copy.made_ms):
             size, made_ms = self._doubted.get(key, (0, 0))
             # logrotate may be about to truncate the file. It compresses the copy after that.
-            if abs(now_ms - copy.made_ms) < wait_ms and not copy.path.endswith(GZIP):
-                context.searches.retry_at(key, copy.made_ms + wait_ms)
+            if abs(now_ms - copy.made_ms) < self._wait_ms and not copy.path.endswith(GZIP):
+                context.searches.retry_at(key, copy.made_ms + self._wait_ms)
             elif copy.is_continued and copy.made_ms > made_ms + (copy.size == size) * _COMPRESSION_MS:
                 self._doubted[key] = copy.size, copy.made_ms
                 context.notices.doubtful_copies.append(copy.path)

@@ -41,7 +41,7 @@ class WatchedFiles(OsLogFiles):
         self.gap: str | None = None  # why some changes are not reported
         self._most = most
         self._inotify: Inotify | None = None
-        self._is_scanned = False  # whether a full scan has placed the watches
+        self.is_active = False  # whether a full scan has placed the watches
         self._is_scanning = False
         self._watches: dict[str, int] = {}
         self._folders: dict[int, set[str]] = {}  # a folder has several names if links lead to it
@@ -49,10 +49,6 @@ class WatchedFiles(OsLogFiles):
         self._visited: set[str] = set()  # by this scan
         self._changes: Changes | None = None
         self._toward: dict[str, set[str]] = {}  # by folder: the names that lead to a change
-
-    @property
-    def is_active(self) -> bool:
-        return self._is_scanned
 
     def begin(self) -> None:
         """Create the inotify instance, so that the next full scan adds watches. On failure, set `gap`."""
@@ -64,7 +60,7 @@ class WatchedFiles(OsLogFiles):
 
     def changes(self) -> Changes | None:
         """Return the paths that have changed since the last call, or None if they are not known."""
-        events = self._inotify.read() if self._inotify is not None and self._is_scanned else None
+        events = self._inotify.read() if self._inotify is not None and self.is_active else None
         if events is None:
             return None
         paths = {
@@ -90,7 +86,7 @@ class WatchedFiles(OsLogFiles):
         try:
             yield
             if changes is None and self._is_scanning:
-                self._is_scanned = True
+                self.is_active = True
                 for folder in self._watches.keys() - self._visited:
                     self._unwatch(folder)
         finally:
@@ -127,7 +123,7 @@ class WatchedFiles(OsLogFiles):
         """Release the watches."""
         if self._inotify is not None:
             self._inotify.close()
-        self._inotify, self._is_scanned = None, False
+        self._inotify, self.is_active = None, False
 
     def _watch(self, folder: str) -> None:
         """Watch a folder, or its nearest existing parent. If that fails, record the reason in `gap`.

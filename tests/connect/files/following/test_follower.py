@@ -527,7 +527,7 @@ def test_most_generations_of_a_family_are_forgotten_in_order(monkeypatch: pytest
     monkeypatch.setattr(follow, "MAX_GENERATIONS", 3)
     positions = {f"1-{n}-0-0": FilePosition(LOG, 0, 1, 0, n) for n in range(5)}
     follower = follower_of(MemoryFiles(), [], [], positions)
-    assert follower.take_forgotten(()) == [(LOG, "1-0-0-0"), (LOG, "1-1-0-0")]
+    assert follower.generations.take_forgotten(()) == [(LOG, "1-0-0-0"), (LOG, "1-1-0-0")]
 
 
 def many_files(files: MemoryFiles, count: int) -> list[str]:
@@ -618,11 +618,11 @@ def test_files_with_names_of_their_own_are_forgotten_a_week_after_they_are_gone(
     for _ in range(7 * 24 - 21):
         assert follower.read(files.now_ms) == []
         files.now_ms += hour_ms
-    assert not follower.take_forgotten(())
+    assert not follower.generations.take_forgotten(())
     for _ in range(25):
         assert follower.read(files.now_ms) == []
         files.now_ms += hour_ms
-    assert {key for key, _ in follower.take_forgotten(())} == {
+    assert {key for key, _ in follower.generations.take_forgotten(())} == {
         f"/log/container-{number:x}a.log" for number in range(20)
     }
     assert follower.notices.left_out == {}
