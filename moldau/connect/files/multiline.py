@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 
 from moldau.connect.files.following.follow_context import MAX_LINE_BYTES
@@ -42,16 +43,18 @@ def joined_lines(
         yield piece, ["\n".join(lines[start:end]) for start, end in pairwise(bounds)]
 
 
+@dataclass(eq=False)
 class Assembler(ABC):
     """Joins lines into events, and holds back each file's last event while it may continue.
 
     An event that reaches `most_bytes` is ended early, and `too_long` is called with the file's key.
     """
 
-    def __init__(self, wait_ms: int, most_bytes: int, too_long: Callable[[str], None]) -> None:
-        self._most_bytes = most_bytes
-        self._too_long = too_long
-        self._wait_ms = wait_ms
+    wait_ms: int
+    most_bytes: int = MAX_LINE_BYTES
+    too_long: Callable[[str], None] = lambda _: None
+
+    def __post_init__(self) -> None:
         self._held: dict[str, tuple[LineBlock, int]] = {}  # by generation, with the time at which the last line came
 
     @property
@@ -74,7 +77,7 @@ class Assembler(ABC):
 
     def overdue(self, now_ms: int) -> list[LineBlock]:
         """Release the held events that have not grown for `wait_ms`."""
-        late = [name for name, (_, since_ms) in self._held.items() if now_ms - since_ms >= self._wait_ms]
+        late = [name for name, (_, since_ms) in self._held.items() if now_ms - since_ms >= self.wait_ms]
         return list(map(self._release, late))
 
     def before(self, piece: LineBlock) -> list[LineBlock]:
@@ -85,23 +88,18 @@ class Assembler(ABC):
         return self._held.pop(generation)[0]
 
 
+@dataclass(eq=False, kw_only=True)
 class MultilineAssembler(Assembler):
     """Joins lines into events that start at each line that `begins` accepts.
 
     `has_ended` returns whether a block's file was rotated or deleted, and has been read to its end.
     """
 
-    def __init__(
-        self,
-        begins: Callable[[str], object],
-        wait_ms: int,
-        has_ended: Callable[[LineBlock], bool] = lambda _: True,
-        most_bytes: int = MAX_LINE_BYTES,
-        too_long: Callable[[str], None] = lambda _: None,
-    ) -> None:
-        super().__init__(wait_ms, most_bytes, too_long)
-        self._begins = begins
-        self._has_ended = has_ended
+    begins: Callable[[str], object]
+    has_ended: Callable[[LineBlock], bool] = lambda _: True
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
         self._held_by_key: dict[str, list[str]] = {}  # the generations in `_held`
 
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
@@ -117,12 +115,12 @@ class MultilineAssembler(Assembler):
                 complete.append(held)
         new = block._replace(data=block.data[known:], start=block.start + known)
         lines, first = new.texts(), 0 if known else 1
-        last = next((number for number in range(len(lines) - 1, first - 1, -1) if self._begins(lines[number])), None)
+        last = next((number for number in range(len(lines) - 1, first - 1, -1) if self.begins(lines[number])), None)
         size = 0 if last is None else known + len(new.cut(last)[0].data)
         done = block._replace(data=block.data[:size])
         rest = block._replace(data=block.data[size:], start=block.start + size)
-        if len(rest.data) >= self._most_bytes:
-            self._too_long(block.key)
+        if len(rest.data) >= self.most_bytes:
+            self.too_long(block.key)
             return [*complete, block]
         self._held[block.generation] = rest, now_ms
         self._held_by_key.setdefault(block.key, []).append(block.generation)
@@ -133,13 +131,13 @@ class MultilineAssembler(Assembler):
 
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, list[str]]]:
         lines = block.texts()
-        starts = [0, *(number for number, line in enumerate(lines) if number and self._begins(line))]
+        starts = [0, *(number for number, line in enumerate(lines) if number and self.begins(line))]
         return joined_lines(block, lines, starts, most)
 
     def _release_rotated(self, block: LineBlock) -> list[LineBlock]:
         """Release the held events of the log's finished rotated files, so that they precede this block."""
         others = [self._held[name][0] for name in self._held_by_key.get(block.key, ()) if name != block.generation]
-        return [self._release(held.generation) for held in others if self._has_ended(held)]
+        return [self._release(held.generation) for held in others if self.has_ended(held)]
 
     def _release(self, generation: str) -> LineBlock:
         held = super()._release(generation)

@@ -219,9 +219,7 @@ class FileSource(FileSettings, SourceConnector):
         self._hours = RepeatedHours() if parser is None else parser.repeated_hours
         for key, time_ms in stored.repeated_hours.items():
             self._hours.resume({"file": key}, time_ms)
-        self._headers: CsvHeaders | None = None
-        if isinstance(parser, CsvValueParser):
-            self._headers = CsvHeaders(parser, stored.headers, stored.later_headers, stored.known)
+        self._headers: CsvHeaders | None = CsvHeaders(parser, stored) if isinstance(parser, CsvValueParser) else None
         self._values = FileValues(
             parser,
             node,
@@ -236,7 +234,7 @@ class FileSource(FileSettings, SourceConnector):
             logger.warning(_SLASHES, self.name, self.begins)
         self._events: Assembler | None = None
         self._joiner: RecordJoiner | None = None
-        limit = self.line_max_bytes, partial(self._note_too_long, is_line=False)
+        limits = self.wait_ms, self.line_max_bytes, partial(self._note_too_long, is_line=False)
         if is_container or self.languages:
             rule: MultilineRule | None = None if self.begins is None else StartPattern(self._is_first_line)
             self._joiner = RecordJoiner(
@@ -247,9 +245,9 @@ class FileSource(FileSettings, SourceConnector):
                 self._note_too_long,
             )
         elif self.begins is not None:
-            self._events = MultilineAssembler(self._is_first_line, self.wait_ms, self._has_ended, *limit)
+            self._events = MultilineAssembler(*limits, begins=self._is_first_line, has_ended=self._has_ended)
         elif self._headers is not None:
-            self._events = CsvRowAssembler(self._headers.table_of, self.wait_ms, *limit)
+            self._events = CsvRowAssembler(*limits, table_of=self._headers.table_of)
 
     def _is_first_line(self, line: str) -> bool:
         """Return whether a line matches `multiline.start`. A line on which the pattern times out also counts."""

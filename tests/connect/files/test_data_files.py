@@ -148,7 +148,7 @@ def test_rows_are_the_same_wherever_blocks_end() -> None:
         rows = [["".join(rng.choices('x\n,"', k=rng.randrange(5))) for _ in range(3)] for _ in range(5)]
         written = io.StringIO()
         csv.writer(written, lineterminator="\n").writerows(rows)
-        assembler, texts = CsvRowAssembler(lambda _: table, 0), []
+        assembler, texts = CsvRowAssembler(0, table_of=lambda _: table), []
         rest = LineBlock("a", "1", written.getvalue().encode(), 0)
         while rest.data:
             block, rest = rest.cut(rng.randint(1, 4))

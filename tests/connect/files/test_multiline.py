@@ -25,7 +25,7 @@ EVENTS = st.lists(st.lists(st.sampled_from(["", "more", " x"]), max_size=3), min
 def test_events_come_out_whole_and_in_order(events: list[list[str]], cuts: list[int], most: int, encoding: str) -> None:
     texts = ["\n".join([f"E{number}", *more]) for number, more in enumerate(events)]
     lines = ["E0 first", *"\n".join(texts).split("\n")]
-    joiner = MultilineAssembler(re.compile("^E").search, 1000)
+    joiner = MultilineAssembler(1000, begins=re.compile("^E").search)
     found: list[str] = []
     start = position = 0
     blocks: list[LineBlock] = []
@@ -49,14 +49,14 @@ def test_events_come_out_whole_and_in_order(events: list[list[str]], cuts: list[
 
 
 def test_an_event_that_is_too_long_is_not_held_back() -> None:
-    joiner = MultilineAssembler(re.compile("^E").search, 1000, most_bytes=200)
+    joiner = MultilineAssembler(1000, begins=re.compile("^E").search, most_bytes=200)
     block = LineBlock("a", "g", b"E\n" + b"x" * 99 + b"\n" * 99, 0)
     assert joiner.whole(block, 0) == [block]
     assert not joiner.waiting
 
 
 def test_a_held_event_whose_line_end_was_passed_over_is_not_lost() -> None:
-    joiner = MultilineAssembler(re.compile("^E").search, 1000)
+    joiner = MultilineAssembler(1000, begins=re.compile("^E").search)
     first, second = LineBlock("a", "g", b"E1", 0), LineBlock("a", "g", b"E2\n", 3)
     assert joiner.whole(first, 0) == []
     assert joiner.whole(second, 0) == [first]
@@ -80,7 +80,7 @@ def test_each_line_of_a_long_event_is_looked_at_once() -> None:
             return text.startswith("E")
 
     begins, start, found = Counted(), 0, []
-    joiner = MultilineAssembler(begins.search, 1000)
+    joiner = MultilineAssembler(1000, begins=begins.search)
     for line in (b"E1\n", *[b" more\n"] * 200, b"E2\n"):
         found += joiner.whole(LineBlock("a", "g", line, start), 0)
         start += len(line)
@@ -89,7 +89,7 @@ def test_each_line_of_a_long_event_is_looked_at_once() -> None:
 
 
 def test_a_line_that_comes_in_two_pieces_begins_one_event() -> None:
-    joiner = MultilineAssembler(re.compile("^E").search, 1000)
+    joiner = MultilineAssembler(1000, begins=re.compile("^E").search)
     assert joiner.whole(LineBlock("a", "g", b"E1\n m", 0), 0) == []
     assert joiner.whole(LineBlock("a", "g", b"Ere\n", 5), 0) == []
     assert joiner.overdue(1000) == [LineBlock("a", "g", b"E1\n mEre\n", 0)]
@@ -108,7 +108,9 @@ def test_the_last_event_of_a_rotation_precedes_the_new_files_events(tmp_path: Pa
 
 
 def test_lines_of_a_rotation_or_another_file_do_not_end_an_event_that_may_continue() -> None:
-    joiner = MultilineAssembler(re.compile("^E").search, 1000, lambda block: block.generation != "current")
+    joiner = MultilineAssembler(
+        1000, begins=re.compile("^E").search, has_ended=lambda block: block.generation != "current"
+    )
     assert joiner.whole(LineBlock("a", "current", b"E2\n", 0), 0) == []
     assert joiner.whole(LineBlock("a", "rotated", b"E1\n", 0), 0) == []
     assert joiner.whole(LineBlock("b", "other", b"E9\n", 0), 0) == []

@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
-from moldau.connect.files.offsets import LaterHeader, printable
-from moldau.connect.files.positions import FilePosition, LineBlock
+from moldau.connect.files.offsets import LaterHeader, StoredOffsets, printable
+from moldau.connect.files.positions import LineBlock
 from moldau.connect.parsing.csv_header import CsvHeader, are_names, header_marks, is_other_header
 from moldau.connect.parsing.csv_lines import CsvTable
 from moldau.connect.parsing.values import CsvValueParser
@@ -37,21 +37,13 @@ class FileHeader(NamedTuple):
 
 
 class CsvHeaders:
-    """Knows the CSV headers of all followed files.
+    """Knows the CSV headers of all followed files. `stored` is the state from earlier runs."""
 
-    `stored`, `later` and `positions` are the state from earlier runs, keyed by generation.
-    """
-
-    def __init__(
-        self,
-        parser: CsvValueParser,
-        stored: Mapping[str, str],
-        later: Mapping[str, LaterHeader],
-        positions: Mapping[str, FilePosition],
-    ) -> None:
+    def __init__(self, parser: CsvValueParser, stored: StoredOffsets) -> None:
+        positions = stored.known
         # Each header is kept as the text of a CSV file without rows. It is "" if no later generation can reuse it.
-        self.by_generation = {generation: stored.get(generation, "") for generation in positions}
-        self._later = {generation: [header] for generation, header in later.items()}
+        self.by_generation = {generation: stored.headers.get(generation, "") for generation in positions}
+        self._later = {generation: [header] for generation, header in stored.later_headers.items()}
         oldest_first = sorted(positions, key=lambda generation: positions[generation].seen_ms)
         self._newest = {positions[generation].key: generation for generation in oldest_first}
         self.are_in_files = parser.needs_header

@@ -6,25 +6,18 @@ A row whose quote is still open at the end of the file is held back, like the la
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 
-from moldau.connect.files.following.follow_context import MAX_LINE_BYTES
 from moldau.connect.files.multiline import Assembler, joined_lines, lines_of
 from moldau.connect.files.positions import LineBlock
 from moldau.connect.parsing.csv_lines import CsvTable
 
 
+@dataclass(eq=False, kw_only=True)
 class CsvRowAssembler(Assembler):
     """Assembles the rows of all followed files. `table_of` gives the table of a block's file."""
 
-    def __init__(
-        self,
-        table_of: Callable[[LineBlock], CsvTable],
-        wait_ms: int,
-        most_bytes: int = MAX_LINE_BYTES,
-        too_long: Callable[[str], None] = lambda _: None,
-    ) -> None:
-        super().__init__(wait_ms, most_bytes, too_long)
-        self._table_of = table_of
+    table_of: Callable[[LineBlock], CsvTable]
 
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
         """Add a block, and return the blocks whose rows are now complete. Hold back a row with an open quote."""
@@ -36,10 +29,10 @@ class CsvRowAssembler(Assembler):
                 complete.append(held[0])
         if self._has_quotes(block) and (first_open := self._row_starts(block, block.texts())[1]) is not None:
             done, rest = block.cut(first_open)
-            if len(rest.data) < self._most_bytes:
+            if len(rest.data) < self.most_bytes:
                 self._held[block.generation] = rest, now_ms
                 return [*complete, done] if done.data else complete
-            self._too_long(block.key)
+            self.too_long(block.key)
         return [*complete, block]
 
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
@@ -49,7 +42,7 @@ class CsvRowAssembler(Assembler):
         return joined_lines(block, lines, self._row_starts(block, lines)[0], most)
 
     def _has_quotes(self, block: LineBlock) -> bool:
-        quote = self._table_of(block).dialect.quote
+        quote = self.table_of(block).dialect.quote
         return bool(quote) and quote.encode(block.encoding, "replace") in block.data
 
     def _row_starts(self, block: LineBlock, lines: Sequence[str]) -> tuple[list[int], int | None]:
@@ -58,7 +51,7 @@ class CsvRowAssembler(Assembler):
         A row is unfinished if its quote is still open after the last line. The second result is None if there is no
         such row.
         """
-        table = self._table_of(block)
+        table = self.table_of(block)
         starts, first_open, index = [], None, 0
         while index < len(lines):
             starts.append(index)

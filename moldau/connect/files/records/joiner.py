@@ -87,6 +87,7 @@ class _File:
     unfinished: Fragment | None = None  # the last line, if it was so long that only a piece of it has been read
 
 
+@dataclass(eq=False)
 class RecordJoiner:
     """Joins the records of all followed files. Without `unwrap`, lines are plain text.
 
@@ -94,21 +95,15 @@ class RecordJoiner:
     called.
     """
 
-    def __init__(
-        self,
-        unwrap: Unwrap | None,
-        rule: MultilineRule | None,
-        limits: JoinLimits,
-        counts: Counter[str],
-        too_long: Callable[[str, bool], None],
-    ) -> None:
-        self._too_long = too_long
+    unwrap: Unwrap | None
+    rule: MultilineRule | None
+    limits: JoinLimits
+    counts: Counter[str]
+    too_long: Callable[[str, bool], None]
+
+    def __post_init__(self) -> None:
         self._long_lines: dict[tuple[str, str | None], object] = {}  # ids of unfinished lines, by key and stream
-        self._multiline_bytes = max(limits.line_bytes, limits.record_bytes)
-        self._unwrap = unwrap
-        self._rule = rule
-        self._limits = limits
-        self._counts = counts
+        self._multiline_bytes = max(self.limits.line_bytes, self.limits.record_bytes)
         self._files: dict[str, _File] = {}  # the files with lines held back, by key
         self._size = 0
 
@@ -134,10 +129,10 @@ class RecordJoiner:
         # While catching up on old lines, use their timestamps to detect that a quiet stream's record has ended.
         for record in list(file.multiline.values()):
             quiet_ms = file.time_ms - record.last_ms if file.time_ms and record.last_ms else 0
-            if quiet_ms > self._limits.multiline_wait_ms and record.stream not in file.partial:
+            if quiet_ms > self.limits.multiline_wait_ms and record.stream not in file.partial:
                 self._close(file, record.stream)
         yield from self._release(block.key)
-        held_bytes = max(_HELD_RECORDS * self._limits.record_bytes, 2 * self._limits.line_bytes)
+        held_bytes = max(_HELD_RECORDS * self.limits.record_bytes, 2 * self.limits.line_bytes)
         yield from self._shrink(block.key, held_bytes)
         while self._size > _HELD_FILES * held_bytes:
             largest = max(self._files, key=lambda key: self._files[key].size)
@@ -147,7 +142,7 @@ class RecordJoiner:
         """Release the records that have waited long enough, unless their file has unread lines."""
         for key, file in list(self._files.items()):
             for stream, record in (file.multiline | file.partial).items():
-                wait_ms = self._limits.partial_wait_ms if record.fragments else self._limits.multiline_wait_ms
+                wait_ms = self.limits.partial_wait_ms if record.fragments else self.limits.multiline_wait_ms
                 if now_ms - record.read_ms >= wait_ms and not has_more(key):
                     self._close(file, stream)
             yield from self._release(key)
@@ -166,7 +161,7 @@ class RecordJoiner:
 
         The later pieces of an overlong line have no envelope, and inherit the stream and time of the first piece.
         """
-        lines, unwrap = block.lines(), self._unwrap
+        lines, unwrap = block.lines(), self.unwrap
         if unwrap is None:
             yield from ((text, False, None, None, None) for text, _, _ in lines)
             return
@@ -178,7 +173,7 @@ class RecordJoiner:
             fragment = unwrap(text) if before is None else (text, *before[1:])
             before = None
             if fragment is None:
-                self._counts["invalid_container_lines"] += 1
+                self.counts["invalid_container_lines"] += 1
                 fragment = text, False, None, None, None
             elif start == cut_off and not text.startswith(b"{"):
                 file.unfinished, fragment = fragment, (fragment[0], True, *fragment[2:])
@@ -198,7 +193,7 @@ class RecordJoiner:
             record.last, record.read_ms, record.last_ms = number, now_ms, time_ms
         record.fragments.append(text)
         record.size += len(text) + 1
-        is_too_long = continues and record.size >= self._limits.line_bytes
+        is_too_long = continues and record.size >= self.limits.line_bytes
         if is_too_long or self._long_lines:
             self._mark_piece(file.key, record, is_too_long=is_too_long, continues=continues)
         if continues and not is_too_long:
@@ -211,7 +206,7 @@ class RecordJoiner:
         record.long_line = self._long_lines.pop((key, record.stream), None)
         if is_too_long and not record.long_line:
             record.long_line = object()
-            self._too_long(key, True)
+            self.too_long(key, True)
         if continues and record.long_line:
             self._long_lines[key, record.stream] = record.long_line
 
@@ -221,30 +216,30 @@ class RecordJoiner:
         `is_whole` is False if the line is ended before its last fragment has arrived.
         """
         if not is_whole:
-            self._counts["incomplete_lines"] += 1
-            if self._counts["incomplete_lines"] == 1:
+            self.counts["incomplete_lines"] += 1
+            if self.counts["incomplete_lines"] == 1:
                 logger.warning("A line is sent without its rest. Further cases are counted in incomplete_lines.")
         line = b"".join(record.fragments).decode(errors="backslashreplace")
-        if is_whole and self._unwrap is not None:
+        if is_whole and self.unwrap is not None:
             line = line.removesuffix("\r")
         record.fragments.clear()
         record.is_open = False
-        if self._rule is None:
+        if self.rule is None:
             record.lines.append(line)
             return
         earlier = file.multiline.get(record.stream)
         if earlier is not None:
-            state = self._rule.next(earlier.state, line, earlier.lines[0])
+            state = self.rule.next(earlier.state, line, earlier.lines[0])
             if state is not None and earlier.size + record.size <= self._multiline_bytes and not record.long_line:
                 earlier.lines.append(line)
                 earlier.state, earlier.size = state, earlier.size + record.size
                 earlier.last, earlier.read_ms, earlier.last_ms = record.last, record.read_ms, record.last_ms
                 return
             if state is not None and not record.long_line:
-                self._too_long(file.key, False)
+                self.too_long(file.key, False)
             earlier.is_open = False
         record.lines.append(line)
-        record.state, record.is_open = self._rule.first(line), True
+        record.state, record.is_open = self.rule.first(line), True
         file.multiline[record.stream] = record
 
     def _close(self, file: _File, stream: str | None) -> None:
@@ -279,14 +274,14 @@ class RecordJoiner:
         count, reach = 0, -1
         for number, record in enumerate(file.records):
             if record.first > reach:
-                if count and number > self._limits.batch_size:
+                if count and number > self.limits.batch_size:
                     return count
                 count = number
             if record.is_open:
                 return count
             if record.last > reach:
                 reach = record.last
-        return count if count and len(file.records) > self._limits.batch_size else len(file.records)
+        return count if count and len(file.records) > self.limits.batch_size else len(file.records)
 
     def _advance(self, file: _File, cut: int) -> dict[str, FilePosition]:
         """Drop the held lines before line number `cut`, and return the new position of each generation."""

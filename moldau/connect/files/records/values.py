@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
@@ -31,6 +32,7 @@ _GROWTH = 1024  # no value is this many times its line's length, even if nested 
 _encode = msgspec.json.Encoder().encode
 
 
+@dataclass(eq=False)
 class FileValues:
     """Turns lines into record values of at most `most` bytes. Without a `parser`, the values are text.
 
@@ -38,25 +40,18 @@ class FileValues:
     JSON. With `as_data`, values have only the fields that the file has.
     """
 
-    def __init__(
-        self,
-        parser: ValueParser | None,
-        node: str | None,
-        too_large: Callable[[str], None],
-        counts: Counter[str],
-        *,
-        as_json: bool = False,
-        as_data: bool = False,
-        headers: CsvHeaders | None = None,
-    ) -> None:
-        self._headers = headers
-        self._parser = parser
-        self._node = {} if node is None else {"node": node}
-        self._too_large = too_large
-        self._counts = counts
-        self._as_data = as_data
+    parser: ValueParser | None
+    node: str | None
+    too_large: Callable[[str], None]
+    counts: Counter[str]
+    as_json: bool
+    as_data: bool
+    headers: CsvHeaders | None
+
+    def __post_init__(self) -> None:
+        self.are_encoded = self.as_json and self.parser is not None and not self.as_data
+        self._node_field = {} if self.node is None else {"node": self.node}
         self._warnings = LogLimiter(logger)
-        self.are_encoded = as_json and parser is not None and not as_data
         self._container_fields = lru_cache(_CACHED_FILES)(container_fields)
 
     def of_block(self, file: str, block: LineBlock, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
@@ -68,14 +63,14 @@ class FileValues:
 
     def _of_block(self, file: str, block: LineBlock, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
         """Return the record values for a block's `texts`, skipping the title and header lines of a CSV file."""
-        if block.header is None or self._headers is None:
+        if block.header is None or self.headers is None:
             return self.of_lines(file, texts, len(block.data), most, now_ms)
-        parser, header_starts = self._headers.of(block)
+        parser, header_starts = self.headers.of(block)
         if header_lines := sum(start >= block.start for start in header_starts):
             texts = _without_lines(texts, header_lines)
             titles = parser.table.header.title_count
             if titles and header_starts[-1] < block.start + len(block.data):
-                self._counts["title_lines"] += titles
+                self.counts["title_lines"] += titles
                 logger.info("The header of %s is in line %d; the lines above it are skipped", file, len(header_starts))
             if (name := _repeated_name(parser.table.header.cells)) and header_starts[0] >= block.start:
                 logger.warning("%s has the column %r twice; a transform must name each, such as %s_*", file, name, name)
@@ -86,8 +81,8 @@ class FileValues:
 
         `size` is an upper bound for the number of bytes that one of `texts` took in the file.
         """
-        if self._parser is not None:
-            return self._parsed(self._parser, file, texts, most, now_ms)
+        if self.parser is not None:
+            return self._parsed(self.parser, file, texts, most, now_ms)
         if size * oversized.WORST_GROWTH <= most:
             return texts
         parts = [part for text in texts for part in self._text_pieces(file, text, most)]
@@ -95,8 +90,8 @@ class FileValues:
 
     def _parsed(self, parser: ValueParser, file: str, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
         """Parse lines into record values, and split the values that exceed `most` bytes."""
-        texts, own = parser.without_blanks(texts), {"file": file, **self._node}
-        if self._as_data:
+        texts, own = parser.without_blanks(texts), {"file": file, **self._node_field}
+        if self.as_data:
             assert isinstance(parser, DataParser)
             rows = [(text, parser.data(text)) for text in texts]
             values = [value for text, fields in rows for value in self._data(fields, file, text, most)]
@@ -110,15 +105,15 @@ class FileValues:
 
     def of_container(self, file: str, records: Sequence[Joined], most: int, now_ms: int) -> Sequence[Any]:
         """Parse a container's log records into values with its metadata. Split values above `most` bytes."""
-        assert self._parser is not None
-        fields = {"file": file, "stream": None, **self._container_fields(file), **self._node}
+        assert self.parser is not None
+        fields = {"file": file, "stream": None, **self._container_fields(file), **self._node_field}
         by_stream = {stream: fields | {"stream": stream} for stream in ("stdout", "stderr", None)}
         texts, values = ["\n".join(record.lines) for record in records], []
         for text, record in zip(texts, records, strict=True):
             own = by_stream[record.stream]
             if record.attributes:
                 own = own | {f"attrs.{name}": value for name, value in record.attributes.items()}
-            values.append(self._parser.value(text, own, now_ms, record.time_ms))
+            values.append(self.parser.value(text, own, now_ms, record.time_ms))
         fitting: Sequence[Any]
         if self.are_encoded:
             fitting = self._fitting_json(file, texts, list(map(_encode, values)), fields, most)
@@ -132,7 +127,7 @@ class FileValues:
         """Return the values as `SplitValues`, with `long_lines` marking the pieces of overlong lines."""
         if not isinstance(values, oversized.SplitValues):
             whole = list(map(msgspec.json.decode, values)) if self.are_encoded else values
-            values = oversized.SplitValues(values, whole, most, text_field=UNPARSED if self._as_data else "message")
+            values = oversized.SplitValues(values, whole, most, text_field=UNPARSED if self.as_data else "message")
         values.long_lines = long_lines
         return values
 
@@ -144,7 +139,7 @@ class FileValues:
         if fields is not None and oversized.size_of(fields) <= most:
             return [fields]
         if fields is not None or oversized.size_of({UNPARSED: text}) > most:
-            self._too_large(file)
+            self.too_large(file)
         else:
             self._warnings.warn(
                 "A line of %s does not have the parser's format, so it is sent in the field %s. "
@@ -174,7 +169,7 @@ class FileValues:
             if len(text) <= short or oversized.size_of(value) <= most:
                 fitting.append(value)
                 continue
-            self._too_large(file)
+            self.too_large(file)
             is_split = True
             bare = {name: field for name, field in value.items() if name in COMMON or name in own} | {"message": ""}
             fitting += [{**bare, "message": part} for part in oversized.pieces(text, most - oversized.size_of(bare))]
@@ -191,15 +186,14 @@ class FileValues:
             if len(value) <= most:
                 fitting.append(value)
             else:
-                fitting += map(
-                    _encode, self._fitting(file, [text], [msgspec.json.decode(value)], own, most, measure_all=True)
-                )
+                pieces = self._fitting(file, [text], [msgspec.json.decode(value)], own, most, measure_all=True)
+                fitting += map(_encode, pieces)
         return _split_values(fitting, texts, list(map(msgspec.json.decode, encoded)), own, most)
 
     def _text_pieces(self, file: str, text: str, most: int) -> list[str]:
         parts = list(oversized.pieces(text, most))
         if len(parts) > 1:
-            self._too_large(file)
+            self.too_large(file)
         return parts
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import nullcontext
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, is_folder
@@ -26,28 +27,24 @@ class FileSelection(NamedTuple):
     is_excluded: Callable[[str], bool] | None = None
 
 
+@dataclass(eq=False)
 class FileFinder:
     """Finds the selected files that exist, and keeps them in `matched`.
 
     `left_out` receives the reason for each skipped path. `read_keys` has the paths of the logs that were already read.
     """
 
-    def __init__(
-        self,
-        files: LogFiles,
-        selection: FileSelection,
-        left_out: dict[str, str],
-        watched: WatchedFiles | None = None,
-        read_keys: Container[str] = (),
-    ) -> None:
+    files: LogFiles
+    selection: FileSelection
+    left_out: dict[str, str]
+    watched: WatchedFiles | None = None
+    read_keys: Container[str] = ()
+
+    def __post_init__(self) -> None:
+        self.files = self.watched or self.files
         self.olddirs: dict[str, str] = {}  # old/app.log -> app.log, if a search has found that key's lines in old/
-        self._read_keys = read_keys
-        self.selection = selection
         self.matched: dict[str, FileStat] = {}
-        self.left_out = left_out
-        self._files = watched or files
-        self._watched = watched
-        self._is_excluded = selection.is_excluded or (lambda _path: False)
+        self._is_excluded = self.selection.is_excluded or (lambda _path: False)
         self._is_first = True
 
     def scan(self, changes: Changes | None) -> tuple[dict[FileId, str], set[str]]:
@@ -55,7 +52,7 @@ class FileFinder:
 
         Return the path of each file that was seen, by file id, and the set of paths that a partial scan covered.
         """
-        watched = self._watched
+        watched = self.watched
         with nullcontext() if watched is None else watched.scan(changes):
             seen = dict(self.find(None if watched is None else watched.is_in_scan))
         places: dict[FileId, str] = {}
@@ -97,7 +94,7 @@ class FileFinder:
         """
         folder, name = os.path.split(path)
         above = os.path.join(os.path.dirname(folder), name)
-        is_below = above in self._read_keys and path not in self._read_keys and path not in self.selection.named
+        is_below = above in self.read_keys and path not in self.read_keys and path not in self.selection.named
         if path in self.matched:
             self.olddirs.pop(path, None)
             return None
@@ -111,7 +108,7 @@ class FileFinder:
         walked = [path for folder in self.selection.folders for path in self._walk(folder, 0)]
         without = self.selection.excluded_folders
         for pattern in self.selection.patterns:
-            paths = matches(self._files, pattern, self.left_out)
+            paths = matches(self.files, pattern, self.left_out)
             fitting = [path for path in paths if not path.startswith(without) and not is_temporary_copy(path)]
             if self._is_first and not fitting:
                 self.left_out[pattern] = "no file matches it"
@@ -126,7 +123,7 @@ class FileFinder:
         if self._is_excluded(path):
             return False
         try:
-            self._files.stat(path)
+            self.files.stat(path)
         except OSError:
             in_folder = path.startswith(tuple(os.path.join(folder, "") for folder in self.selection.folders))
             is_match = any(matches_path(pattern, path) for pattern in self.selection.patterns)
@@ -138,14 +135,14 @@ class FileFinder:
         configured = {*self.selection.named, *self.selection.folders, *self.selection.patterns}
         for path in self.left_out.keys() - configured:
             try:
-                self._files.stat(path)
+                self.files.stat(path)
             except OSError:
                 del self.left_out[path]
 
     def _walk(self, folder: str, depth: int) -> Iterator[str]:
         """Yield the regular files below a folder, recursively. Record in `left_out` what cannot be searched."""
         try:
-            names = self._files.list(folder)
+            names = self.files.list(folder)
         except OSError as error:
             self.left_out[folder] = error.strerror or "unreadable"
             return
@@ -154,7 +151,7 @@ class FileFinder:
             if path.startswith(self.selection.excluded_folders) or self._is_excluded(path) or is_temporary_copy(path):
                 continue
             try:
-                kind = self._files.stat(path).kind
+                kind = self.files.stat(path).kind
             except OSError as error:
                 if not isinstance(error, FileNotFoundError):
                     self.left_out[path] = error.strerror or "unreadable"
@@ -165,7 +162,7 @@ class FileFinder:
                 yield from self._walk(path, depth + 1)
             elif kind == "directory":
                 self.left_out[path] = TOO_DEEP
-            elif is_folder(self._files, path):
+            elif is_folder(self.files, path):
                 self.left_out[path] = "a link to a folder: name it to have it read"
 
     def _regular(self, path: str) -> Iterator[tuple[str, FileStat]]:
@@ -173,7 +170,7 @@ class FileFinder:
         if self._is_excluded(path):
             return
         try:
-            stat = self._files.stat(path)
+            stat = self.files.stat(path)
         except OSError as error:
             if self._is_first or not isinstance(error, FileNotFoundError):
                 self.left_out[path] = error.strerror or "unreadable"
