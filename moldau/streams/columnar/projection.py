@@ -85,11 +85,8 @@ class JsonProjection:
     def _read(self, values: ValueSpans) -> dict[str, pl.Series] | None:
         """Run the kernel and build the columns. Return None if the kernel rejects a value."""
         shape, data = (self._width, len(values.sizes)), values.data
-        arrays = numbers, ends, present = (
-            np.empty(shape, np.int64),
-            np.empty(shape, np.int64),
-            np.zeros(shape, np.bool_),
-        )
+        arrays = np.empty(shape, np.int64), np.empty(shape, np.int64), np.zeros(shape, np.bool_)
+        numbers, ends, present = arrays
         escaped = self._kernels.project(*values, *self._schema, *arrays) if shape[1] else -1
         if escaped < 0:
             return None
@@ -174,9 +171,6 @@ def _is_flat(value: ValueType) -> bool:
         return False
     config, fields = value.type.__struct_config__, msgspec.structs.fields(value.type)
     plain = not (config.tag or config.array_like or config.forbid_unknown_fields)
-    return (
-        plain
-        and not getattr(value.type, "__post_init__", None)
-        and 0 < len(fields) <= MAX_FIELDS
-        and all(without_none(field.type) in _CLASSES for field in fields)
-    )
+    if not plain or getattr(value.type, "__post_init__", None):
+        return False
+    return 0 < len(fields) <= MAX_FIELDS and all(without_none(field.type) in _CLASSES for field in fields)

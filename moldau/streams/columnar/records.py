@@ -6,7 +6,7 @@ Values stay in the buffer of their fetch, each followed by a line feed, until th
 from __future__ import annotations
 
 import builtins
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from importlib import import_module
 from types import ModuleType
@@ -117,6 +117,10 @@ class RecordColumns:
             self._values = self._spans.to_list()
         return self._values
 
+    def pairs(self) -> Iterator[tuple[bytes | None, bytes | None]]:
+        """Return the key and the value of each record."""
+        return zip(self.keys.to_list(), self.values, strict=True)
+
     @property
     def is_from_kernels(self) -> bool:
         """Whether the kernels decoded the records. If so, `spans` is available without copying."""
@@ -203,13 +207,9 @@ def from_lists(
     offsets: Sequence[int],
     headers: Sequence[Iterable[tuple[str, str | bytes | None]]] = (),
 ) -> RecordColumns:
-    return RecordColumns(
-        pl.Series(keys, dtype=pl.Binary),
-        values,
-        np.asarray(timestamps, np.int64),
-        np.asarray(offsets, np.int64),
-        headers=headers_column(list(map(pack_headers, headers))) if any(headers) else None,
-    )
+    packed = headers_column(list(map(pack_headers, headers))) if any(headers) else None
+    times, positions = np.asarray(timestamps, np.int64), np.asarray(offsets, np.int64)
+    return RecordColumns(pl.Series(keys, dtype=pl.Binary), values, times, positions, headers=packed)
 
 
 def columns(part: FetchedPartition) -> RecordColumns:

@@ -78,10 +78,8 @@ class Decision:
         if not (optional and may_omit):
             raise error
         reason = error.reason if isinstance(error, HistoryMissing) else error
-        self.rebuild, self.omission = (
-            None,
-            f"the state of {', '.join(sorted(optional))} is kept and not rebuilt, because {reason}",
-        )
+        self.rebuild = None
+        self.omission = f"the state of {', '.join(sorted(optional))} is kept and not rebuilt, because {reason}"
         if required:
             self._plan_rebuild(Severity.MEANING)
 

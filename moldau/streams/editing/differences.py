@@ -28,7 +28,6 @@ from moldau.streams.editing.field_edits import FieldEdits
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
 from moldau.streams.editing.manifest import FINGERPRINT_VERSION, Manifest, StoredInput, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import (
-    ANY_TOPIC,
     ProgramGraph,
     Stage,
     clock_option,
@@ -96,8 +95,7 @@ class Comparison:
         if self._recreated and not self._has_state():
             self._recreated = set()
         self._consumed |= self._recreated.intersection(graph.plan.sources)  # their offsets were deleted with them
-        tables = [topic for topic in graph.sinks if topic != ANY_TOPIC and graph.table_sinks(topic)]
-        self._output_ids = {topic: storage.topic_id(topic) for topic in (*tables, *graph.created_streams)}
+        self._output_ids = {topic: storage.topic_id(topic) for topic in (*graph.table_outputs, *graph.created_streams)}
         accepted = self.stored.legacy_offsets
         self._downgraded_inputs = {
             topic
@@ -189,11 +187,8 @@ class Comparison:
     def needs_upgrade(self) -> bool:
         """Whether the start is blocked only by operators that this release adds to an unchanged program."""
         stopping = [step.what for step, change in self.stages.items() if change.severity >= Severity.MEANING]
-        return (
-            self.saved is None
-            and bool(stopping)
-            and all(isinstance(node, RowVersionsNode | VersionsNode) for node in stopping)
-        )
+        are_versions = all(isinstance(node, RowVersionsNode | VersionsNode) for node in stopping)
+        return self.saved is None and bool(stopping) and are_versions
 
     @property
     def removed_outputs(self) -> list[str]:
@@ -206,9 +201,8 @@ class Comparison:
         """The input topics whose offsets were set by a tool. Such offsets lack the program's metadata."""
         if self.saved is None or not self.graph.stages:
             return []
-        return sorted(
-            {topic for (topic, _), task in self.progress.items() if task.is_foreign} & self.graph.plan.sources.keys()
-        )
+        moved = {topic for (topic, _), task in self.progress.items() if task.is_foreign}
+        return sorted(moved.intersection(self.graph.plan.sources))
 
     @property
     def recreated_outputs(self) -> list[str]:
@@ -280,11 +274,9 @@ class Comparison:
             for topic in repartition_topics
             for place, held in whole_topic(self._storage, topic).items()
         }
-        return any(
-            key is not None or decode(value or b"")[0] == ShuffleChunk.__struct_config__.tag
-            for chunk in self._storage.read(unread)
-            for key, value in zip(chunk.records.keys.to_list(), chunk.records.values, strict=True)
-        )
+        pairs = (pair for chunk in self._storage.read(unread) for pair in chunk.records.pairs())
+        chunk_tag = ShuffleChunk.__struct_config__.tag
+        return any(key is not None or decode(value or b"")[0] == chunk_tag for key, value in pairs)
 
     def has_lost_offsets(self) -> bool:
         """Return whether the program has state but no offsets, for example because its group has expired.
@@ -304,9 +296,8 @@ class Comparison:
         if topic in self.stored.inputs and self._consumed:
             return self.stored.inputs[topic]
         extent = self._storage.extent(topic)
-        return StoredInput(
-            extent.id, [] if topic in self._consumed else [offsets.start for offsets in extent.partitions]
-        )
+        starts = [] if topic in self._consumed else [offsets.start for offsets in extent.partitions]
+        return StoredInput(extent.id, starts)
 
     def _known(self) -> Manifest:
         """Return what is known about the stored state, under the current names of its steps."""
@@ -343,9 +334,8 @@ class Comparison:
             return _UNKNOWN if has_read else None
         if old.shape != new.shape and (what := aggregation_of(stage.step)):
             edit = ColumnEdit(stage, what, old, new)
-            has_queue = (
-                isinstance(stage.what, DynamicWindowNode) and what.group.emits_each and self._may_hold_records(name)
-            )
+            emits_each = isinstance(stage.what, DynamicWindowNode) and what.group.emits_each
+            has_queue = emits_each and self._may_hold_records(name)
             if refusal := edit.refusal(self.graph, lambda: has_queue or self.has_unread_records([stage.repartition])):
                 return Difference(Severity.UNUSABLE, refusal)
             self.column_edits[stage.step] = edit
@@ -355,9 +345,8 @@ class Comparison:
             return None
         if old.lacks(new.fields):
             return Difference(Severity.UNUSABLE, "later steps read fields that it has not stored")
-        sources = (
-            step for step in self.graph.before(self.graph.remembered_inputs(stage.step)) if not self.graph.inputs[step]
-        )
+        remembered = self.graph.remembered_inputs(stage.step)
+        sources = (step for step in self.graph.before(remembered) if not self.graph.inputs[step])
         if recreated := self._recreated.intersection(map(topic_read_by, sources)):
             reason = f"it was computed from topic {min(recreated)}, which was deleted and created again"
             return Difference(Severity.MEANING, reason, "it keeps the deleted topic's results, and adds the new one's")
@@ -370,16 +359,15 @@ class Comparison:
         if old.columns and new.columns and old.columns != new.columns and old.logic != new.logic:
             return _of_sql_columns(stage.step, set(old.columns[-1]), set(new.columns[-1]))
         if old.meaning != new.meaning:
-            loss = self._loss_after_table(self.graph.remembered_inputs(stage.step))
+            loss = self._loss_after_table(remembered)
             return Difference(Severity.MEANING, "a step, function, type or topic that leads to it has changed", loss)
-        if self.graph.remembered_inputs(stage.step) != self.graph.inputs[stage.step]:
+        if remembered != self.graph.inputs[stage.step]:
             if old.logic != new.logic and self.has_waiting_records(stage):
                 return Difference(Severity.FORWARD, "the steps before it have changed while records wait in it")
             return None
         if old.logic != new.logic and is_query_edited and self._may_have_moved(old.query, new.query):
-            return Difference(
-                Severity.UNUSABLE, "its query has changed, and its state may belong to another input or query"
-            )
+            reason = "its query has changed, and its state may belong to another input or query"
+            return Difference(Severity.UNUSABLE, reason)
         if old.logic != new.logic and name in self.graph.plan.sql_stages:  # a mixture would answer neither query
             reason = "its query, or a table, schema or function that it reads, has changed"
             return Difference(Severity.MEANING, reason, "earlier records still count as the earlier query read them")
@@ -444,12 +432,9 @@ class Comparison:
         # The stage would get retractions of rows that it never had.
         if tables := [sent for sent in missed if sent.is_table or (sent.is_updating and not sent.has_event_time)]:
             return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows that {tables[0].label} has")
-        if (
-            missed
-            and isinstance(stage.what, RowVersionsNode)
-            and (table := stage.what.table.label) in self.stored.stages
-        ):
-            return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows that {table} has")
+        if missed and isinstance(stage.what, RowVersionsNode) and stage.what.table.label in self.stored.stages:
+            reason = f"it is new, and would miss the rows that {stage.what.table.label} has"
+            return Difference(Severity.UNUSABLE, reason)
         if missed:
             loss = "it starts empty"
             if self.stored.stages.keys() - self.current.stages.keys():
@@ -458,22 +443,21 @@ class Comparison:
         shape = self.current.stages[stage.step.label].shape
         for name, old in self.stored.stages.items():
             if name not in self.current.stages and old.shape == shape and self.has_read([stage.step]):
-                return Difference(
-                    Severity.MEANING, f"it is new, and would miss the records that wait in {name}", _DROPPED
-                )
+                reason = f"it is new, and would miss the records that wait in {name}"
+                return Difference(Severity.MEANING, reason, _DROPPED)
         return None
 
     def _of_output(self, topic: str) -> Difference | None:
         """Return how an output differs from what the earlier version has written."""
-        old, new = self.stored.outputs.get(topic, StoredOutput()).meaning, self.current.outputs[topic].meaning
+        stored, current = self.stored.outputs.get(topic, StoredOutput()), self.current.outputs[topic]
+        old, new = stored.meaning, current.meaning
         if self.stored.unfinished is not None and topic in self.stored.unfinished.outputs:
             return _UNFINISHED
-        for name in self.stored.outputs.get(topic, StoredOutput()).stages if new is None else ():
+        for name in stored.stages if new is None else ():
             if name not in self.current.stages and self._may_hold_records(name):
                 reason = f"it would miss the records that wait in the removed step {name}"
                 return Difference(Severity.MEANING, reason, _DROPPED)
-        is_new_stream = topic not in self.stored.outputs and self.current.outputs[topic].logic
-        if is_new_stream and self.has_read(self.graph.sinks[topic]):
+        if topic not in self.stored.outputs and current.logic and self.has_read(self.graph.sinks[topic]):
             loss = "it gets only the results of later records"
             return Difference(Severity.MEANING, "it is new, and would miss the records that were read", loss)
         if old == new and topic in self.recreated_outputs:
@@ -483,12 +467,11 @@ class Comparison:
         if old is None:
             loss = "it gets a row only when that row changes"
             return Difference(Severity.MEANING, "it is new, and would miss the rows that its table has", loss)
-        if self.stored.outputs[topic].direct == self.current.outputs[topic].direct != "" and (
-            edit := self.column_edits.get(self.graph.task_root(self.graph.sinks[topic][0]))
-        ):
+        has_same_writer = stored.direct == current.direct != ""
+        if has_same_writer and (edit := self.column_edits.get(self.graph.task_root(self.graph.sinks[topic][0]))):
             severity = Severity.MEANING if edit.has_new_names else Severity.FORWARD
             return Difference(severity, "its rows have other columns", "each row keeps its columns until it changes")
-        is_direct = self.stored.outputs[topic].direct and self.current.outputs[topic].direct
+        is_direct = stored.direct and current.direct
         loss = _OLD_RESULTS if is_direct else self._loss_after_table(self.graph.table_sinks(topic))
         return Difference(Severity.MEANING, "its rows were computed in another way", loss) if old else _UNKNOWN
 
@@ -531,13 +514,9 @@ class Comparison:
 
         Such offsets have no frontiers in their metadata.
         """
-        return {
-            place: task.offset
-            for place, task in progress.items()
-            if place[0] in self.graph.plan.sources
-            and task.offset > task.start
-            and not (task.frontiers or task.is_foreign)
-        }
+        legacy = {at: task for at, task in progress.items() if not (task.frontiers or task.is_foreign)}
+        sources = self.graph.plan.sources
+        return {at: task.offset for at, task in legacy.items() if at[0] in sources and task.offset > task.start}
 
     def _was_downgraded(self, ends: list[Step]) -> bool:
         """Return whether an older release has meanwhile read a topic that leads to these steps."""

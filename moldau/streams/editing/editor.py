@@ -68,9 +68,8 @@ class ProgramEditor:
         with ExitStack() as stack:
             if comparison.column_edits:  # the earlier version cannot read the rows that this one writes
                 stack.enter_context(storage.exclusive(lambda: bool(self.compare(storage).column_edits)))
-                comparison = Decision(
-                    self.compare(storage), storage, mode if keeps else OnEdit.STOP, resources
-                ).comparison
+                decision = Decision(self.compare(storage), storage, mode if keeps else OnEdit.STOP, resources)
+                comparison = decision.comparison
             manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()
             needs_manifest = comparison.saved is not None or self.graph.stages or self.graph.plan.created_outputs
             if needs_manifest and manifest != comparison.saved:

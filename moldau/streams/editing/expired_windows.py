@@ -11,9 +11,10 @@ from collections.abc import Iterator
 
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.materialized import RecentResultsNode
-from moldau.streams.dsl.topology import InputNode, Step
+from moldau.streams.dsl.topology import Step
 from moldau.streams.dsl.windows import FixedWindow, Hopping, Sliding
 from moldau.streams.editing.differences import Comparison
+from moldau.streams.editing.program_graph import following_steps
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.engine.frontiers import frontier_key, grouping_of
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, combined_progress
@@ -27,9 +28,7 @@ def incomplete_until(step: Step, time: int, closed: int, scope: RebuildScope) ->
     """
     yield step, time
     graph = scope.graph
-    for following in scope.running.intersection(
-        [step.what.operator] if isinstance(step.what, InputNode) else step.next
-    ):
+    for following in scope.running.intersection(following_steps(step)):
         group, until = grouping_of(following), time
         if group is not None and isinstance(group.window, FixedWindow | Sliding):
             until = _last_result(group.window, _last_result(group.window, time) + group.grace_ms)

@@ -112,11 +112,8 @@ class FieldEdits:
         inputs = zip(self._graph.inputs[step], new.rows, strict=True)
         held = {ANY_FIELD}.union(*(row for sent, row in inputs if sent in remembered)) if remembered else set()
         # An old version that still runs may send records without the new fields at any time.
-        if (
-            lacking.keys() <= held
-            or (gained and self._storage.is_running())
-            or self._comparison.has_waiting_records(stage)
-        ):
+        all_matter = lacking.keys() <= held or (gained and self._storage.is_running())
+        if all_matter or self._comparison.has_waiting_records(stage):
             return lacking
         return {path: lacking[path] for path in lacking if path in held}
 
@@ -166,6 +163,6 @@ def _lost_fields(processor: OperatorPlan, storage: ProgramStorage) -> list[str]:
             store = KeyedStore(budget, logged=False)
             states = processor_states(processor, store)
             for chunk in storage.read({place: offsets}):
-                store.restore(zip(chunk.records.keys.to_list(), chunk.records.values, strict=True))
+                store.restore(chunk.records.pairs())
             lost |= states.lost_fields()
     return sorted(lost)

@@ -123,13 +123,12 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
         stored, used = manifest.stages[step.label], program.used_by([step], names)
         stored.used = used.stage(stage).meaning, used.logic(step)
         stored.rows = [{field.path: field.fingerprint for field in row} for row in program.fields.stored_by(step)]
-    for name in manifest.stages.keys() & graph.plan.sql_texts.keys():
-        manifest.stages[name].query = _digest(graph.plan.sql_texts[name])
-    for step in graph.stages:
+        if step.label in graph.plan.sql_texts:
+            stored.query = _digest(graph.plan.sql_texts[step.label])
         if step.label in graph.plan.sql_stages:
-            manifest.stages[step.label].column_types = _column_types(graph.before([step]))
+            stored.column_types = _column_types(graph.before([step]))
             if isinstance(step.what, OperatorNode):
-                manifest.stages[step.label].columns = [list(end.value.schema) for end in (*graph.inputs[step], step)]
+                stored.columns = [list(end.value.schema) for end in (*graph.inputs[step], step)]
     for topic, roots in sorted(graph.plan.sources.items()):
         forms = filter(None, (row_format((captured_row(root) or root.value).type) for root in roots))
         if columns := {f"{name} {kind}" for form in forms for name, kind in form.columns.items()}:
@@ -226,9 +225,8 @@ def _copy_text(join: JoinNode) -> str:
 def _column_types(steps: Iterable[Step]) -> dict[str, str]:
     """Return the SQL type of each column of these steps, keyed by STEP.COLUMN."""
     formats = ((step.label, form) for step in steps if (form := row_format(step.value.type)) is not None)
-    return dict(
-        sorted((f"{label}.{name}", str(kind)) for label, form in formats for name, kind in form.columns.items())
-    )
+    types = ((f"{label}.{name}", str(kind)) for label, form in formats for name, kind in form.columns.items())
+    return dict(sorted(types))
 
 
 def _shape(stage: Stage) -> str:

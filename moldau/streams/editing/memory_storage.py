@@ -11,7 +11,7 @@ from typing import Any
 
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.editing.manifest import Manifest
-from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent, whole_topic
+from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent, Write, whole_topic
 from moldau.streams.engine.engine import Partition
 from moldau.streams.engine.error_handling import RecordWriter
 from moldau.streams.engine.topic_formats import SchemaIds
@@ -28,7 +28,7 @@ class MemoryStorage:
 
     partitions: int
     log: Callable[[str], list[list[Any]]]
-    write: RecordWriter
+    writer: RecordWriter
     fetch_schemas: Callable[[SchemaIds], None]
     offsets: dict[Partition, TaskProgress]
     routes: set[str]
@@ -78,7 +78,7 @@ class MemoryStorage:
     def replace_records(self, topic: str, records: Iterable[tuple[bytes, bytes]]) -> None:
         self.delete_topic(topic)
         for key, value in records:
-            self.write(topic, key, value, None, 0)
+            self.writer(topic, key, value, None, 0)
 
     def delete_topic(self, topic: str) -> None:
         self.replace_topics([topic])
@@ -106,6 +106,9 @@ class MemoryStorage:
             for partition, records in enumerate(self.log(topic)):
                 records.clear()
                 self.offsets.pop((topic, partition), None)
+
+    def write(self, record: Write) -> None:
+        self.writer(*record)
 
     def finish(self, manifest: Manifest, progress: Mapping[Partition, TaskProgress]) -> None:
         self.stored = manifest

@@ -45,6 +45,11 @@ class ProgramGraph:
         return list(dict.fromkeys(topic for step in self.inputs if (topic := topic_read_by(step))))
 
     @property
+    def table_outputs(self) -> list[str]:
+        """The declared topics to which the program writes tables."""
+        return [topic for topic in self.sinks if topic != ANY_TOPIC and self.table_sinks(topic)]
+
+    @property
     def created_streams(self) -> list[str]:
         """The stream outputs that the program creates, such as SQL views. They should hold all results."""
         return [topic for topic in self.plan.created_outputs if not self.table_sinks(topic)]
@@ -67,7 +72,7 @@ class ProgramGraph:
 
     def after(self, starts: Iterable[Step]) -> set[Step]:
         """Return `starts` and all steps that they lead to."""
-        return _reachable(starts, lambda step: [step.what.operator] if isinstance(step.what, InputNode) else step.next)
+        return _reachable(starts, following_steps)
 
     def task_root(self, step: Step) -> Step:
         """Return the source or stage whose task runs a stateless step."""
@@ -84,6 +89,11 @@ class ProgramGraph:
 
     def stream_sinks(self, topic: str) -> list[Step]:
         return [sink for sink in self.sinks[topic] if sink not in self.table_sinks(topic)]
+
+
+def following_steps(step: Step) -> list[Step]:
+    """Return the steps that get a step's records, directly or through a repartition topic."""
+    return [step.what.operator] if isinstance(step.what, InputNode) else step.next
 
 
 def topics_of(stage: Stage) -> list[str]:

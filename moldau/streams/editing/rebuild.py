@@ -134,9 +134,8 @@ class Rebuild:
 
     def _continued_streams(self) -> list[str]:
         """Return the affected stream outputs that keep the results of the earlier version."""
-        return sorted(
-            self.scope.stream_outputs & self._comparison.stored.outputs.keys() - self._comparison.unfilled_streams
-        )
+        filled = self._comparison.stored.outputs.keys() - self._comparison.unfilled_streams
+        return sorted(self.scope.stream_outputs & filled)
 
     def _plan(self, scope: RebuildScope) -> None:
         """Adopt `scope` and find the offsets to replay. Raise HistoryMissing if needed records are gone."""
@@ -195,9 +194,8 @@ class Rebuild:
             return False
         self._comparison, self._is_settled, scope = comparison, is_settled(comparison), self.scope
         stages, outputs = comparison.changed(self._severity)
-        is_covered = scope.replaced.issuperset(stages) and (scope.table_outputs | scope.stream_outputs).issuperset(
-            outputs
-        )
+        corrected = scope.table_outputs | scope.stream_outputs
+        is_covered = scope.replaced.issuperset(stages) and corrected.issuperset(outputs)
         return is_covered and (self._is_settled or not scope.is_settled)
 
     @contextmanager
@@ -221,9 +219,8 @@ class Rebuild:
         history = self._history(self._store.position)
         self.scope.graph.plan.use_layouts(self._comparison.accepted(self.scope.replaced, replayed={}).layouts)
         self._save_due_s = time.monotonic() + self._resources.checkpoint_s
-        with closing(
-            Replay(self.scope, self._storage, self._resources, since, self._store, self._save_if_due)
-        ) as replay:
+        replay = Replay(self.scope, self._storage, self._resources, since, self._store, self._save_if_due)
+        with closing(replay):
             replay.engine.missing_fields, replay.engine.recent_drops = self._missing_fields, self._drops
             replay.run(history, self._comparison.progress)
             yield replay

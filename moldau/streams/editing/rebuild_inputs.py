@@ -106,9 +106,7 @@ def _may_read_ahead(topic: str, comparison: Comparison, scope: RebuildScope) -> 
             stage = graph.stages.get(step)
             if isinstance(stage, JoinPlan) and stage.copied and step not in scope.replaced:
                 return False
-        elif not step.is_table or any(
-            _has_effect(later) and later not in scope.running for later in graph.after([step])
-        ):
+        elif not step.is_table or any(map(_has_effect, graph.after([step]) - scope.running)):
             return False
     return True
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, replace
 
@@ -38,7 +38,7 @@ from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.operators.table_lookup import TableLookupOperator
-from moldau.streams.state.changelog import Changelog, Pair
+from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.processor_state import WALL_TIMERS
 
@@ -158,9 +158,8 @@ class Replay:
             if offsets.stop and not engine.is_replayed(place[0]):
                 old = stored.get(place, _UNREAD)
                 frontiers = old.frontiers | engine.frontiers(*place, self._scope.replaced)
-                progress[place] = TaskProgress(
-                    offsets.stop, engine.source_times(place, old.times), frontiers, old.start
-                )
+                times = engine.source_times(place, old.times)
+                progress[place] = TaskProgress(offsets.stop, times, frontiers, old.start)
         return progress
 
     def _new_engine(self, since: Mapping[Step, int]) -> ReplayEngine:
@@ -203,23 +202,16 @@ class Replay:
                 emit(None)
 
     def _changelog(self, place: Partition, offsets: range) -> Changelog:
-        def batches() -> Iterator[Sequence[Pair]]:
-            for chunk in self._read({place: offsets}):
-                yield list(zip(chunk.records.keys.to_list(), chunk.records.values, strict=True))
-
-        return Changelog(batches, offsets.stop)
+        return Changelog(lambda: (list(chunk.records.pairs()) for chunk in self._read({place: offsets})), offsets.stop)
 
     def _replay_streams(self, ranges: Ranges, stored: Mapping[Partition, TaskProgress]) -> None:
         """Feed the engine these offsets of the streams, and tell it where each partition ends."""
-        held = {
-            at: offsets
-            for topic in {at[0] for at in ranges}
-            for at, offsets in whole_topic(self._storage, topic).items()
-        }
+        extents = {topic: self._storage.extent(topic) for topic in {place[0] for place in ranges}}
 
         def finish(place: Partition) -> None:
             self._positions[place] = ranges[place].stop
-            is_at_end = not held[place] or held[place].stop == ranges[place].stop
+            held = extents[place[0]].partitions[place[1]]
+            is_at_end = not held or held.stop == ranges[place].stop
             self.engine.finish_stream(place, stored.get(place, _UNREAD), is_at_end=is_at_end)
 
         self.engine.begin_streams()

@@ -27,7 +27,7 @@ from moldau.streams.columnar.keys import partitions_of
 from moldau.streams.editing.program_graph import ANY_TOPIC, state_topic
 from moldau.streams.editing.replay_store import STATE, ReplayStore, topic_prefix
 from moldau.streams.editing.scope import RebuildScope
-from moldau.streams.editing.storage import Chunk, ProgramStorage, whole_topic
+from moldau.streams.editing.storage import Chunk, ProgramStorage, Write, whole_topic
 from moldau.streams.engine.error_handling import Headers
 from moldau.streams.engine.sink_writer import RETRACTION
 from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
@@ -35,9 +35,6 @@ from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
 _OWN, _FOREIGN = b"o", b"f"
 _TABLE, _OUTPUT, _RESULT, _COUNT, _INDEX, _PLACED = b"t", b"o", b"r", b"n", b"i", b"p"
 ((_EARLY, _),) = unpack_headers(EARLY)
-
-# The arguments of `ProgramStorage.write`.
-Write = tuple[str, bytes | None, bytes | None, int | None, int, Headers | None]
 
 
 class ReplayResults:
@@ -84,11 +81,8 @@ class ReplayResults:
         elif output in self._scope.table_outputs and key is not None:
             self._position.outputs.add(topic)
             stored_key, records = topic_prefix(_TABLE, topic) + key, []
-            if (
-                output in self._exploded
-                and (known := store.get(stored_key))
-                and decode(known)[0] == self._position.commits
-            ):
+            known = store.get(stored_key) if output in self._exploded else None
+            if known and decode(known)[0] == self._position.commits:
                 records = decode(known)[1]
             entry = None if value is None else encode((self._position.commits, [*records, (value, headers)]))
             store.put_or_delete(stored_key, entry)
@@ -139,9 +133,8 @@ class ReplayResults:
 
     def has_new_keys(self, topic: str) -> bool:
         """Return whether the rebuilt table has a key that its output topic lacks."""
-        return any(
-            self._store.get(topic_prefix(_OUTPUT, topic) + key) is None for key, _ in self._store.entries(_TABLE, topic)
-        )
+        prefix = topic_prefix(_OUTPUT, topic)
+        return any(self._store.get(prefix + key) is None for key, _ in self._store.entries(_TABLE, topic))
 
     def has_other_key_schemas(self, topic: str) -> bool:
         """Return whether a key to be deleted has a different schema id than the rebuilt table's keys."""
@@ -189,11 +182,8 @@ class ReplayResults:
             if key is None or home != chunk.place[1]:
                 continue
             stored_key, values = topic_prefix(_OUTPUT, topic) + key, [value]
-            if (
-                is_exploded
-                and (known := store.get(stored_key))
-                and (new := store.get(topic_prefix(_TABLE, topic) + key))
-            ):
+            known = store.get(stored_key) if is_exploded else None
+            if known and (new := store.get(topic_prefix(_TABLE, topic) + key)):
                 values = [*decode(known), value][-len(decode(new)[1]) :]
             store.put_or_delete(stored_key, None if value is None else encode(values))
 

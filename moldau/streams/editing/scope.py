@@ -100,12 +100,8 @@ class RebuildScope:
         self.table_outputs |= {topic for topic in graph.sinks if later.intersection(graph.table_sinks(topic))}
         streams = {topic: later.intersection(graph.stream_sinks(topic)) for topic in graph.sinks}
         self.stream_outputs = {topic for topic, sinks in streams.items() if sinks} - self.table_outputs
-        ends = [
-            *self.replaced,
-            *self._table_sinks(),
-            *(sink for topic in self.stream_outputs for sink in streams[topic]),
-        ]
-        needed = graph.before(ends, self._is_seed)
+        stream_sinks = [sink for topic in self.stream_outputs for sink in streams[topic]]
+        needed = graph.before([*self.replaced, *self._table_sinks(), *stream_sinks], self._is_seed)
         self.seeds = set(filter(self._is_seed, needed))
         self.running = needed - self.seeds
         # A lookup needs the earlier versions of rows too.

@@ -13,6 +13,9 @@ from moldau.streams.engine.error_handling import Headers
 from moldau.streams.engine.frontiers import Frontiers
 from moldau.streams.engine.topic_formats import SchemaIds
 
+# A record's topic, key, value, timestamp, partition and headers.
+Write = tuple[str, bytes | None, bytes | None, int | None, int, Headers | None]
+
 
 class TaskProgress(NamedTuple):
     """A committed offset and its metadata. `start` is the offset at which the streams began to read."""
@@ -117,15 +120,7 @@ class ProgramStorage(Protocol):
     def replace_topics(self, topics: Collection[str]) -> None:
         """Delete these internal topics, and then create all missing topics of the program."""
 
-    def write(
-        self,
-        topic: str,
-        key: bytes | None,
-        value: bytes | None,
-        time: int | None,
-        partition: int,
-        headers: Headers | None,
-    ) -> None:
+    def write(self, record: Write) -> None:
         """Write a record. It is committed by `finish` at the latest."""
 
     def finish(self, manifest: Manifest, progress: Mapping[Partition, TaskProgress]) -> None:

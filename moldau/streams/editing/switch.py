@@ -17,9 +17,9 @@ from moldau.streams.dsl.topology import REGISTRY_FORMATS
 from moldau.streams.editing.differences import Comparison, Progress
 from moldau.streams.editing.manifest import StoredOutput, UnfinishedRebuild, checkpoint_topic
 from moldau.streams.editing.program_graph import ANY_TOPIC
-from moldau.streams.editing.replay_results import ReplayResults, Write
+from moldau.streams.editing.replay_results import ReplayResults
 from moldau.streams.editing.scope import RebuildScope
-from moldau.streams.editing.storage import ProgramStorage
+from moldau.streams.editing.storage import ProgramStorage, Write
 
 logger = logging.getLogger("moldau.streams.progress")
 
@@ -101,7 +101,7 @@ class Switch:
     def _write(self, records: Iterable[Write]) -> int:
         written = 0
         for record in records:
-            self._storage.write(*record)
+            self._storage.write(record)
             written += 1
         return written
 

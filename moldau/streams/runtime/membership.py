@@ -290,11 +290,8 @@ class GroupMembership:
         self._engine.start_offsets |= {(at.topic, at.partition): start_offset(at.metadata or "") for at in known}
         self._engine.stored_frontiers |= {(at.topic, at.partition): stored_frontiers(at.metadata or "") for at in known}
         # A fetch that waits at the end of one changelog delays the next one's.
-        self._restorer = StateRestorer(
-            BulkReader(self._worker.connection, max_wait_ms=10),
-            self._poll_while_restoring,
-            self._engine.formats.restored_with_schemas,
-        )
+        reader = BulkReader(self._worker.connection, max_wait_ms=10)
+        self._restorer = StateRestorer(reader, self._poll_while_restoring, self._engine.formats.restored_with_schemas)
         try:
             with closing(self._restorer):
                 self._restore(self._restorer, metadata, offsets)

@@ -23,9 +23,8 @@ class OversizedRecords:
     def __init__(
         self, topics: Iterable[str], limit_of: Callable[[str], int | None], settings: Mapping[str, object]
     ) -> None:
-        uses_lz4 = all(
-            settings.get(name, "lz4") in ("lz4", "none") for name in ("compression.type", "compression.codec")
-        )
+        codecs = (settings.get(name, "lz4") for name in ("compression.type", "compression.codec"))
+        uses_lz4 = all(codec in ("lz4", "none") for codec in codecs)
         self._limit_of = limit_of
         self.limits = {topic: limit for topic in topics if uses_lz4 and (limit := limit_of(topic))}
         self._confirmed: set[str] = set()  # their limits were read in this transaction

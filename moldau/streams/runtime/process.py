@@ -72,7 +72,7 @@ def run(
     stopping = ShutdownFlag()
     if pool is not None:
         share = split_settings(connection)[0].memory_bytes // pool.processes
-        connection = replace(connection, settings={**connection.settings, "moldau.state.memory.bytes": str(share)})
+        connection = connection.with_settings({"moldau.state.memory.bytes": str(share)})
     worker = StreamWorker(plan, connection, stopping, once=once, edits=edits)
     worker.delayed = delayed or worker.delayed
     worker.is_child = parent is not None
@@ -91,9 +91,8 @@ def run(
             logger.info("%s answers queries at %s/", plan.app, listener.url)
         else:
             address = _with_port(address, port)
-        worker.options = replace(
-            worker.options, application_server=with_https(address) if security.certificate else address
-        )
+        address = with_https(address) if security.certificate else address
+        worker.options = replace(worker.options, application_server=address)
         listener.start()
     purging = RepartitionPurger(
         worker.connection, worker.purgeable_offsets, worker.options.purge_interval_ms, worker.edits.confirm

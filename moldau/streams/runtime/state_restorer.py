@@ -173,7 +173,7 @@ def _decoded(part: FetchedPartition, *, has_schemas: bool) -> TimedPairs:
         records = list(part.records())
         return [(record.key, record.value) for record in records], [record.timestamp for record in records]
     bulk = with_schema_prefixes(columns(part), of_keys=False, of_values=has_schemas)
-    return list(zip(bulk.keys.to_list(), bulk.values, strict=True)), bulk.timestamps.tolist()
+    return list(bulk.pairs()), bulk.timestamps.tolist()
 
 
 def pieces(part: FetchedPartition, most: int) -> Iterator[FetchedPartition]:

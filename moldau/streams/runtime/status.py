@@ -47,7 +47,7 @@ from moldau.streams.dsl.topology import (
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
 from moldau.streams.dsl.windowing import DynamicWindowNode
-from moldau.streams.editing.program_graph import ProgramGraph
+from moldau.streams.editing.program_graph import ProgramGraph, topics_of
 from moldau.streams.runtime.process_pool import ProcessPool
 from moldau.streams.runtime.queries.column_origins import table_origins
 from moldau.streams.runtime.queries.queried_tables import (
@@ -135,6 +135,7 @@ def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int)
     """Combine the reports of several processes into one."""
     reports = [own, *others]
     restores = [report.restore for report in reports if report.restore is not None]
+    restore = RestoreProgress(sum(part.done for part in restores), sum(part.total for part in restores))
     counters = {
         name: dict(sum((Counter(getattr(report, name)) for report in reports), Counter[str]()))
         for name in ("records_in", "records_out", "dropped")
@@ -144,9 +145,7 @@ def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int)
         state=next((report.state for report in reports if report.state is not NodeState.RUNNING), NodeState.RUNNING),
         steps=earliest_watermarks(reports),
         errors=[error for report in reports for error in report.errors],
-        restore=RestoreProgress(sum(part.done for part in restores), sum(part.total for part in restores))
-        if restores
-        else None,
+        restore=restore if restores else None,
         processes=processes,
         **counters,
     )
@@ -177,18 +176,11 @@ def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
     if isinstance(what, SourceNode | SinkNode):
         return TopologyStep("source" if isinstance(what, SourceNode) else "sink", text, topic=what.topic)
     if isinstance(what, AggregationNode):
-        table = plan.tables[what.name]
-        internal = [topic for topic in (table.repartition, table.changelog) if topic]
-        return TopologyStep("aggregate", text, table=what.name, internal_topics=internal)
+        return TopologyStep("aggregate", text, table=what.name, internal_topics=topics_of(plan.tables[what.name]))
     if isinstance(what, JoinNode):
-        join = plan.joins[what.name]
-        internal = [topic for topic in (join.repartition, join.table if join.copied else "") if topic]
-        return TopologyStep("join", text, topic=what.table.topic, internal_topics=internal)
+        return TopologyStep("join", text, topic=what.table.topic, internal_topics=topics_of(plan.joins[what.name]))
     if isinstance(what, OperatorNode):
-        operator = plan.operators[what.name]
-        return TopologyStep(
-            "operator", text, internal_topics=[operator.repartition, operator.changelog], name=what.name
-        )
+        return TopologyStep("operator", text, internal_topics=topics_of(plan.operators[what.name]), name=what.name)
     if isinstance(what, InputNode):
         return TopologyStep("repartition", text, name=what.operator.label)
     return TopologyStep("filter" if isinstance(what, FilterNode | LateNode) else "map", text)
@@ -199,20 +191,11 @@ def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
     what, group = table.what, table.what.group
     results = {name: column.result(what.of.schema) for name, column in what.aggregates.items() if name != REDUCED}
     time_field = plan.stream_of(table.root).timestamp
-    times = [
-        name
-        for name, column in what.aggregates.items()
-        if column.kind in ("min", "max") and repr(column.of) == time_field
-    ]
-    return TableReport(
-        what.name,
-        table.changelog,
-        {name: kind.value for name, kind in {**group.kinds, **results}.items()},
-        list(group.kinds),
-        times,
-        None if group.window is None else group.fixed_window.size_ms,
-        _input_fields(what),
-    )
+    extremes = {name: column for name, column in what.aggregates.items() if column.kind in ("min", "max")}
+    times = [name for name, column in extremes.items() if repr(column.of) == time_field]
+    columns = {name: kind.value for name, kind in {**group.kinds, **results}.items()}
+    window_ms = None if group.window is None else group.fixed_window.size_ms
+    return TableReport(what.name, table.changelog, columns, list(group.kinds), times, window_ms, _input_fields(what))
 
 
 def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:

@@ -7,6 +7,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import chain, repeat
 from typing import Any
 
@@ -253,12 +254,8 @@ class TransactionalWriter:
 
         librdkafka looks for the group coordinator without a time limit, and meanwhile the group waits for this process.
         """
-        producer = self._producer
-        call_within(
-            _OFFSETS_S + _GRACE_S,
-            "send offsets",
-            lambda: producer.send_offsets_to_transaction(positions, group, _OFFSETS_S),
-        )
+        send = partial(self._producer.send_offsets_to_transaction, positions, group, _OFFSETS_S)
+        call_within(_OFFSETS_S + _GRACE_S, "send offsets", send)
 
     def traced(self, parents: Iterable[bytes | None]) -> Span:
         """Return the tracing span of the next commit. If there is none yet, start it with these trace parents."""

@@ -30,9 +30,8 @@ from moldau.streams.columnar.records import columns
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.errors import REBUILD, RebuildInterrupted
 from moldau.streams.editing.manifest import Manifest
-from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent, whole_topic
+from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent, Write, whole_topic
 from moldau.streams.engine.engine import Partition
-from moldau.streams.engine.error_handling import Headers
 from moldau.streams.engine.topic_formats import SchemaIds
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime import offset_metadata
@@ -81,7 +80,7 @@ class ClusterStorage:
         self._has_searched = False  # for producers that the manifest topic lacks
         self.replaced: Collection[str] = ()
         self._writer: TransactionalWriter | None = None
-        self._uncommitted: list[tuple[str, bytes | None, bytes | None, int | None, int, Headers | None]] = []
+        self._uncommitted: list[Write] = []
         self._uncommitted_bytes = 0
 
     def manifest(self) -> Manifest | None:
@@ -238,17 +237,10 @@ class ClusterStorage:
             self.check_stop()
             self._stopping.wait(_READ_S)
 
-    def write(
-        self,
-        topic: str,
-        key: bytes | None,
-        value: bytes | None,
-        time: int | None,
-        partition: int,
-        headers: Headers | None,
-    ) -> None:
+    def write(self, record: Write) -> None:
         # Buffer the records, because finding the next difference may take longer than the transaction timeout.
-        self._uncommitted.append((topic, key, value, time, partition, headers))
+        self._uncommitted.append(record)
+        key, value = record[1:3]
         self._uncommitted_bytes += _RECORD_BYTES + len(key or b"") + len(value or b"")
         if self._uncommitted_bytes >= _TRANSACTION_BYTES:
             self.check_stop()

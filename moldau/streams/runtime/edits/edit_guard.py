@@ -79,8 +79,7 @@ class EditGuard:
     @property
     def table_outputs(self) -> list[str]:
         """The declared topics to which the program writes tables."""
-        graph = self._editor.graph
-        return [topic for topic in graph.sinks if topic != ANY_TOPIC and graph.table_sinks(topic)]
+        return self._editor.graph.table_outputs
 
     def prepare(self, cluster: Admin, user_loop: UserLoop, delayed: Event) -> bool:
         """Check the stored state before a session starts, and rebuild it if the mode asks for that.

@@ -11,7 +11,6 @@ import random
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from dataclasses import replace
 from threading import Event, Thread
 
 from confluent_kafka import Consumer, TopicPartition
@@ -43,8 +42,7 @@ class GroupLock:
         self, app: str, topic: str, connection: Connection, cluster: Admin, stopping: ShutdownFlag, wait_s: float
     ) -> None:
         self._app, self._topic, self._cluster, self._stopping, self._wait_s = app, topic, cluster, stopping, wait_s
-        own = {STRATEGY: "roundrobin", "client.id": _CLIENT_ID}
-        self._connection = replace(connection, settings={**connection.settings, **own})
+        self._connection = connection.with_settings({STRATEGY: "roundrobin", "client.id": _CLIENT_ID})
         self._member = ""
         self.consumer: Consumer  # set while the lock is held
 

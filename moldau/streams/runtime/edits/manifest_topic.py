@@ -89,11 +89,8 @@ class ManifestTopic:
     def listed_producers(self) -> set[int]:
         """Return the program's producers that the cluster still knows."""
         with suppress(MoldauError):
-            return {
-                listed.producer_id
-                for listed in transactions(self._connection)
-                if self._own_ids.fullmatch(listed.transactional_id)
-            }
+            listings = transactions(self._connection)
+            return {listed.producer_id for listed in listings if self._own_ids.fullmatch(listed.transactional_id)}
         return set()
 
     def add_producers(self, producer_ids: set[int]) -> None:

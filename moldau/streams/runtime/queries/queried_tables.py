@@ -426,11 +426,8 @@ class _DynamicWindowPartition(_OperatorPartition):
             frame = self._reader.windows(key) if query.since is None else self._reader.windows(key, query.since)
         kinds = list(self._table.columns.items())
         rows = frame.sort(WINDOW_START).to_dicts()
-        return [
-            _readable(row, kinds)
-            for row in rows
-            if query.selects(row[WINDOW_START], self._reader.last_time(row[WINDOW_END]))
-        ]
+        selected = (row for row in rows if query.selects(row[WINDOW_START], self._reader.last_time(row[WINDOW_END])))
+        return [_readable(row, kinds) for row in selected]
 
     def _between(self, start: bytes, stop: bytes | None, query: RowQuery, window: int) -> Iterator[Row]:
         return (row for key in self._reader.keys(start, stop) for row in self._of_key(key, query, window))
