@@ -388,13 +388,8 @@ class Store:
         self._require_writable()
         kept = await parts.log.keeps_deleted() if isinstance(parts.log, TopicLog) else ""
         async with self._writer.queues.take(list_name(parts.log.partition_of(stream))):
-            end = await delete_stream(
-                parts.log,
-                stream,
-                expected,
-                metadata=encode_metadata(metadata),
-                conflict_timeout_s=self._conflict_timeout_s,
-            )
+            encoded, timeout_s = encode_metadata(metadata), self._conflict_timeout_s
+            end = await delete_stream(parts.log, stream, expected, metadata=encoded, conflict_timeout_s=timeout_s)
         if kept:
             logger.warning("Stream %r is only hidden: %s", stream, kept)
         return Deletion(parts.position_after(stream, end), parts.log.removes_deleted and not kept)

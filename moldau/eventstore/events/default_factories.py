@@ -51,11 +51,8 @@ def varying_default(event: Any, tree: Any) -> str | None:
     `tree` is the parsed JSON that the event was decoded from, or None if that is unknown.
     """
     supplied = getattr(event, "__pydantic_fields_set__", tree)
-    if (
-        isinstance(supplied, set | dict)
-        and (needed := _needed_keys(event.__class__))
-        and not needed.difference(supplied)
-    ):
+    needed = _needed_keys(event.__class__) if isinstance(supplied, set | dict) else None
+    if needed and not needed.difference(supplied):
         return None
     pending = [(event, tree)]
     while pending:

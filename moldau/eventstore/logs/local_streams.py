@@ -44,13 +44,9 @@ class LocalStreams:
         if (version := index.version(query.stream)) == DELETED_VERSION:
             query = StreamQuery(query.stream, limit=0)
         appended = index.appended(query.stream, query.id) if query.id else None
-        return StreamPage(
-            index.select(query) if query.limit else [],
-            version,
-            index.start(partition),
-            index.position(partition),
-            None if appended is None else IdMatch(*appended[1:]),
-        )
+        events = index.select(query) if query.limit else []
+        match = None if appended is None else IdMatch(*appended[1:])
+        return StreamPage(events, version, index.start(partition), index.position(partition), match)
 
     def close(self) -> None:
         self.index.close()

@@ -95,11 +95,8 @@ class PostgreSQLStaging:
         home, staged, old = self._live_schema, self._schema, f"{self._schema}_old"
         self._require_row_security(live)
         new = [tuple(row) for row in self._query(_OBJECTS, schema=staged)]
-        replaced = [
-            (kind, name)
-            for kind, name in self._query(_OBJECTS, schema=home)
-            if (kind, name) in new or (kind == "TABLE" and name in live)
-        ]
+        wanted = {*new, *(("TABLE", name) for name in live)}
+        replaced = [(kind, name) for kind, name in self._query(_OBJECTS, schema=home) if (kind, name) in wanted]
         for table, privilege, role, may_grant in self._query(_GRANTS, schema=home, names=list(live)):
             if ("TABLE", table) in new:
                 option = " WITH GRANT OPTION" if may_grant else ""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from sqlalchemy import Connection, Engine, inspect
@@ -68,11 +68,9 @@ class ViewWaiter:
     def wait_blocking(self) -> None:
         if self._database.engine.dialect.is_async:
             raise TypeError("a blocking wait needs a blocking database driver: use `await view.wait_for(...)`")
-        try:
+        with closing(self._database):
             while not self._is_reached():
                 time.sleep(self._next_pause())
-        finally:
-            self._database.close()
 
     def _next_pause(self) -> float:
         """Return the pause before the next poll. Raise ViewTimeout once the deadline has passed."""

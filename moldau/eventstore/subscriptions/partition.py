@@ -411,11 +411,8 @@ class PartitionWorker:
     def _queue_requests(self) -> None:
         """Queue the requested replays and discards, each behind the other work for its stream or process."""
         # Skip events that the reader has not passed yet. It would deliver them even after a discard.
-        entries = [
-            self._backlog.with_process(entry)
-            for entry in parked_in(self._ledger)
-            if entry.requested and entry.key not in self._resuming and entry.offset < self._next
-        ]
+        requested = (entry for entry in parked_in(self._ledger) if entry.requested and entry.key not in self._resuming)
+        entries = [self._backlog.with_process(entry) for entry in requested if entry.offset < self._next]
         if not entries:
             return
         end = max(self._next, self._committed)  # events from here on come after the replay in their lane's queue

@@ -96,13 +96,11 @@ class ProjectionScenario:
             self._project(Path(directory))
             engine = sqlalchemy.create_engine(f"sqlite:///{directory}/view.db", poolclass=sqlalchemy.NullPool)
             with engine.connect() as database:
-                return {
-                    table: [
-                        dict(zip(table.columns.keys(), row, strict=True))
-                        for row in database.execute(table.select().order_by(*table.primary_key))
-                    ]
-                    for table in self._projection.tables
-                }
+                tables = {}
+                for table in self._projection.tables:
+                    rows = database.execute(table.select().order_by(*table.primary_key))
+                    tables[table] = [dict(zip(table.columns.keys(), row, strict=True)) for row in rows]
+                return tables
 
     def _project(self, directory: Path) -> None:
         """Append the scenario's events to an in-memory store, and project them into a SQLite file in `directory`."""

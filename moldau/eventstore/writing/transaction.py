@@ -195,12 +195,9 @@ class Transaction:
             if not touched.events:
                 return touched, loaded.state, loaded.rebuild
         _, stored_state = touched.rebuilds[id(decider)]
-        pending = await self._parts.reveal(
-            [
-                StoredEvent(stream, version, -1, -1, 0, type, "", data)
-                for version, (type, data, _) in enumerate(touched.events, touched.version + 1)
-            ]
-        )
+        numbered = enumerate(touched.events, touched.version + 1)
+        unwritten = [StoredEvent(stream, version, -1, -1, 0, type, "", data) for version, (type, data, _) in numbered]
+        pending = await self._parts.reveal(unwritten)
 
         def rebuild() -> S:
             state: S = stored_state()

@@ -149,7 +149,7 @@ class JoinTable:
             return
         if not self._is_copy:
             records = self._source_rows.read(records, partition)
-        self.put(list(zip(records.keys.to_list(), records.values, strict=True)), records.timestamps.tolist())
+        self.put(list(records.pairs()), records.timestamps.tolist())
 
     def commit(self, now_ms: int) -> None:
         """Do nothing. `JoinTables.commit` prunes the table after all joins have reported their watermarks."""
@@ -212,14 +212,9 @@ class TableCopier:
 
     def feed(self, records: RecordColumns) -> None:
         records = self._source_rows.read(records, self._source[1])
-        rows = zip(
-            records.keys.to_list(),
-            records.values,
-            self._times.of(records.values, records.timestamps.tolist()),
-            partitions_of(records.keys.fill_null(b""), self._targets).tolist(),
-            records.offsets.tolist(),
-            strict=True,
-        )
+        times = self._times.of(records.values, records.timestamps.tolist())
+        targets = partitions_of(records.keys.fill_null(b""), self._targets).tolist()
+        rows = zip(records.keys.to_list(), records.values, times, targets, records.offsets.tolist(), strict=True)
         for key, value, time, target, offset in rows:
             if key is None:
                 self._dropped(NULL_KEY, (*self._source, offset))

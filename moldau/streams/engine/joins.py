@@ -7,7 +7,7 @@ from typing import Any
 
 import polars as pl
 
-from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, TIME, ColumnBatch, internal_columns, row_numbers
+from moldau.streams.columnar.batch import KEY, ORIGIN, TIME, ColumnBatch, internal_columns, numbered_batch
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import Broken
@@ -83,7 +83,7 @@ class StreamTableJoin:
         for reason, dropped in left_out.items():
             rejections.count(reason, dropped)
         frame = self._marker.marked(batch.frame.select(internal_columns(batch.frame)), values)[places]
-        return ColumnBatch(frame.with_columns(row_numbers(ROW, len(rows))), self._row, rows)
+        return numbered_batch(frame, self._row, rows)
 
     def _decode(self, data: bytes) -> Any:
         """Decode a table's value, and cache it if it is not nested. Raise Broken if it is invalid."""

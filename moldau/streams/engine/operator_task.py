@@ -218,11 +218,8 @@ class OperatorTask:
         """Combine the senders' times into the progress of the inputs, and advance the watermark."""
         least = self.least_closing  # it applies to silent inputs too
         partitions = self._partitions if least == UNKNOWN else dict.fromkeys(self.plan.inputs, 1) | self._partitions
-        senders = {
-            Sender(input, at): self._senders.get(Sender(input, at), TimeProgress())
-            for input, count in partitions.items()
-            for at in range(count)
-        }
+        expected = (Sender(input, at) for input, count in partitions.items() for at in range(count))
+        senders = {sender: self._senders.get(sender, TimeProgress()) for sender in expected}
         if least != UNKNOWN:
             senders = {sender: time._replace(closing=max(time.closing, least)) for sender, time in senders.items()}
         inputs = [
@@ -260,11 +257,8 @@ class OperatorTask:
         batch = ColumnBatch(results, value, (lambda: value.from_columns(frame)) if values is None else values)
 
         def original(at: int) -> OriginalRecord:
-            row = {
-                KEY: results[KEY][at],
-                TIME: results[TIME][at],
-                **({} if places is None else places.row(at, named=True)),
-            }
+            place = {} if places is None else places.row(at, named=True)
+            row = {KEY: results[KEY][at], TIME: results[TIME][at], **place}
             row[HEADERS] = results[HEADERS][at] if HEADERS in results.columns else None
             try:
                 row[VALUE] = ValueSerde(value).encode(batch.rows[at])

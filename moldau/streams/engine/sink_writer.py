@@ -15,12 +15,11 @@ from moldau.streams.columnar.batch import (
     HEADERS,
     KEY,
     ORIGIN,
-    ROW,
     TIME,
     ChangeKind,
     ColumnBatch,
     internal_columns,
-    row_numbers,
+    numbered_batch,
 )
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.json_encoder import json_values
@@ -84,7 +83,7 @@ class SinkWriter:
             except Exception as error:  # noqa: BLE001 - the value cannot be encoded
                 rejections.fail(frame[ORIGIN][place], error)
         frame = frame.select(internal_columns(frame)).drop(TARGET, strict=False)[places]
-        return ColumnBatch(frame.with_columns(row_numbers(ROW, len(values))), result, values)
+        return numbered_batch(frame, result, values)
 
     def _route_encoders(self, what: EncodeNode, batch: ColumnBatch) -> list[ValueEncoder]:
         if not what.sinks:
@@ -116,16 +115,10 @@ class SinkWriter:
             written = self.write_many(output.topic, keys, values, times, partition)
             if written == len(values):
                 return
-        rows = zip(
-            topics,
-            keys,
-            batch.selected() if values is None else values,
-            times,
-            map(_headers, frame[HEADERS].to_list()) if HEADERS in frame.columns else repeat(None),
-            frame[CHANGE].to_list() if CHANGE in frame.columns else repeat(None),
-            frame[ORIGIN].to_list(),
-            strict=False,
-        )
+        header_lists = map(_headers, frame[HEADERS].to_list()) if HEADERS in frame.columns else repeat(None)
+        changes: Iterable[int | None] = frame[CHANGE].to_list() if CHANGE in frame.columns else repeat(None)
+        values = batch.selected() if values is None else values
+        rows = zip(topics, keys, values, times, header_lists, changes, frame[ORIGIN].to_list(), strict=False)
         for topic, key, value, time, headers, change, origin in islice(rows, written, None):
             while tombstones and tombstones[0] < origin:
                 self._send_tombstone(output, topic, tombstones.popleft(), rejections)

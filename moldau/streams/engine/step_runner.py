@@ -336,18 +336,10 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
     assert isinstance(what, AggregationNode)
     keys = group_keys(results.select(list(what.group.kinds)), nulls=what.group.has_nulls)
     times = pl.Series(results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64)
-    columns = [
-        keys.alias(KEY),
-        times.alias(TIME),
-        times.alias(STREAM_TIME),  # a result is never late
-        row_numbers(ROW, len(keys)),
-        row_numbers(ORIGIN, len(keys)),
-    ]
+    numbers = [row_numbers(name, len(keys)) for name in (ROW, ORIGIN)]
+    columns = [keys.alias(KEY), times.alias(TIME), times.alias(STREAM_TIME), *numbers]  # a result is never late
     if what.reduces:
         values = ValueSerde(table.value).decode(results[REDUCED].to_list())
-        return ColumnBatch(
-            pl.DataFrame([*columns, *(results[name] for name in (CHANGE, HEADERS) if name in results)]),
-            table.value,
-            values,
-        )
+        columns += [results[name] for name in (CHANGE, HEADERS) if name in results]
+        return ColumnBatch(pl.DataFrame(columns), table.value, values)
     return ColumnBatch(results.with_columns(columns), table.value, lambda: table.value.from_columns(results))

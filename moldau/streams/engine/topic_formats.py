@@ -140,12 +140,9 @@ class TopicFormats:
         if form in REGISTRY_FORMATS:
             mirror = StructMirror(value.type, is_read=False)
             return mirror.writer(self.registry.writer(topic, REGISTRY_FORMATS[form], mirror.struct, is_key=is_key))
-        return writing_defaults(
-            value.type,
-            ValueSerde(value, is_external=True).encode
-            if form == JSON
-            else msgspec.msgpack.Encoder(enc_hook=write_typed).encode,
-        )
+        if form == JSON:
+            return writing_defaults(value.type, ValueSerde(value, is_external=True).encode)
+        return writing_defaults(value.type, msgspec.msgpack.Encoder(enc_hook=write_typed).encode)
 
     def key_encoder(self, topic: str, key_format: str, key_type: Any) -> KeyEncoder:
         """Return a cached function that encodes keys in `key_format`. It raises ValueError for an invalid key."""
@@ -224,11 +221,8 @@ class TopicFormats:
             return rows.json_projection(needed) if is_json and needed is not None else lambda _: None
         if root.what.format == JSON and (json := projection_of(root)):
             return lambda records: None if (spans := records.spans) is None else json.read(spans)
-        if (
-            root.what.format == "avro"
-            and needed is not None
-            and (avro := self._avro(root.what.topic, root.value, needed))
-        ):
+        is_avro = root.what.format == "avro"
+        if is_avro and needed is not None and (avro := self._avro(root.what.topic, root.value, needed)):
             return lambda records: None if len(records) < KERNEL_RECORDS else avro.read(records)
         return lambda _: None
 

@@ -7,7 +7,7 @@ import logging
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import Future, wait
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from typing import Any
 
 from moldau.streams.dsl.async_steps import Lifespan
@@ -117,7 +117,5 @@ class UserLoop:
 
 
 def _run(loop: asyncio.AbstractEventLoop) -> None:
-    try:
+    with closing(loop):
         loop.run_forever()
-    finally:
-        loop.close()

@@ -103,13 +103,8 @@ class CapturedTable(StoredTable):
         if self._waiting_since_ms is None:
             self._waiting_since_ms = now_ms
         is_due = now_ms - self._waiting_since_ms >= self._wait_ms
-        self._rows.stop_waiting(
-            [
-                sender.partition
-                for sender, read in progress.senders.items()
-                if not (read.ended or (read.idle and is_due))
-            ]
-        )
+        senders = [sender for sender, read in progress.senders.items() if not (read.ended or (read.idle and is_due))]
+        self._rows.stop_waiting([sender.partition for sender in senders])
 
     def _sweep(self, most: int) -> int:
         """Delete a batch of rows that a truncate or snapshot has removed. Return the number of rows handled."""

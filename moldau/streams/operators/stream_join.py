@@ -372,18 +372,11 @@ class StreamJoinOperator:
             stamps = [pl.Series(name, np.maximum(own[name].to_numpy(), others[name].to_numpy())) for name in times]
         else:
             stamps = [(left, right)[self._node.time_side][TIME]]
-        return pl.DataFrame(
-            [
-                self._keys(own),
-                *stamps,
-                pl.Series(_ORDER[0], np.maximum(*sequences)),
-                pl.Series(_ORDER[1], np.minimum(*sequences)),
-                *(own[name] for name in _PLACES if name in own.columns),
-                *self._values(LEFT, left),
-                *self._values(RIGHT, right),
-                *(left[name] for name in _passed_on(left)),
-            ]
-        )
+        order = [pl.Series(_ORDER[0], np.maximum(*sequences)), pl.Series(_ORDER[1], np.minimum(*sequences))]
+        places = [own[name] for name in _PLACES if name in own.columns]
+        values = [*self._values(LEFT, left), *self._values(RIGHT, right)]
+        passed = [left[name] for name in _passed_on(left)]
+        return pl.DataFrame([self._keys(own), *stamps, *order, *places, *values, *passed])
 
     def _alone(self, side: int, rows: pl.DataFrame) -> pl.DataFrame:
         """Build the results for rows without a partner, with nulls for the other side."""
@@ -391,16 +384,10 @@ class StreamJoinOperator:
         nulls = {_VALUES[1 - side]: pl.Binary()}
         if (fields := self._fields[1 - side]) is not None:
             nulls = {other.prefix + name: DTYPES[other.value.schema[name]] for name in fields if self._has_pairs}
-        return pl.DataFrame(
-            [
-                self._keys(rows),
-                rows[TIME],
-                *(rows[SEQUENCE].alias(name) for name in _ORDER),
-                *self._values(side, rows),
-                *(pl.Series(name, dtype=dtype).clear(rows.height) for name, dtype in nulls.items()),
-                *(rows[name] for name in (_passed_on(rows) if side == LEFT else ())),
-            ]
-        )
+        order = [rows[SEQUENCE].alias(name) for name in _ORDER]
+        padding = [pl.Series(name, dtype=dtype).clear(rows.height) for name, dtype in nulls.items()]
+        passed = [rows[name] for name in _passed_on(rows)] if side == LEFT else []
+        return pl.DataFrame([self._keys(rows), rows[TIME], *order, *self._values(side, rows), *padding, *passed])
 
     def _keys(self, rows: pl.DataFrame) -> pl.Series:
         keys = rows[GROUP_KEY] if GROUP_KEY in rows.columns else integer_keys(rows[CODE])
@@ -414,11 +401,8 @@ class StreamJoinOperator:
     def _queue_results(self) -> None:
         """Move the new results to the output queue. Retractions go first, as they refer to earlier commits."""
         retraction = pl.lit(int(ChangeKind.RETRACT), pl.Int8).alias(CHANGE)
-        frames = [
-            _in_arrival_order(concat_rows(results))
-            for results in ([rows.with_columns(retraction) for rows in self._retracted], self._results)
-            if results
-        ]
+        retracted = [rows.with_columns(retraction) for rows in self._retracted]
+        frames = [_in_arrival_order(concat_rows(results)) for results in (retracted, self._results) if results]
         self._retracted, self._results = [], []
         if not frames:
             return

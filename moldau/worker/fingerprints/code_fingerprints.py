@@ -47,6 +47,7 @@ from moldau.worker.fingerprints.used_values import UNDEFINED, Holder, UsedValue,
 _NOT_LOGIC = "?"
 _SUBCLASSES = "__subclasses__"
 _MUTABLE = (list, dict, set, deque, bytearray)
+_READING_METHODS = ("get", "index", "count", "__getitem__", "__contains__")
 _COLLECTIONS = (list, tuple, deque, set, frozenset, dict, types.MappingProxyType, MappingView)
 _GENERATED = {"_abc_impl", "_is_protocol", "_asdict", "_field_defaults", "_fields", "_make", "_replace", "model_config"}
 _STANDARD_LIBRARY = os.path.dirname(inspect.__file__) + os.sep
@@ -251,13 +252,7 @@ class _Description:
             return _NOT_LOGIC
         owner = getattr(value, "__self__", None) if inspect.isroutine(value) else None
         if owner is not None and not isinstance(owner, ModuleType):
-            is_read = not isinstance(owner, _MUTABLE) or name in (
-                "get",
-                "index",
-                "count",
-                "__getitem__",
-                "__contains__",
-            )
+            is_read = not isinstance(owner, _MUTABLE) or name in _READING_METHODS
             return f"{self.value(owner) if is_read else _NOT_LOGIC}.{name}"
         package = _package(getattr(value, "__module__", None) or "builtins").lstrip("_")
         if isinstance(value, FunctionType) and "<" in value.__qualname__ and name == value.__code__.co_name:

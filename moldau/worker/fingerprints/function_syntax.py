@@ -55,11 +55,10 @@ def function_text(function: FunctionType, describer: Describer) -> str:
         f"{code.co_varnames.index(name)}={describer.used(argument(function, name, value))}"
         for name, value in [*positional, *(function.__kwdefaults__ or {}).items()]
     ]
-    text = (
-        _bytecode(function, code, describer)
-        if definition is None
-        else _Writer(function, *definition, describer).text(definition[1])
-    )
+    if definition is None:
+        text = _bytecode(function, code, describer)
+    else:
+        text = _Writer(function, *definition, describer).text(definition[1])
     return f"function({text};{','.join(defaults)})"
 
 

@@ -71,11 +71,8 @@ def class_options(cls: Any) -> dict[str, Any]:
     if (form := getattr(cls, ROW_FORMAT, None)) is not None:
         return {"format": repr(form)}
     if issubclass(cls, msgspec.Struct):
-        return {
-            name: value
-            for name, value in _options(cls.__struct_config__, _STRUCT_OPTIONS).items()
-            if value is not False
-        }
+        config = _options(cls.__struct_config__, _STRUCT_OPTIONS)
+        return {name: value for name, value in config.items() if value is not False}
     if not is_pydantic(cls):
         return {}
     options = {name: value for name, value in getattr(cls, "model_config", {}).items() if name not in _IGNORED_CONFIG}

@@ -13,7 +13,7 @@ import asyncio
 import logging
 import secrets
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from moldau.client.config import Connection
 from moldau.client.events.async_topic import AsyncTopic
@@ -94,11 +94,8 @@ class TurnQueue(AsyncTopic):
                 await self.open()
             owner = await self._owner(await self.end(0) if ticket is None else ticket)
             if owner.startswith(self.id_prefix) and owner != self.transactional_id:
-                producer = TransactionalProducer(self._connection, self, owner, self.timeout_ms)
-                try:
+                with closing(TransactionalProducer(self._connection, self, owner, self.timeout_ms)) as producer:
                     await producer.init()
-                finally:
-                    producer.close()
                 logger.warning("Aborted the transaction of %s, which blocked the store: it stopped or is slow", owner)
 
     async def _owner(self, ticket: int) -> str:

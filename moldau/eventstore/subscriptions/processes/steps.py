@@ -520,11 +520,8 @@ def _timeouts(
     process: Process[Any], step: Step, cause: Mapping[str, str]
 ) -> tuple[dict[str, Timeout], dict[str, Timeout]]:
     """Return all timeouts that are pending after a step, and separately the ones that the step has set."""
-    kept = {
-        name: timeout
-        for name, timeout in step.timeouts.items()
-        if process.timeouts.get(name) == timeout.due and name != step.trigger.timeout
-    }
+    unfired = {name: timeout for name, timeout in step.timeouts.items() if name != step.trigger.timeout}
+    kept = {name: timeout for name, timeout in unfired.items() if process.timeouts.get(name) == timeout.due}
     added = {
         name: Timeout(due, step.number, cause[CORRELATION_ID], step.trigger.digest)
         for name, due in process.timeouts.items()

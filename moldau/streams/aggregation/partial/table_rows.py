@@ -91,12 +91,8 @@ class TableRows:
                 self._fail_group(keys.row(0)[:-1], self._explained(error))
                 return rows.clear()
         halves = keys[: keys.height // 2], keys[keys.height // 2 :]
-        return pl.concat(
-            self.combined(
-                rows.join(half, on=keys.columns, how="semi", nulls_equal=True, maintain_order="left"), combine
-            )
-            for half in halves
-        )
+        parts = (rows.join(half, keys.columns, "semi", nulls_equal=True, maintain_order="left") for half in halves)
+        return pl.concat(self.combined(part, combine) for part in parts)
 
     def _fail_group(self, group: Sequence[Any], error: Exception) -> None:
         name = self.aggregator.what.name

@@ -70,11 +70,9 @@ class StoredAggregation(QueryableOperator):
         self._by = self._by or {"\0by": pl.col(GROUP_KEY).cast(pl.String)}
         self._new: list[tuple[Sender, pl.DataFrame]] = []
         self._changed: dict[bytes, tuple[Any, Any]] = {}  # in this commit: the first old and the last new result
-        self._windows = (
-            None
-            if what.group.window is None
-            else StoredWindows(what, context, self._groups, self._results, self._fail_group)
-        )
+        self._windows: StoredWindows | None = None
+        if what.group.window is not None:
+            self._windows = StoredWindows(what, context, self._groups, self._results, self._fail_group)
         self._needs_initial_row = what.group.has_initial_row
         self._now_ms = 0
         self._is_idle = False
