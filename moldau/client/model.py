@@ -32,11 +32,8 @@ def is_authorized(operations: int, operation: AclOperation) -> bool:
 @lru_cache
 def operation_names(operations: int) -> frozenset[str]:
     """Return the names of the operations in an `authorized_operations` bit field, such as READ and WRITE."""
-    return frozenset(
-        operation.name
-        for operation in AclOperation
-        if operation > AclOperation.ALL and is_authorized(operations, operation)
-    )
+    specific = (operation for operation in AclOperation if operation > AclOperation.ALL)
+    return frozenset(operation.name for operation in specific if is_authorized(operations, operation))
 
 
 @dataclass(frozen=True, slots=True)

@@ -263,11 +263,8 @@ def delete_offsets(connection: Connection, output: str, name: str, **options: An
     committed, shared = _offsets(cluster, name)
     if shared and any(wanted.values()):
         raise CliError("a share group can only forget whole topics", code=Exit.USAGE, hint="leave out the partitions")
-    to_delete = {
-        key: committed.get(key)
-        for key in (shared.partitions if shared else sorted(committed))
-        if key[0] in wanted and (not wanted[key[0]] or key[1] in wanted[key[0]])
-    }
+    keys = [key for key in (shared.partitions if shared else sorted(committed)) if key[0] in wanted]
+    to_delete = {key: committed.get(key) for key in keys if not wanted[key[0]] or key[1] in wanted[key[0]]}
     rows = [{"topic": key[0], "partition": key[1], "committed": offset} for key, offset in to_delete.items()]
     if options["dry_run"]:
         message(f"would delete {len(to_delete)} offsets")
@@ -323,11 +320,8 @@ def alter(connection: Connection, output: str, name: str, **options: Any) -> Non
             return
         # The responding broker may not have seen the change yet.
         overrides = {entry.name: entry.value for entry in describe_group_configs(brokers, name) if entry.own} | setting
-    emit_rows(
-        output,
-        ("name", "value"),
-        [{"name": key, "value": overrides[key]} for key in sorted(overrides) if key not in removing],
-    )
+    rows = [{"name": key, "value": overrides[key]} for key in sorted(overrides) if key not in removing]
+    emit_rows(output, ("name", "value"), rows)
 
 
 def _all_groups(cluster: Admin) -> list[GroupDescription]:

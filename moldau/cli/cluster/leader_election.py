@@ -85,12 +85,8 @@ def elect(connection: Connection, output: str, topic: str | None, partition: int
 def _partitions(brokers: BrokerPool, topic: str | None, index: int | None) -> dict[PartitionKey, PartitionInfo]:
     """Return the partitions that --topic and --partition select. The default is all partitions."""
     topics = all_topics(brokers).values() if topic is None else [describe_topic(brokers, topic)]
-    selected = {
-        (described.name, part.id): part
-        for described in topics
-        for part in described.partitions
-        if index in (None, part.id)
-    }
+    partitions = {(described.name, part.id): part for described in topics for part in described.partitions}
+    selected = {key: part for key, part in partitions.items() if index in (None, part.id)}
     if index is not None and not selected:
         hint = f"`moldau topic describe {topic}` lists its partitions"
         raise CliError(f"topic {topic} has no partition {index}", code=Exit.NOT_FOUND, hint=hint)

@@ -69,37 +69,24 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     try:
         connection.check()
     except Unreachable as error:
-        yield CheckResult(
-            "bootstrap",
-            CheckStatus.FAIL,
-            str(error),
-            "is the broker running, and listening on an address other than localhost?",
-        )
+        hint = "is the broker running, and listening on an address other than localhost?"
+        yield CheckResult("bootstrap", CheckStatus.FAIL, str(error), hint)
         return
     except MoldauError as error:
         yield CheckResult("bootstrap", CheckStatus.OK, connection.bootstrap)
-        yield CheckResult(
-            "login", CheckStatus.FAIL, str(error), "check sasl.mechanism, sasl.username and sasl.password"
-        )
+        hint = "check sasl.mechanism, sasl.username and sasl.password"
+        yield CheckResult("login", CheckStatus.FAIL, str(error), hint)
         return
     yield CheckResult("bootstrap", CheckStatus.OK, connection.bootstrap)
     try:
         metadata = connection.admin().list_topics(timeout=connection.timeout_s)
     except KafkaException as error:
-        yield CheckResult(
-            "metadata",
-            CheckStatus.FAIL,
-            error_text(error),
-            "the port is open, but Kafka requests get no response: check TLS, SASL and the address",
-        )
+        hint = "the port is open, but Kafka requests get no response: check TLS, SASL and the address"
+        yield CheckResult("metadata", CheckStatus.FAIL, error_text(error), hint)
         return
     brokers = [AdvertisedAddress(broker.id, broker.host or "", broker.port) for broker in metadata.brokers.values()]
-    yield check_result(
-        "metadata",
-        f"cluster {metadata.cluster_id}, brokers: {len(brokers)}, topics: {len(metadata.topics)}",
-        None if brokers else CheckStatus.FAIL,
-        "no broker is available",
-    )
+    summary = f"cluster {metadata.cluster_id}, brokers: {len(brokers)}, topics: {len(metadata.topics)}"
+    yield check_result("metadata", summary, None if brokers else CheckStatus.FAIL, "no broker is available")
     yield protocol(connection)
     yield from addresses(brokers, connection.bootstrap, connection.timeout_s, settings=connection.settings)
     for node_id, reason in rejected_logins(connection).items():
@@ -195,12 +182,8 @@ def partitions(
             hint = unclean_election_hint(*stuck[0]) if len(stuck) == 1 else unclean_election_hint()
         yield CheckResult("partitions", CheckStatus.FAIL, f"without a leader: {some_of(sorted(leaderless))}", hint)
     if behind:
-        yield CheckResult(
-            "partitions",
-            CheckStatus.WARN,
-            f"replicas out of sync: {some_of(sorted(behind))}",
-            "check the brokers that host them",
-        )
+        summary = f"replicas out of sync: {some_of(sorted(behind))}"
+        yield CheckResult("partitions", CheckStatus.WARN, summary, "check the brokers that host them")
     if not leaderless and not behind:
         yield CheckResult("partitions", CheckStatus.OK, f"{len(every)}, all with a leader and in sync")
     for name, groups in GROUP_TOPICS.items():
@@ -226,12 +209,8 @@ def single_replicas(topics: Any, brokers: int) -> Iterator[CheckResult]:
             "they go offline with their broker and are lost with its disk: add replicas with "
             f"`moldau reassign plan --topic NAME --replication-factor {min(brokers, REPLICAS_WANTED)}`"
         )
-        yield CheckResult(
-            "replication",
-            CheckStatus.WARN,
-            f"topics with one replica on {brokers} brokers: {some_of(sorted(single))}",
-            hint,
-        )
+        summary = f"topics with one replica on {brokers} brokers: {some_of(sorted(single))}"
+        yield CheckResult("replication", CheckStatus.WARN, summary, hint)
 
 
 def damage(replicas: Sequence[DamagedReplica]) -> Iterator[CheckResult]:

@@ -32,9 +32,7 @@ class CheckResult:
 
 def check_result(check: str, summary: str, problem: CheckStatus | None, hint: str) -> CheckResult:
     """Return an OK result if `problem` is None, and otherwise a result with that status and the hint."""
-    return (
-        CheckResult(check, CheckStatus.OK, summary) if problem is None else CheckResult(check, problem, summary, hint)
-    )
+    return CheckResult(check, problem, summary, hint) if problem else CheckResult(check, CheckStatus.OK, summary)
 
 
 def exit_code(findings: Iterable[CheckResult], *, strict: bool) -> Exit:

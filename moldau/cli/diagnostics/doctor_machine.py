@@ -123,12 +123,9 @@ def memory(table: Path) -> CheckResult:
         available = int(rows["MemAvailable"].split()[0]) * 1024
     except (OSError, KeyError, ValueError, IndexError):
         return CheckResult("memory", CheckStatus.SKIPPED, "this system does not report its available memory")
-    return check_result(
-        "memory",
-        f"{size(available)} available",
-        None if available >= MEMORY_WANTED else CheckStatus.WARN,
-        "fast reads depend on the page cache: leave memory free for it",
-    )
+    problem = None if available >= MEMORY_WANTED else CheckStatus.WARN
+    hint = "fast reads depend on the page cache: leave memory free for it"
+    return check_result("memory", f"{size(available)} available", problem, hint)
 
 
 def clock_state() -> int | None:
@@ -185,12 +182,8 @@ def writable(place: Path, data_dir: Path) -> CheckResult:
 
 def disk_space(place: Path, free: int) -> CheckResult:
     problem = CheckStatus.FAIL if free < FREE_NEEDED else CheckStatus.WARN if free < FREE_WANTED else None
-    return check_result(
-        "disk space",
-        f"{size(free)} free at {place}",
-        problem,
-        "limit topics with retention settings, or add disk space",
-    )
+    hint = "limit topics with retention settings, or add disk space"
+    return check_result("disk space", f"{size(free)} free at {place}", problem, hint)
 
 
 def file_system(place: Path, kind: str) -> CheckResult:

@@ -17,11 +17,8 @@ def pending_nodes(before: PipelineGraph, now: PipelineGraph, own: Collection[str
     """
     sizes = {node.id: node.records for node in before.nodes if node.kind is NodeKind.TOPIC}
     written = {edge.target for edge in now.edges if edge.source in own}
-    fed_externally = {
-        node.id
-        for node in now.nodes
-        if node.id in sizes and node.id not in written and (node.records or 0) > (sizes[node.id] or 0)
-    }
+    grown = {node.id for node in now.nodes if node.id in sizes and (node.records or 0) > (sizes[node.id] or 0)}
+    fed_externally = grown.difference(written)
     while more := {edge.target for edge in now.edges if edge.source in fed_externally} - fed_externally:
         fed_externally |= more
     return [node for node in now.nodes if node.id in own and node.id not in fed_externally and _is_behind(node)]

@@ -296,12 +296,8 @@ class PlatformSupervisor:
                 worker = part.process
                 worker.send_signal(signal.SIGUSR1)
                 await worker.until(lambda: worker.status == SOURCES_STOPPED)  # noqa: B023 - awaited in this iteration
-        own = {
-            graph_id
-            for part in running
-            for graph_id in self.own_nodes(part)
-            if not graph_id.startswith(NodeKind.SOURCE)
-        }
+        graph_ids = (graph_id for part in running for graph_id in self.own_nodes(part))
+        own = {graph_id for graph_id in graph_ids if not graph_id.startswith(NodeKind.SOURCE)}
         before, quiet, is_announced = await self.sample(), 0, False
         # Require two idle samples. A sample is not atomic, so a single one can miss a record that moves between nodes.
         while own and quiet < 2:

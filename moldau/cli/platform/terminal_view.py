@@ -157,11 +157,8 @@ def render(headline: str, rows: Sequence[StatusRow], width: int, height: int) ->
             *([Text(_printable(row.address))] if width >= _ADDRESS_WIDTH else []),
         )
     more = [Text(f"and {len(rows) - room} more", "dim")] if len(rows) > room else []
-    errors = [
-        Text(_printable(f"{row.name.strip()}: {row.error}"), "red", no_wrap=True, overflow="ellipsis")
-        for row in rows
-        if row.error
-    ]
+    messages = (_printable(f"{row.name.strip()}: {row.error}") for row in rows if row.error)
+    errors = [Text(text, "red", no_wrap=True, overflow="ellipsis") for text in messages]
     return Group(Text(), Text(headline, "bold"), table, *more, *errors[:_ERRORS_SHOWN])
 
 

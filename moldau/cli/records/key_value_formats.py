@@ -178,13 +178,8 @@ def input_encoder(
         return None
     with registry_client(registry_login(url)) as client:
         try:
-            schema = _schema(
-                client,
-                topic + wire_format.TO_WRITE,
-                f"{topic}-{part}",
-                which or LATEST,
-                form.schema_type if form else None,
-            )
+            schema_type = form.schema_type if form else None
+            schema = _schema(client, topic + wire_format.TO_WRITE, f"{topic}-{part}", which or LATEST, schema_type)
             if form is not None and schema.kind != form.schema_type:
                 raise CliError(f"schema {schema.id} is of type {schema.kind}, not {form.name}", code=Exit.USAGE)
             parsed = parse(schema.kind, schema.text, fetch_references(client, schema), strict=False)

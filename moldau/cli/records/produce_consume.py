@@ -254,13 +254,9 @@ def consume(
         from moldau.cli.records.key_value_formats import OutputDecoder, registry_login
         from moldau.cli.services.schema import client_of
 
+        open_registry = partial(client_of, registry_login(url))
         decoding = reader.prepare = OutputDecoder(
-            key_format,
-            value_format,
-            partial(client_of, registry_login(url)),
-            ending.check,
-            detect=decode,
-            timeout_s=connection.timeout_s,
+            key_format, value_format, open_registry, ending.check, detect=decode, timeout_s=connection.timeout_s
         )
         reader.on_replaced = decoding.forget
     with ending, decoding, reader:

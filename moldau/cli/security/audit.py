@@ -95,11 +95,8 @@ def show_log(paths: tuple[str, ...], tenant: str | None, kind: str | None, outpu
       moldau audit show /var/log/moldau --tenant red --type limit
     """
     with ExitStack() as stack:
-        rows = (
-            row
-            for row in _events(_files(paths, stack))
-            if kind in (None, row["type"]) and (tenant is None or tenant in row["tenants"])
-        )
+        of_kind = (row for row in _events(_files(paths, stack)) if kind in (None, row["type"]))
+        rows = (row for row in of_kind if tenant is None or tenant in row["tenants"])
         emit_pages(output, ("time", "type", "tenants", "principal", "event"), rows)
     return Exit.OK
 

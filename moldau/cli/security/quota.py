@@ -94,11 +94,8 @@ def delete(connection: Connection, keys: tuple[str, ...], **names: str | None) -
 
 def _entity(names: dict[str, str | None]) -> Entity:
     """Return the quota entity that --user, --client-id and --ip select. None stands for <default>."""
-    entity = {
-        kind: None if names[name] == DEFAULT else names[name]
-        for name, kind in _ENTITY_OPTIONS
-        if names[name] is not None
-    }
+    given = {kind: names[name] for name, kind in _ENTITY_OPTIONS if names[name] is not None}
+    entity = {kind: None if name == DEFAULT else name for kind, name in given.items()}
     if not entity:
         raise CliError("select the quota entity with --user, --client-id or --ip", code=Exit.USAGE)
     return entity

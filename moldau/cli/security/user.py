@@ -235,11 +235,8 @@ def password_from(name: str, *, password_file: str | None, generate: bool) -> st
     line = text.partition("\n")[0]
     if not line:
         source = "standard input" if password_file in (None, STDIN) else password_file
-        raise CliError(
-            f"no password: the first line of {source} is empty",
-            hint="--password-file FILE reads it from a file",
-            code=Exit.USAGE,
-        )
+        hint = "--password-file FILE reads it from a file"
+        raise CliError(f"no password: the first line of {source} is empty", hint=hint, code=Exit.USAGE)
     return line
 
 

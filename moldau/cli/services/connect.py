@@ -248,20 +248,12 @@ def _listener(api: RestApi, worker: ConnectWorker, security: ListenerSecurity) -
     except ValueError:
         raise CliError(f"listeners={name} is not http://HOST:PORT or https://HOST:PORT", code=Exit.USAGE) from None
     if parts.scheme == "https" and not security.certificate:
-        raise CliError(
-            f"listeners={name} needs a key and a certificate",
-            code=Exit.USAGE,
-            hint="pass them with --certificate PATH, or set listeners.https.ssl.keystore.location",
-        )
+        hint = "pass them with --certificate PATH, or set listeners.https.ssl.keystore.location"
+        raise CliError(f"listeners={name} needs a key and a certificate", hint=hint, code=Exit.USAGE)
     try:
+        exposure, depth_max = "run code as this worker", worker.settings.json_depth_max
         return open_listener(
-            host,
-            port,
-            api.routes(),
-            worker.connection,
-            security,
-            exposure="run code as this worker",
-            json_depth_max=worker.settings.json_depth_max,
+            host, port, api.routes(), worker.connection, security, exposure=exposure, json_depth_max=depth_max
         )
     except OSError as error:
         raise CliError(

@@ -128,11 +128,9 @@ def _connectors(
     sources, sinks = ([config for config in configs if config.is_source is kind] for kind in (True, False))
     if len(sources) != 1 or len(sinks) != 1:
         counts = f"{len(sources)} and {len(sinks)}"
-        raise CliError(
-            f"the files must define one source and one sink, but they have {counts}",
-            hint="select both with --connector NAME" if sources and sinks else "",
-            code=Exit.USAGE,
-        )
+        problem = f"the files must define one source and one sink, but they have {counts}"
+        hint = "select both with --connector NAME" if sources and sinks else ""
+        raise CliError(problem, hint=hint, code=Exit.USAGE)
     return settings, sources[0], sinks[0]
 
 

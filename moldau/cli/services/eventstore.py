@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from decimal import Decimal
+from functools import partial
 from typing import Any, TypeVar
 
 import click
@@ -203,12 +204,8 @@ def streams(
 ) -> None:
     """List the most recently written streams, newest first."""
     scan_bytes = SCAN_BYTES * max(scan, SCAN_OFFSETS) // SCAN_OFFSETS
-    recent = _with_log(
-        TopicLog(connection, topic, partitions=0, operations="read"),
-        lambda log: recent_streams(
-            log, limit, prefix=prefix, receipts=receipts, scan_offsets=scan, scan_bytes=scan_bytes
-        ),
-    )
+    search = partial(recent_streams, prefix=prefix, receipts=receipts, scan_offsets=scan, scan_bytes=scan_bytes)
+    recent = _with_log(TopicLog(connection, topic, partitions=0, operations="read"), lambda log: search(log, limit))
     rows = [
         {
             "stream": name,

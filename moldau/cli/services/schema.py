@@ -289,11 +289,8 @@ def diff(client: RegistryClient, subject: str, old: str | None, new: str, file: 
         after = client.version(subject, new)
         before = client.version(subject, old or _before(client, subject, after.version))
         name = f"{subject} version {after.version}"
-    changes = list(
-        difflib.unified_diff(
-            _pretty(before), _pretty(after), f"{subject} version {before.version}", name, lineterm="", n=3
-        )
-    )
+    old_name = f"{subject} version {before.version}"
+    changes = list(difflib.unified_diff(_pretty(before), _pretty(after), old_name, name, lineterm="", n=3))
     for line in _coloured(changes) if sys.stdout.isatty() else changes:
         click.echo(line)
     return Exit.ERROR if changes else Exit.OK

@@ -160,9 +160,8 @@ def _database(connection: Connection, url: str | None, programs: Sequence[str]) 
             from moldau.cli.services.schema import client_of
 
             registry = stack.enter_context(closing(client_of(registry_login(url))))
-        yield stack.enter_context(
-            Database(replace(connection, settings=client), registry, programs=_programs(programs, connection))
-        )
+        addresses = _programs(programs, connection)
+        yield stack.enter_context(Database(replace(connection, settings=client), registry, programs=addresses))
 
 
 def _programs(urls: Sequence[str], connection: Connection) -> list[PartAddress]:

@@ -52,11 +52,8 @@ def load_sql(path: str, settings: Mapping[str, str], *, quiet: bool = False) -> 
             raise SchemaMissing(str(error)) from None
         if result is not None or not declared_topics(text)[1]:
             problem = "has no materialized view" if result is None else "has a query whose result is written nowhere"
-            raise CliError(
-                f"{path} {problem}: write CREATE MATERIALIZED VIEW name AS SELECT ...",
-                hint=f"`moldau sql --file {path}` answers a query once",
-                code=Exit.USAGE,
-            )
+            reason = f"{path} {problem}: write CREATE MATERIALIZED VIEW name AS SELECT ..."
+            raise CliError(reason, hint=f"`moldau sql --file {path}` answers a query once", code=Exit.USAGE)
         app.plan()
     for warning in () if quiet else caught:
         message(f"warning: {warning.message}")

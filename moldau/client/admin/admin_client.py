@@ -294,11 +294,8 @@ class Admin:
 
     def description(self) -> ClusterDescription:
         answer = self._with_retries(lambda: self._admin.describe_cluster(request_timeout=self._timeout_s))
-        nodes = tuple(
-            sorted(
-                (BrokerNode(node.id, node.host, node.port, node.rack) for node in answer.nodes), key=attrgetter("id")
-            )
-        )
+        by_id = sorted(answer.nodes, key=attrgetter("id"))
+        nodes = tuple(BrokerNode(node.id, node.host, node.port, node.rack) for node in by_id)
         return ClusterDescription(answer.cluster_id, answer.controller.id if answer.controller else -1, nodes)
 
     def offsets(self, partitions: Iterable[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
@@ -396,11 +393,8 @@ class Admin:
                     [asked], require_stable=stable, request_timeout=self._timeout_s
                 )[group]
             )
-        return {
-            (item.topic, item.partition): (item.offset, item.metadata or "")
-            for item in answer.topic_partitions
-            if item.offset >= 0
-        }
+        committed = (item for item in answer.topic_partitions if item.offset >= 0)
+        return {(item.topic, item.partition): (item.offset, item.metadata or "") for item in committed}
 
     def offsets_at(self, times: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
         """Return the first offset at or after a timestamp (ms) in each partition.

@@ -79,12 +79,8 @@ def directories_in(node_id: int, results: list[DescribeLogDirsResult]) -> list[L
     for result in results:
         parts = [part for topic in result.topics for part in topic.partitions]
         size = sum(part.partition_size for part in parts)
-        directories.append(
-            LogDirDescription(
-                *(node_id, result.log_dir, result.error_code, len(parts), size),
-                *(result.total_bytes, result.usable_bytes),
-            )
-        )
+        space = result.total_bytes, result.usable_bytes
+        directories.append(LogDirDescription(node_id, result.log_dir, result.error_code, len(parts), size, *space))
     return directories
 
 

@@ -92,11 +92,8 @@ def group_settings(connection: Connection, keys: Iterable[ItemKey] | None = None
     Listing all groups needs DESCRIBE_CONFIGS on the cluster.
     """
     with BrokerPool(connection) as brokers:
-        names = (
-            configured_groups(brokers)
-            if keys is None
-            else sorted({key.name for key in keys if key.kind == GROUP_SETTING})
-        )
+        named = sorted({key.name for key in keys or () if key.kind == GROUP_SETTING})
+        names = configured_groups(brokers) if keys is None else named
         return {
             ItemKey(GROUP_SETTING, name, config.name): config.value
             for name in names

@@ -149,15 +149,9 @@ class LagReader:
         """Return the lag of each group, by name. Records are counted only in the `topics` that the user may read."""
         keys = {key for group in groups.values() for key in group.partitions}
         ends = partition_offsets(brokers, leaders, keys, LATEST)
-        behind = sorted(
-            (
-                (ends[key] - offset, key, offset)
-                for group in groups.values()
-                for key, offset in _next_offsets(group).items()
-                if offset < ends.get(key, -1)
-            ),
-            reverse=True,
-        )
+        positions = (position for group in groups.values() for position in _next_offsets(group).items())
+        behind = [(ends[key] - offset, key, offset) for key, offset in positions if offset < ends.get(key, -1)]
+        behind.sort(reverse=True)
         starts = partition_offsets(brokers, leaders, {key for _, key, _ in behind}, EARLIEST)
         # If retention deleted unread records, the next record is at the log start offset.
         waiting = [(key, max(offset, starts.get(key, 0))) for _, key, offset in behind]

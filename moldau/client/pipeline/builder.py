@@ -53,6 +53,7 @@ from moldau.client.pipeline.reports import (
     ProjectionReport,
     SubscriptionReport,
 )
+from moldau.core.base.quantities import count_text
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 RateOf = Callable[[Hashable, int | None], float | None]
@@ -293,7 +294,7 @@ class _GraphBuilder:
             if name in claimed or name.endswith(PROGRESS_SUFFIX):
                 continue
             state = _GROUP_STATES.get(group.state, NodeState.REBALANCING)
-            members = f"{len(group.members)} member{'' if len(group.members) == 1 else 's'}"
+            members = count_text(len(group.members), "member")
             node = PipelineNode(NodeKind.GROUP, name, state, detail=members, group=name)
             if name in discovered:
                 library, internal = discovered[name]
@@ -347,16 +348,9 @@ class _GraphBuilder:
             rate = self._rate_of(owner, None if records is None else self._passed(owner, ends))
             if "READ" not in topic.may or not self._sample.passed:  # then the meter counts offsets
                 rate = _without_markers(rate, _total(self._written.get(name, [None])), count)
-            self._nodes.append(
-                PipelineNode(
-                    NodeKind.TOPIC,
-                    name,
-                    NodeState.RUNNING if has_leaders else NodeState.FAILED,
-                    rate,
-                    records=records,
-                    detail=f"{count} partition{'' if count == 1 else 's'}",
-                )
-            )
+            state = NodeState.RUNNING if has_leaders else NodeState.FAILED
+            detail = count_text(count, "partition")
+            self._nodes.append(PipelineNode(NodeKind.TOPIC, name, state, rate, records=records, detail=detail))
 
     # Edges.
 

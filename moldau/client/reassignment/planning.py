@@ -111,13 +111,8 @@ class ClusterLayout:
         for node in self.state.brokers:
             online = [directory for directory in self.directories.get(node.id, ()) if not directory.error_code]
             is_cordoned = bool(online) and all(directory.is_cordoned for directory in online)
-            state = (
-                BrokerState.LEAVING
-                if node.id in without
-                else BrokerState.CORDONED
-                if is_cordoned
-                else BrokerState.ACTIVE
-            )
+            if_staying = BrokerState.CORDONED if is_cordoned else BrokerState.ACTIVE
+            state = BrokerState.LEAVING if node.id in without else if_staying
             available = [directory for directory in online if not directory.is_cordoned] or online
             total, used, disks = disk_usage((directory.total_bytes, directory.usable_bytes) for directory in available)
             brokers.append(

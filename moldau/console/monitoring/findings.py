@@ -66,13 +66,10 @@ def findings(
         *remote_findings(seen.remote_problems),
         *group_findings(seen.groups.values(), lags, seen.at_ms, blocked),
         *dead_letter_findings(seen.in_flight),
-        *(
-            HealthFinding(
-                Severity.WARNING, f"Groups of broker {broker} are not shown: {why}", "Check its log.", ("brokers",)
-            )
-            for broker, why in seen.silent.items()
-        ),
     ]
+    for broker, why in seen.silent.items():
+        text = f"Groups of broker {broker} are not shown: {why}"
+        results.append(HealthFinding(Severity.WARNING, text, "Check its log.", ("brokers",)))
     return sorted(results, key=lambda finding: -finding.severity)
 
 
@@ -210,13 +207,10 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int, bloc
         yield HealthFinding(Severity.WARNING, text, step, *page)
     if unused:
         text = f"{count_text(len(unused), 'group')} with unread records and no members: {some_of(unused)}"
-        yield HealthFinding(
-            Severity.NOTE,
-            text,
-            "Start their consumers or connectors. Deleting a group loses its offsets, so do that only if it is unused.",
-            ("groups",),
-            {"state": "empty"},
+        step = (
+            "Start their consumers or connectors. Deleting a group loses its offsets, so do that only if it is unused."
         )
+        yield HealthFinding(Severity.NOTE, text, step, ("groups",), {"state": "empty"})
 
 
 def dead_letter_findings(share_groups: Mapping[str, InFlight]) -> Iterator[HealthFinding]:

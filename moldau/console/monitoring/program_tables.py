@@ -120,11 +120,8 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     end = rows[0].get("window_end") if rows else None  # calendar windows differ in length
     result = replace(result, window_end=end if isinstance(end, int) else None)
     rows = [masked_row(row, table, masks) for row in rows]
-    names = [
-        name
-        for name in (rows[0] if rows else table.columns or table.keys)
-        if name not in _WINDOW_COLUMNS or not table.window_ms
-    ]
+    all_names = rows[0] if rows else table.columns or table.keys
+    names = [name for name in all_names if name not in _WINDOW_COLUMNS or not table.window_ms]
     cells = [[_cell(row.get(name), name in table.times, name in table.keys) for name in names] for row in rows]
     columns = [
         TableColumn(name, any(row[index].is_number for row in cells), name in table.columns and not is_masked(name))

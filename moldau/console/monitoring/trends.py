@@ -82,13 +82,8 @@ class TimeSeries:
         times, values = self._fine.times, self._fine.columns[column]
         if not times:
             return None
-        known = [
-            (time_s, value)
-            for time_s, value in islice(
-                zip(times, values, strict=True), max(0, len(times) - int(over_s / FINE_S) - 10), None
-            )
-            if times[-1] - time_s <= over_s and not math.isnan(value)
-        ]
+        recent = islice(zip(times, values, strict=True), max(0, len(times) - int(over_s / FINE_S) - 10), None)
+        known = [(time_s, value) for time_s, value in recent if times[-1] - time_s <= over_s and not math.isnan(value)]
         if len(known) < 3 or known[-1][0] - known[0][0] < least_s:
             return None
         # A least-squares fit, so that one late commit does not reverse the trend.

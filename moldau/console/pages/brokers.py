@@ -62,14 +62,9 @@ def _copies(context: PageContext, snapshot: ClusterSnapshot) -> Copies:
 def show(context: PageContext) -> Response:
     """Show the brokers, their disks and the controllers."""
     snapshot, age_s, problem = latest_snapshot(context.login)
-    return context.page(
-        "brokers.html",
-        age_s=age_s,
-        problem=problem,
-        page=paginate(rows_of(snapshot, _copies(context, snapshot)), context.query, "id", COLUMNS),
-        seen=snapshot,
-        may_move=context.may_change_cluster(snapshot.state.operations, AclOperation.ALTER),
-    )
+    page = paginate(rows_of(snapshot, _copies(context, snapshot)), context.query, "id", COLUMNS)
+    may_move = context.may_change_cluster(snapshot.state.operations, AclOperation.ALTER)
+    return context.page("brokers.html", age_s=age_s, problem=problem, page=page, seen=snapshot, may_move=may_move)
 
 
 @PAGE.get("/brokers/show")

@@ -67,14 +67,10 @@ def show(context: PageContext) -> Response:
         for connector in connectors
         if q.lower() in connector.name.lower()
     ]
+    page = paginate(rows, context.query, "-failed", COLUMNS)
+    may_alter = context.may(AclOperation.ALTER)
     return context.page(
-        "connectors.html",
-        age_s=age_s,
-        problem=problem,
-        page=paginate(rows, context.query, "-failed", COLUMNS),
-        q=q,
-        where=client.url,
-        may_alter=context.may(AclOperation.ALTER),
+        "connectors.html", age_s=age_s, problem=problem, page=page, q=q, where=client.url, may_alter=may_alter
     )
 
 

@@ -138,15 +138,9 @@ def _program_groups(context: PageContext, snapshot: ClusterSnapshot) -> set[str]
 def show_chart(context: PageContext) -> Response:
     """Return a group's lag over the last day as JSON for its chart."""
     points = list(monitor_of(context.login).groups.of(context.query.get("group", "")).points())
-    return JSONResponse(
-        {
-            "times": [round(time_s) for time_s, *_ in points],
-            "values": [
-                [records for _, records, _ in points],
-                [None if math.isnan(seconds) else round(seconds, 1) for *_, seconds in points],
-            ],
-        }
-    )
+    record_lags = [records for _, records, _ in points]
+    time_lags = [None if math.isnan(seconds) else round(seconds, 1) for *_, seconds in points]
+    return JSONResponse({"times": [round(time_s) for time_s, *_ in points], "values": [record_lags, time_lags]})
 
 
 @PAGE.get("/groups/reset")

@@ -50,11 +50,8 @@ def show(context: PageContext) -> Response:
     """Show the groups that match the filters, by default with the largest lag first."""
     snapshot, age_s, problem = latest_snapshot(context.login)
     q, state = context.query.get("q", ""), context.query.get("state", "")
-    lags = [
-        lag
-        for name, lag in snapshot.groups.items()
-        if q.lower() in name.lower() and (not state or lag.group.state == state)
-    ]
+    matching = (lag for name, lag in snapshot.groups.items() if q.lower() in name.lower())
+    lags = [lag for lag in matching if not state or lag.group.state == state]
     watch = monitor_of(context.login)
     # Sparklines are the most expensive part, so they are drawn only for the visible rows.
     page = paginate([_sortable_row(snapshot, lag) for lag in lags], context.query, "-records", COLUMNS)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.pipeline.model import NodeKind, node_id
+from moldau.client.pipeline.model import NodeKind, PipelineNode, node_id
 from moldau.console.events.subscription_summaries import parked_by_group, stores_with_subscriptions
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.monitoring.findings import Severity
@@ -40,20 +40,13 @@ def show(context: PageContext) -> Response:
     options = context.options
     stores = stores_with_subscriptions(topics)
     parked = {} if problem else parked_by_group(context.login, stores)
-    shown = PipelineMap(
-        graph,
-        wanted,
-        lambda node: NodeCard(
-            node,
-            context.url,
-            node.group in lagging and node.lag != 0,  # the findings are older than the graph
-            bool(options.connect),
-            stores,
-            parked.get(node.group or "", 0),
-        ),
-        internal={node_id(NodeKind.TOPIC, name) for name in snapshot.internal},
-        nodes_max=options.map_nodes_max,
-    )
+
+    def card_of(node: PipelineNode) -> NodeCard:
+        is_lagging = node.group in lagging and node.lag != 0  # the findings are older than the graph
+        return NodeCard(node, context.url, is_lagging, bool(options.connect), stores, parked.get(node.group or "", 0))
+
+    internal = {node_id(NodeKind.TOPIC, name) for name in snapshot.internal}
+    shown = PipelineMap(graph, wanted, card_of, internal=internal, nodes_max=options.map_nodes_max)
     return context.page(
         "map.html",
         age_s=age_s,

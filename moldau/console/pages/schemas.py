@@ -65,15 +65,9 @@ def show(context: PageContext) -> Response:
     q = context.query.get("q", "")
     topics = _topics(context)
     rows = [{"name": name, **_topic_link(name, topics)} for name in listing.subjects if q.lower() in name.lower()]
+    page = paginate(rows, context.query, "name", ("name",))
     return context.page(
-        "schemas.html",
-        age_s=age_s,
-        problem=problem,
-        page=paginate(rows, context.query, "name", ("name",)),
-        q=q,
-        kinds=KINDS,
-        levels=LEVELS,
-        level=listing.level,
+        "schemas.html", age_s=age_s, problem=problem, page=page, q=q, kinds=KINDS, levels=LEVELS, level=listing.level
     )
 
 

@@ -10,6 +10,7 @@ from bisect import bisect_right, insort
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
+from statistics import fmean
 
 Arc = tuple[int, int]
 
@@ -143,11 +144,7 @@ def _ordered(layers: list[list[int]], left: list[list[int]], right: list[list[in
             break
         neighbours, turn = (right, layers[-2::-1]) if sweep % 2 else (left, layers[1:])
         for layer in turn:
-            mean = {
-                node: sum(position[neighbour] for neighbour in neighbours[node]) / len(neighbours[node])
-                for node in layer
-                if neighbours[node]
-            }
+            mean = {node: fmean([position[other] for other in neighbours[node]]) for node in layer if neighbours[node]}
             moved = iter(sorted(mean, key=mean.__getitem__))
             layer[:] = [next(moved) if node in mean else node for node in layer]
             position.update((node, number) for number, node in enumerate(layer))

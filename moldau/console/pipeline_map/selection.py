@@ -46,12 +46,8 @@ def with_internal_topics(graph: PipelineGraph, rates: Mapping[str, float]) -> Pi
     """Return the graph with the internal topics added as nodes. `rates` must have every topic of the cluster."""
     known = {node.name for node in graph.nodes if node.kind is NodeKind.TOPIC}
     added = {name: PipelineNode(NodeKind.TOPIC, name, rate=rates[name]) for name in sorted(rates.keys() - known)}
-    edges = [
-        PipelineEdge(node.id, added[name].id, rates[name])
-        for node in graph.nodes
-        for name in node.internal_topics
-        if name in added
-    ]
+    owned = ((node.id, name) for node in graph.nodes for name in node.internal_topics if name in added)
+    edges = [PipelineEdge(owner, added[name].id, rates[name]) for owner, name in owned]
     return replace(graph, nodes=(*graph.nodes, *added.values()), edges=(*graph.edges, *edges))
 
 
@@ -62,11 +58,8 @@ def select(
 
     `troubled` has the ids of the nodes with a problem, and `internal` the ids of internal topics.
     """
-    nodes = {
-        node.id: node
-        for node in graph.nodes
-        if wanted.internal or node.id not in internal or node.id == wanted.focus or node.id in troubled
-    }
+    hidden = set(internal) - {wanted.focus, *troubled}
+    nodes = {node.id: node for node in graph.nodes if wanted.internal or node.id not in hidden}
     edges = _between(nodes, [(edge.source, edge.target) for edge in graph.edges])
     connected = {end for edge in edges for end in edge}
     kept = set(nodes)

@@ -97,11 +97,9 @@ def subscript(step: str | int) -> str:
 def _quoted(text: str) -> str:
     """Return a string literal that has only printable characters, so that it survives in a text field."""
     quoted = json.dumps(text, ensure_ascii=False)
-    return (
-        quoted
-        if quoted.isprintable()
-        else "".join(char if char.isprintable() else ascii(char)[1:-1] for char in quoted)
-    )
+    if quoted.isprintable():
+        return quoted
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in quoted)
 
 
 def literal(value: Any) -> str:

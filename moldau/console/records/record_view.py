@@ -58,11 +58,8 @@ def parse_view(query: Mapping[str, Sequence[str]]) -> RecordView:
 
 def format_titles(*, with_schemas: bool) -> dict[str, str]:
     """Return the titles of the formats to offer, by name. `bytes` is left out in favour of hex and base64."""
-    return {
-        name: _TITLES.get(name, name.capitalize())
-        for name, form in FORMATS.items()
-        if name != "bytes" and (with_schemas or not form.schema_type)
-    }
+    names = (name for name, form in FORMATS.items() if name != "bytes" and (with_schemas or not form.schema_type))
+    return {name: _TITLES.get(name, name.capitalize()) for name in names}
 
 
 def cell_of(column: RecordPath, record: DisplayRecord) -> tuple[Any, str]:

@@ -32,13 +32,9 @@ def row_of(record: DisplayRecord, columns: Sequence[RecordPath]) -> RecordRow:
         text = "" if value is MISSING else _preview(value, text, CELL_SHOWN) or '""'
         cells.append((column, text, literal(value)))
     key, value = record.key, record.value
-    return RecordRow(
-        record,
-        _preview(key.value, key.text, CELL_SHOWN),
-        literal_of(key) if key.text else "",
-        _preview(value.value, value.text, VALUE_SHOWN),
-        cells,
-    )
+    key_preview = _preview(key.value, key.text, CELL_SHOWN)
+    value_preview = _preview(value.value, value.text, VALUE_SHOWN)
+    return RecordRow(record, key_preview, literal_of(key) if key.text else "", value_preview, cells)
 
 
 def _preview(value: Any, text: str, most: int) -> str:

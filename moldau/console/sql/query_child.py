@@ -41,14 +41,10 @@ def open_database(job: QueryJob, executor: Executor) -> Iterator[Database]:
     connection = Connection(job.bootstrap, job.settings, job.request_timeout_s)
     login = ClusterLogin(ConsoleCluster("", connection), connection, job.user, executor)
     masking = job.masking.also_by(login.other_name)
-    database = Database(
-        connection,
-        registry_client(job.registry, job.settings) if job.registry else None,
-        limits=Limits(
-            memory_bytes=job.limits.memory_bytes // 2, rows_max=job.limits.rows_max, threads=THREADS, is_locked=True
-        ),
-        masks=cache(lambda topic: record_mask(masking.of(topic))),
-    )
+    registry = registry_client(job.registry, job.settings) if job.registry else None
+    memory_bytes = job.limits.memory_bytes // 2
+    limits = Limits(memory_bytes=memory_bytes, rows_max=job.limits.rows_max, threads=THREADS, is_locked=True)
+    database = Database(connection, registry, limits=limits, masks=cache(lambda topic: record_mask(masking.of(topic))))
     database.duckdb.execute("SET arrow_lossless_conversion = true")  # for BIT and TIMETZ; only DuckDB reads the result
     tables = [
         ProgramTable(program, url, report, partial(masked_row, table=report, masks=masks) if any(masks) else None)

@@ -102,11 +102,11 @@ def find(
     state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema, *, deleted: bool = False
 ) -> SchemaVersion | None:
     """Return the newest version of a subject that has this schema. Metadata and rules must match if they are given."""
-    return _newest(
-        *(state, parser, subject, given),
-        deleted=deleted,
-        fits=lambda version: given.metadata in (None, version.metadata) and given.rule_set in (None, version.rule_set),
-    )
+
+    def fits(version: SchemaVersion) -> bool:
+        return given.metadata in (None, version.metadata) and given.rule_set in (None, version.rule_set)
+
+    return _newest(state, parser, subject, given, deleted=deleted, fits=fits)
 
 
 def _newest(

@@ -109,11 +109,8 @@ class RegistryRequest(NamedTuple):
         subject = self.subject
         yield subject
         if "context" not in self.request.path and subjects.context_of(subject) == DEFAULT_CONTEXT:
-            yield from (
-                str(QualifiedSubject(context, subject))
-                for context in self.state.contexts()
-                if context != DEFAULT_CONTEXT
-            )
+            others = (context for context in self.state.contexts() if context != DEFAULT_CONTEXT)
+            yield from (str(QualifiedSubject(context, subject)) for context in others)
 
     @property
     def scope(self) -> str | None:

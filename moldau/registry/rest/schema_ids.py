@@ -50,11 +50,8 @@ def versions_in_path(asked: RegistryRequest) -> list[SchemaVersion]:
 def _matching_versions(asked: RegistryRequest) -> list[SchemaVersion]:
     """Return the versions with the id in the path, filtered by the `subject` and `deleted` parameters."""
     wanted = _subject_parameter(asked).name
-    return [
-        version
-        for version in _with_id(asked)
-        if (asked.flag("deleted") or not version.is_deleted) and wanted in ("", parse(version.subject).name)
-    ]
+    listed = (version for version in _with_id(asked) if asked.flag("deleted") or not version.is_deleted)
+    return [version for version in listed if wanted in ("", parse(version.subject).name)]
 
 
 def _subject_parameter(asked: RegistryRequest) -> QualifiedSubject:

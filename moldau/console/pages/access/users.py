@@ -24,14 +24,10 @@ def show(context: PageContext) -> Response:
     accounts, age_s, problem = context.login.cached("users", users)
     q = context.query.get("q", "")
     rows = [{"name": user.name, "mechanisms": user.mechanisms} for user in accounts if q.lower() in user.name.lower()]
+    page = paginate(rows, context.query, "name", ("name",))
+    may_alter = context.may(AclOperation.ALTER)
     return context.page(
-        "users.html",
-        age_s=age_s,
-        problem=problem,
-        page=paginate(rows, context.query, "name", ("name",)),
-        q=q,
-        mechanisms=list(MECHANISMS),
-        may_alter=context.may(AclOperation.ALTER),
+        "users.html", age_s=age_s, problem=problem, page=page, q=q, mechanisms=list(MECHANISMS), may_alter=may_alter
     )
 
 

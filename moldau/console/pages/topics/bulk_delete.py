@@ -33,13 +33,9 @@ def review(context: PageContext) -> Response:
     listing = context.login.cached_with_brokers("topics", load_topics).value
     chosen = _selected_topics(context)
     counts = counted_records(context, "chosen-topics", listing, [topic.name for topic in chosen])
-    return context.page(
-        "chosen_topics.html",
-        what=_what(context),
-        rows=[(topic, counts.get(topic.name)) for topic in chosen],
-        total=total_count(counts.values()),
-        is_complete=len(counts) == len(chosen),
-    )
+    rows = [(topic, counts.get(topic.name)) for topic in chosen]
+    total, is_complete = total_count(counts.values()), len(counts) == len(chosen)
+    return context.page("chosen_topics.html", what=_what(context), rows=rows, total=total, is_complete=is_complete)
 
 
 def _what(context: PageContext) -> str:

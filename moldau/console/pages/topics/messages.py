@@ -144,11 +144,8 @@ def export(context: PageContext) -> Response:
     first = next(lines, "")  # so that a missing topic or a denial gives an error page, not a file
     suffix = "csv" if form == "csv" else "ndjson"
     kind = "text/csv; charset=utf-8" if form == "csv" else "application/x-ndjson"
-    return StreamingResponse(
-        _in_thread(lines, first),
-        media_type=kind,
-        headers={"content-disposition": f'attachment; filename="{topic}.{suffix}"'},
-    )
+    headers = {"content-disposition": f'attachment; filename="{topic}.{suffix}"'}
+    return StreamingResponse(_in_thread(lines, first), media_type=kind, headers=headers)
 
 
 def _found(context: PageContext, asked: SearchRequest) -> Iterator[list[DisplayRecord]]:

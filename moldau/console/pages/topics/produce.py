@@ -160,14 +160,8 @@ def produce(context: PageContext) -> Response:
         partition = int_field(form, "partition", -1, 1 << 31)
         if partition >= len(topic.partitions):
             raise PageError(f"{topic.name} has no partition {partition}, only 0 to {len(topic.partitions) - 1}.")
-        sent = produce_form.send(
-            context.login.connection,
-            topic.name,
-            _data(context, "key", key),
-            _data(context, "value", value),
-            _headers(headers, key, value),
-            partition,
-        )
+        record = _data(context, "key", key), _data(context, "value", value), _headers(headers, key, value)
+        sent = produce_form.send(context.login.connection, topic.name, *record, partition)
     except Exception as error:
         known = (400, str(error)) if isinstance(error, SchemaError) else describe_error(error)
         if known is None or known[0] == 401:

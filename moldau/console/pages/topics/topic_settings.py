@@ -45,14 +45,8 @@ def review(context: PageContext) -> Response:
         raise PageError("Nothing was changed: give a setting another value, or empty it for the default.")
     before = {config.name: config for config in current}
     context.login.admin().alter_topic(topic.name, setting, removing, validate_only=True)
-    return topic_page(
-        context,
-        "topic_settings_review.html",
-        "settings",
-        topic=topic,
-        changes=[(before[name], setting.get(name)) for name in sorted({*setting, *removing})],
-        PREFIX=PREFIX,
-    )
+    changes = [(before[name], setting.get(name)) for name in sorted({*setting, *removing})]
+    return topic_page(context, "topic_settings_review.html", "settings", topic=topic, changes=changes, PREFIX=PREFIX)
 
 
 @PAGE.post("/topics/{topic}/settings")
