@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
@@ -129,10 +130,8 @@ def _bracketed(host: str) -> str:
 def parse_listener(text: str) -> tuple[str, int]:
     """Parse HOST:PORT, PORT or a URL into a host and a port. Raise ConfigError for anything else."""
     name = f"127.0.0.1:{text}" if text.isdecimal() else text
-    try:
+    with suppress(ValueError):
         parts = urlsplit(name if "//" in name else f"//{name}")
         if parts.scheme in ("", "http", "https") and parts.hostname and parts.path in ("", "/"):
             return parts.hostname, PORT if parts.port is None else parts.port
-    except ValueError:
-        pass
     raise ConfigError(f"{text!r} is not HOST:PORT")

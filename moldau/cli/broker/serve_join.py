@@ -19,7 +19,7 @@ from moldau.cli.cluster.node_membership import (
     security_of_cluster,
     shared_settings_of_cluster,
 )
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
 from moldau.client.admin.metadata import describe_cluster
 from moldau.client.admin.quorum import ClusterNodes, nodes
@@ -60,13 +60,11 @@ def join_connection(bootstrap: str, profile: str | None, command_config: str | N
     command_config = command_config or os.environ.get("MOLDAU_COMMAND_CONFIG")
     chosen = Profile() if profile is None else active_profile(Path.cwd(), profile)
     path = command_config or chosen.command_config
-    try:
+    with usage_errors(path, caught=(OSError, ValueError)):
         text = properties_text(path)
         from_file = from_java(parse_properties(text)) if command_config else {}
         settings = {key: value for key, value in chosen.settings.items() if key not in from_file}
         return Connection.build(bootstrap, DEFAULT_HOST, text, settings)
-    except (OSError, ValueError) as error:
-        raise CliError(f"{path}: {error}", code=Exit.USAGE) from None
 
 
 def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connection) -> dict[str, str]:

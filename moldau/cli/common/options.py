@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from moldau.cli.common.errors import CliError, Exit, needs_diagnosis
+from moldau.cli.common.errors import CliError, Exit, needs_diagnosis, usage_errors
 from moldau.cli.common.output import FORMATS, message
 from moldau.cli.common.platform_defaults import names_cluster, platform_connection, platform_use
 from moldau.cli.common.platform_socket import DEFAULT_FILE
@@ -133,7 +133,7 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
         chosen = Profile() if bootstrap and profile is None else active_profile(Path.cwd(), profile)
         pairs, is_given = dict(kwargs.pop("client_settings", ())), bool(command_config)
         command_config = command_config or chosen.command_config
-        try:
+        with usage_errors(command_config):
             file = properties_text(command_config)
             # A profile's login must not replace the login in a file that the user names, such as a tenant's file.
             from_file = from_java(parse_properties(file)) if is_given else {}
@@ -142,8 +142,6 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
             connection = Connection.build(servers, DEFAULT_BOOTSTRAP, file, pairs, timeout_s)
             if command_config:
                 follow_settings_file(command_config)
-        except ValueError as error:
-            raise CliError(f"{command_config}: {error}", code=Exit.USAGE) from None
         use = platform_use()
         use.is_overridden = bool(servers or profile) or chosen != Profile() or names_cluster({**from_file, **pairs})
         if chosen != Profile() and not profile and os.path.isfile(DEFAULT_FILE):

@@ -7,6 +7,7 @@ import re
 import threading
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 
 LINES_MAX = 10_000  # the most lines that are buffered for a slow reader
 
@@ -78,8 +79,6 @@ class LogOutput:
             if not lines:
                 return
             data = memoryview(("\n".join(lines) + "\n").encode(errors="replace"))
-            try:
+            with suppress(OSError):  # the reader has gone; the log files have the lines
                 while data:
                     data = data[os.write(_STANDARD_OUTPUT, data) :]
-            except OSError:
-                pass  # the reader has gone; the log files have the lines

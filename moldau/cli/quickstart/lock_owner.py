@@ -7,6 +7,7 @@ import socket
 import struct
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 LOCK_NAME = ".lock"
@@ -19,14 +20,12 @@ def listening_holder(data_dir: Path, proc: Path = Path("/proc")) -> list[str]:
     lock = data_dir / LOCK_NAME
     if not os.path.exists(proc):
         return _listeners_from_lsof(lock)
-    try:
+    with suppress(OSError):  # no lock file, or another user's process
         pids = _lock_holders(lock.stat().st_ino, proc / "locks")
         for pid in pids:
             links = [_link(descriptor) for descriptor in (proc / pid / "fd").iterdir()]
             if str(lock.resolve()) in links:
                 return sorted(_listeners(set(links), proc / pid / "net"))
-    except OSError:
-        pass  # no lock file, or another user's process
     return []
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 import click
@@ -101,19 +102,14 @@ def registry(
             f"the registry cannot listen on {listener}: {error.strerror or error}",
             hint="--listener HOST:PORT selects another address",
         ) from None
-    with shutdown_on_signals(stopping):
-        try:
-            running.start()
-            notify_ready()
-            message(f"the schema registry serves {running.url}; Ctrl-C stops it")
-            if not running.asks_for_login and not is_loopback(host):
-                message(
-                    "warning: the cluster has no authentication: anyone who reaches this address can change schemas"
-                )
-            while not stopping.wait(1.0):
-                pass
-        finally:
-            running.close()
+    with shutdown_on_signals(stopping), closing(running):
+        running.start()
+        notify_ready()
+        message(f"the schema registry serves {running.url}; Ctrl-C stops it")
+        if not running.asks_for_login and not is_loopback(host):
+            message("warning: the cluster has no authentication: anyone who reaches this address can change schemas")
+        while not stopping.wait(1.0):
+            pass
     return Exit.OK
 
 

@@ -6,7 +6,7 @@ import difflib
 import json
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -208,10 +208,8 @@ def get(
 def _pretty(registered: RegisteredSchema) -> list[str]:
     """Return the lines of a schema's text, with JSON indented."""
     if registered.kind != "PROTOBUF":
-        try:
+        with suppress(ValueError):  # Avro's short form of a name
             return json.dumps(json.loads(registered.text), indent=2, ensure_ascii=False).splitlines()
-        except ValueError:
-            pass  # Avro's short form of a name
     return registered.text.splitlines()
 
 

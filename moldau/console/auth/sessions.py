@@ -15,7 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property
 from typing import Any, TypeVar
@@ -118,11 +118,9 @@ class ClusterLogin:
         while self._idle:
             used_at, brokers = self._idle.pop()
             if time.monotonic() - used_at < IDLE_LINK_S:
-                try:
+                with suppress(Unreachable, OSError):
                     brokers.any.versions()  # it may have been closed meanwhile
                     return brokers
-                except (Unreachable, OSError):
-                    pass
             brokers.close()
         return None
 
