@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
@@ -22,6 +21,7 @@ from starlette.types import Receive, Scope, Send
 
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
+from moldau.client.grouping import grouped
 from moldau.client.net.sasl_mechanisms import most_specific
 from moldau.console.auth.clusters import TOKEN, ConsoleCluster, subject_of
 from moldau.console.auth.request_guard import RequestGuard
@@ -139,7 +139,7 @@ async def _handle(
             params={key: value for key, value in request.path_params.items() if key != "cluster"},
             query=dict(request.query_params),
             form=dict(form),
-            lists=_by_name([*request.query_params.multi_items(), *form]),
+            lists=grouped([*request.query_params.multi_items(), *form]),
             address=f"{site.options.root}{_request_path(request)}",
             section=page.path,
             is_part="hx-request" in request.headers,
@@ -161,13 +161,6 @@ def _login(site: Site, session: BrowserSession, target: ConsoleCluster) -> Clust
             f"{target.name} has no SASL login, so the console shows it only on 127.0.0.1, not to other machines.", 403
         )
     return site.sessions.anonymous_login(target)
-
-
-def _by_name(fields: Sequence[tuple[str, str]]) -> dict[str, list[str]]:
-    lists: dict[str, list[str]] = defaultdict(list)
-    for name, value in fields:
-        lists[name].append(value)
-    return lists
 
 
 def _failed(

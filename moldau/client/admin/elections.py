@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from moldau.client.errors import raise_for_error
+from moldau.client.grouping import grouped
 from moldau.client.model import PartitionInfo, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.batching import batched
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse, TopicPartitions
 
@@ -28,11 +30,8 @@ def elect_leaders(
 ) -> dict[PartitionKey, KafkaError]:
     """Run leader elections and return the errors by partition. Raise KafkaError if a whole request fails."""
     errors: dict[PartitionKey, KafkaError] = {}
-    for first in range(0, len(keys), PARTITIONS_PER_REQUEST):
-        topics: dict[str, list[int]] = {}
-        for topic, index in keys[first : first + PARTITIONS_PER_REQUEST]:
-            topics.setdefault(topic, []).append(index)
-        wanted = [TopicPartitions(*item) for item in topics.items()]
+    for batch in batched(keys, PARTITIONS_PER_REQUEST):
+        wanted = [TopicPartitions(*item) for item in grouped(batch).items()]
         request = ElectLeadersRequest(UNCLEAN if unclean else PREFERRED, wanted, int(timeout_s * 1000))
         response = brokers.any.ask(request, ElectLeadersResponse)
         raise_for_error(response.error_code)

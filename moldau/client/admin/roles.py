@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from moldau.client.admin.acls import acls, create_acls, delete_acls
 from moldau.client.admin.tenants import TenantsUnsupported, tenant_names
 from moldau.client.config import Connection
+from moldau.client.grouping import grouped
 from moldau.security import roles
 from moldau.security.acl import AclBinding, AclFilter
 from moldau.security.tenants.tenant import USER_SEPARATOR
@@ -50,12 +51,9 @@ def list_roles(connection: Connection, principal: str | None = None) -> list[Gra
     """Return the roles of one principal or of all, as derived from the cluster's ACLs."""
     existing = set(acls(connection, AclFilter(principal=principal)))
     granted = []
-    for head, grouped in groupby(roles.granted(existing), lambda part: (part.principal, part.role, part.name)):
-        parts = list(grouped)
-        values: dict[str, list[str]] = {}
-        for part in parts:
-            if part.value:
-                values.setdefault(part.key, []).append(part.value)
+    for head, of_role in groupby(roles.granted(existing), lambda part: (part.principal, part.role, part.name)):
+        parts = list(of_role)
+        values = dict(grouped((part.key, part.value) for part in parts if part.value))
         granted.append(GrantedRole(*head, values, [acl for acl in roles.acls_of(parts) if acl not in existing]))
     return granted
 

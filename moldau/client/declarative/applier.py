@@ -49,6 +49,7 @@ from moldau.client.declarative.tenant_changes import (
 )
 from moldau.client.declarative.tenant_owners import TenantOwners
 from moldau.client.declarative.tenant_plan_limits import reached_limit
+from moldau.client.grouping import grouped
 from moldau.core.base.batching import batched
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.syncs import sync_file
@@ -244,10 +245,7 @@ def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
         return [[change] for change in changes]
     if changes and changes[0].key.kind not in (TOPIC, SETTING, GROUP_SETTING, TENANT, TENANT_SETTING):
         return list(batched(changes, 100))
-    by_name: defaultdict[str, list[PlannedChange]] = defaultdict(list)
-    for change in changes:
-        by_name[change.key.name].append(change)
-    return list(by_name.values())
+    return list(grouped((change.key.name, change) for change in changes).values())
 
 
 def password(source: PasswordSource, *, dry: bool = False) -> str:

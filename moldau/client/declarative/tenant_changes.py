@@ -9,6 +9,7 @@ from moldau.client.admin.tenant_deletion import delete_tenant
 from moldau.client.config import Connection
 from moldau.client.declarative.items import SHARE, TENANT, TENANT_SETTING, TOPIC
 from moldau.client.declarative.planner import CREATE, DELETE, PlannedChange
+from moldau.client.grouping import grouped
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security.tenants import settings
 from moldau.security.tenants.tenant import NAME_SEPARATOR
@@ -58,9 +59,7 @@ def tenant_problems(connection: Connection, changes: Sequence[PlannedChange]) ->
 
     A share that depends on another change in the plan cannot be validated yet, and is skipped.
     """
-    by_tenant: dict[str, list[PlannedChange]] = {}
-    for change in filter(is_tenant_change, changes):
-        by_tenant.setdefault(change.key.name, []).append(change)
+    by_tenant = grouped((change.key.name, change) for change in changes if is_tenant_change(change))
     new = {change.key[:2] for change in changes if change.sign == CREATE}
     unsettled = {change.key.name for change in changes if change.key.kind == SHARE and change.sign == DELETE}
     checks = [(change_tenant, part) for part in by_tenant.values()]

@@ -14,6 +14,7 @@ from typing import Any
 
 from moldau.client.config import Connection
 from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, Unreachable, UnsupportedApi, raise_for_error
+from moldau.client.grouping import grouped
 from moldau.client.groups.group_configs import own_group_configs
 from moldau.client.groups.in_flight import GROUPS_MAX, InFlight, records_in_flight
 from moldau.client.model import GroupDescription, MemberDescription, PartitionKey, is_authorized
@@ -400,9 +401,7 @@ def delete_group(brokers: BrokerPool, name: str) -> None:
 
 def delete_offsets(brokers: BrokerPool, group: str, keys: Iterable[PartitionKey]) -> None:
     """Delete committed offsets. If some are rejected, the rest are still deleted and the first error is raised."""
-    topics: dict[str, list[OffsetDeleteRequestPartition]] = {}
-    for topic, partition in keys:
-        topics.setdefault(topic, []).append(OffsetDeleteRequestPartition(partition))
+    topics = grouped((topic, OffsetDeleteRequestPartition(partition)) for topic, partition in keys)
     request = OffsetDeleteRequest(group, [OffsetDeleteRequestTopic(name, parts) for name, parts in topics.items()])
     response = coordinator_of(brokers, group)[0].ask(request, OffsetDeleteResponse)
     raise_for_error(response.error_code)

@@ -11,6 +11,7 @@ from typing import TypeVar
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectorStatus, connector_topics, sink_group
 from moldau.client.consumer.record_counts import MeterKey, ReadOffset, RecordCount, total_count
+from moldau.client.grouping import grouped
 from moldau.client.groups.dead_letter_retry import PROGRESS_SUFFIX
 from moldau.client.groups.group_admin import SHARE
 from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC
@@ -136,11 +137,11 @@ class _GraphBuilder:
             for connector in sample.connect.connectors:
                 self._connector(connector, sample.connect)
         discovered = discover_programs(sample.groups, self._topics)
-        for name, programs in _by_name(sample.programs).items():
+        for name, programs in grouped((part.name, part) for part in sample.programs).items():
             self._program(name, programs, discovered)
-        for name, projections in _by_name(sample.projections).items():
+        for name, projections in grouped((part.name, part) for part in sample.projections).items():
             self._projection(name, projections)
-        for name, subscriptions in _by_name(sample.subscriptions).items():
+        for name, subscriptions in grouped((part.name, part) for part in sample.subscriptions).items():
             self._subscription(name, subscriptions)
         for service in sample.services:
             self._service(service)
@@ -491,13 +492,6 @@ def _without_markers(offset_rate: float | None, reported: float | None, partitio
         return offset_rate
     markers = min(reported, _COMMITS_PER_S * partitions)
     return reported if offset_rate <= 1.1 * (reported + markers) else offset_rate
-
-
-def _by_name(parts: Iterable[PartStatus[R]]) -> dict[str, list[PartStatus[R]]]:
-    grouped: dict[str, list[PartStatus[R]]] = {}
-    for part in parts:
-        grouped.setdefault(part.name, []).append(part)
-    return grouped
 
 
 def _part_state(parts: Sequence[PartStatus[R]]) -> NodeState:

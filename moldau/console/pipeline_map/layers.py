@@ -7,11 +7,15 @@ the same graph always gives the same result.
 from __future__ import annotations
 
 from bisect import bisect_right, insort
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from statistics import fmean
+from typing import TypeVar
 
+from moldau.client.grouping import grouped
+
+N = TypeVar("N")
 Arc = tuple[int, int]
 
 WAYPOINTS_MAX = 5000  # beyond this, short edges matter more than edges that lead to the right
@@ -61,11 +65,14 @@ def layered(count: int, edges: Sequence[Arc], wide: Collection[int] = ()) -> Lay
     return LayeredGraph(_ordered(_first_order(layer_of, left, right), left, right), routes, left, right)
 
 
+def neighbours_of(edges: Iterable[tuple[N, N]]) -> dict[N, list[N]]:
+    """Return each node's neighbours in both directions, in the order of the edges. Any other node has none."""
+    return grouped(pair for source, target in edges for pair in ((source, target), (target, source)))
+
+
 def _topological_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
     """Return each node's rank in an order in which only the edges that close a cycle lead backwards."""
-    successors: list[list[int]] = [[] for _ in range(count)]
-    for source, target in edges:
-        successors[source].append(target)
+    successors = grouped(edges)
     targets = {target for _, target in edges}
     seen: set[int] = set()
     finished: list[int] = []
@@ -87,14 +94,11 @@ def _topological_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
 
 def _breadth_first_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
     """Return each node's breadth-first rank, ignoring edge directions. This keeps a tangled drawing small."""
-    neighbours: list[set[int]] = [set() for _ in range(count)]
-    for source, target in edges:
-        neighbours[source].add(target)
-        neighbours[target].add(source)
+    neighbours = neighbours_of(edges)
     rank = {0: 0}
     order = [0]
     for node in order:
-        for neighbour in sorted(neighbours[node].difference(rank)):
+        for neighbour in sorted(set(neighbours[node]).difference(rank)):
             rank[neighbour] = len(order)
             order.append(neighbour)
     return [rank[node] for node in range(count)]
@@ -102,11 +106,7 @@ def _breadth_first_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
 
 def _layer_numbers(rank: Sequence[int], edges: Sequence[Arc], wide: Collection[int]) -> list[int]:
     """Return each node's layer. A node starts as far left as possible, and moves right if that shortens its edges."""
-    before: list[list[int]] = [[] for _ in rank]
-    after: list[list[int]] = [[] for _ in rank]
-    for source, target in edges:
-        after[source].append(target)
-        before[target].append(source)
+    before, after = grouped((target, source) for source, target in edges), grouped(edges)
     order = sorted(range(len(rank)), key=rank.__getitem__)
     layer = [0] * len(rank)
     for node in order:

@@ -8,7 +8,6 @@ topic, form a bundle: a grid in a frame, with one line to each neighbour.
 from __future__ import annotations
 
 import math
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -16,7 +15,8 @@ from itertools import pairwise
 from statistics import median
 from typing import NamedTuple
 
-from moldau.console.pipeline_map.layers import Arc, LayeredGraph, layered
+from moldau.client.grouping import grouped
+from moldau.console.pipeline_map.layers import LayeredGraph, layered, neighbours_of
 
 EdgeKey = tuple[str, str]
 Point = tuple[int, int]
@@ -139,22 +139,17 @@ def _layout(nodes: tuple[tuple[str, int], ...], edges: tuple[EdgeKey, ...]) -> t
     widths = dict(nodes)
     parts = components(widths, edges)
     part_of = {node: number for number, part in enumerate(parts) for node in part}
-    edges_of: dict[int, list[EdgeKey]] = defaultdict(list)
-    for edge in edges:
-        edges_of[part_of[edge[0]]].append(edge)
+    edges_of = grouped((part_of[edge[0]], edge) for edge in edges)
     drawings = [_drawing(_blocks(part, edges_of[n], widths), edges_of[n]) for n, part in enumerate(parts)]
     return tuple(sorted(drawings, key=lambda drawing: -drawing.width))
 
 
 def components(nodes: Iterable[str], edges: Iterable[EdgeKey]) -> list[list[str]]:
     """Return the connected components in the order of `nodes`. Each lists its nodes breadth first."""
-    neighbours: dict[str, list[str]] = {node: [] for node in nodes}
-    for source, target in edges:
-        neighbours[source].append(target)
-        neighbours[target].append(source)
+    neighbours = neighbours_of(edges)
     seen: set[str] = set()
     parts = []
-    for first in neighbours:
+    for first in nodes:
         if first in seen:
             continue
         seen.add(first)
@@ -169,14 +164,8 @@ def components(nodes: Iterable[str], edges: Iterable[EdgeKey]) -> list[list[str]
 
 def _blocks(nodes: Sequence[str], edges: Sequence[EdgeKey], widths: Mapping[str, int]) -> list[_Block]:
     """Group nodes into layout blocks. Many nodes with the same neighbours form one bundle, and the rest stay single."""
-    before: dict[str, list[str]] = defaultdict(list)
-    after: dict[str, list[str]] = defaultdict(list)
-    for source, target in edges:
-        after[source].append(target)
-        before[target].append(source)
-    alike: dict[tuple[tuple[str, ...], ...], list[str]] = defaultdict(list)
-    for node in sorted(nodes):
-        alike[tuple(before[node]), tuple(after[node])].append(node)
+    before, after = grouped((target, source) for source, target in edges), grouped(edges)
+    alike = grouped(((tuple(before[node]), tuple(after[node])), node) for node in sorted(nodes))
     blocks = []
     for members in alike.values():
         if len(members) < BUNDLE_MIN:
@@ -191,9 +180,7 @@ def _blocks(nodes: Sequence[str], edges: Sequence[EdgeKey], widths: Mapping[str,
 def _drawing(blocks: list[_Block], edges: Sequence[EdgeKey]) -> Drawing:
     """Compute the positions of the blocks and lines of one connected component."""
     number_of = {member: number for number, block in enumerate(blocks) for member in block.members}
-    arcs: dict[Arc, list[EdgeKey]] = defaultdict(list)
-    for source, target in edges:
-        arcs[number_of[source], number_of[target]].append((source, target))
+    arcs = grouped(((number_of[source], number_of[target]), (source, target)) for source, target in edges)
     graph = layered(len(blocks), list(arcs), {number for number, block in enumerate(blocks) if block.padding})
     for layer in graph.layers:  # the single nodes of a layer are equally wide
         singles = [node for node in layer if node < len(blocks) and not blocks[node].padding]
@@ -255,12 +242,11 @@ def _ports(graph: LayeredGraph, extents: Sequence[_Extent]) -> list[int]:
     both = [left + right for left, right in zip(graph.left, graph.right, strict=True)]
     for layer in graph.layers:
         _place(layer, [0.0] * len(layer), extents, y)
-    for neighbours, layers in ((graph.left, graph.layers), (graph.right, graph.layers[::-1])) * PASSES:
-        for layer in layers:
-            _place(layer, [_median(neighbours[node] or both[node], y) for node in layer], extents, y)
+    sweeps = [(graph.left, graph.layers), (graph.right, graph.layers[::-1])] * PASSES
     # The fullest layer has the least room to move, so the others align with it, from there outwards.
     fullest = max(range(len(graph.layers)), key=lambda number: len(graph.layers[number]))
-    for neighbours, layers in ((graph.left, graph.layers[fullest + 1 :]), (graph.right, graph.layers[:fullest][::-1])):
+    sweeps += [(graph.left, graph.layers[fullest + 1 :]), (graph.right, graph.layers[:fullest][::-1])]
+    for neighbours, layers in sweeps:
         for layer in layers:
             _place(layer, [_median(neighbours[node] or both[node], y) for node in layer], extents, y)
     top = min(port - extent.above for port, extent in zip(y, extents, strict=True))

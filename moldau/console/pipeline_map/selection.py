@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
+from moldau.client.grouping import grouped
 from moldau.client.pipeline.model import NodeKind, PipelineEdge, PipelineGraph, PipelineNode
+from moldau.console.pipeline_map.layers import neighbours_of
 from moldau.console.pipeline_map.layout import EdgeKey, components
 
 EDGES_PER_NODE = 10  # the node limit times this is the edge limit
@@ -92,13 +93,11 @@ def _lineage(starts: Collection[str], edges: Collection[EdgeKey]) -> set[str]:
 
 
 def _reachable(starts: Iterable[str], edges: Iterable[EdgeKey]) -> set[str]:
-    successors: dict[str, set[str]] = defaultdict(set)
-    for source, target in edges:
-        successors[source].add(target)
+    successors = grouped(edges)
     reached = set(starts)
     pending = list(reached)
     while pending:
-        new = successors[pending.pop()] - reached
+        new = set(successors[pending.pop()]) - reached
         reached |= new
         pending += new
     return reached
@@ -106,10 +105,7 @@ def _reachable(starts: Iterable[str], edges: Iterable[EdgeKey]) -> set[str]:
 
 def _within_limit(nodes: list[str], edges: list[EdgeKey], nodes_max: int) -> set[str]:
     """Return the nodes that fit the map's limits. Pipelines are added one by one, so only the last can be cut off."""
-    neighbours: dict[str, list[str]] = defaultdict(list)
-    for source, target in edges:
-        neighbours[source].append(target)
-        neighbours[target].append(source)
+    neighbours = neighbours_of(edges)
     taken: set[str] = set()
     edge_count = 0
     for node in (node for part in components(nodes, edges) for node in part):

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
+from moldau.client.grouping import grouped
 from moldau.client.pipeline.model import (
     DOWN_STATES,
     SHARE_GROUP,
@@ -174,11 +174,8 @@ class PipelineMap:
         self.cards = [self._cards[node.id] for node in self._selection.nodes]
         self.loose_topics = [self._cards[node.id] for node in self._selection.loose_topics]
         self.omitted = self._selection.omitted
-        self.inputs: dict[str, list[NodeCard]] = defaultdict(list)
-        self.outputs: dict[str, list[NodeCard]] = defaultdict(list)
-        for edge in self._selection.edges:
-            self.inputs[edge.target].append(self._cards[edge.source])
-            self.outputs[edge.source].append(self._cards[edge.target])
+        self.inputs = grouped((edge.target, self._cards[edge.source]) for edge in self._selection.edges)
+        self.outputs = grouped((edge.source, self._cards[edge.target]) for edge in self._selection.edges)
 
     @cached_property
     def pictures(self) -> list[MapPicture]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
+from moldau.client.grouping import grouped
 from moldau.console.events.event_topics import TopicKind, owner_of, topic_kinds
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.listing import counted_records, load_topics
@@ -24,9 +25,7 @@ def show(context: PageContext) -> Response:
     }
     kinds, unchecked = topic_kinds(context.login, listing.topics.values(), empty)
     stores = {name for name, kind in kinds.items() if kind is not TopicKind.OTHER}
-    beside: dict[str, list[str]] = {}
-    for name in sorted(listing.topics):
-        beside.setdefault(owner_of(name, stores), []).append(name)
+    beside = grouped((owner_of(name, stores), name) for name in sorted(listing.topics))
     wanted = context.query.get("q", "").strip()
     rows = [
         {

@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from starlette.responses import Response
 
+from moldau.client.grouping import grouped
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.schemas import subjects
 from moldau.console.pages.topics.topic import find, topic_page
@@ -60,10 +61,5 @@ def _used_versions(context: PageContext, topic: str) -> dict[str, list[int]]:
     with bulk_reader(context) as reader:
         events = search(context, SearchRequest(topic, limit=RECORDS, seconds_max=5.0), reader).run()
         records = [record for event in events if isinstance(event, SearchRows) for record in event.rows]
-    versions: dict[str, list[int]] = {}
-    for uses in versions_of(
-        context, topic, (part for record in records for part in (record.key, record.value))
-    ).values():
-        for subject, version in uses:
-            versions.setdefault(subject, []).append(version)
-    return versions
+    used = versions_of(context, topic, (part for record in records for part in (record.key, record.value)))
+    return grouped((subject, version) for uses in used.values() for subject, version in uses)
