@@ -15,7 +15,7 @@ import click
 from moldau.cli.admin.group_retry import retry
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
-from moldau.cli.common.option_kinds import file_option, pairs_option
+from moldau.cli.common.option_kinds import file_option, pairs_option, repeated_option
 from moldau.cli.common.options import connection_options, connection_options_without_x, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.admin_client import Admin
@@ -142,11 +142,10 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
 @click.argument("name")
 @click.option("--to", "target", metavar="WHERE", help="The new offset (see above).")
 @file_option("--from-file", help="Read the offsets from lines of TOPIC,PARTITION,OFFSET.")
-@click.option(
+@repeated_option(
     "-t",
     "--topic",
     "topics",
-    multiple=True,
     metavar="TOPIC[:P,...]",
     help="Only this topic or these partitions; may be repeated.  [default: all with a committed offset]",
 )
@@ -299,7 +298,7 @@ def configs(connection: Connection, output: str, name: str, with_defaults: bool)
 @group.command()
 @click.argument("name")
 @pairs_option("-X", "--set", "setting", help="Set a config.")
-@click.option("--reset", "removing", multiple=True, metavar="KEY", help="Reset a config to its default.")
+@repeated_option("--reset", "removing", metavar="KEY", help="Reset a config to its default.")
 @click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
 @connection_options_without_x
 @output_option

@@ -12,8 +12,13 @@ from confluent_kafka import KafkaException
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
-from moldau.cli.common.option_kinds import pairs_option
-from moldau.cli.common.options import connection_options, connection_options_without_x, output_option
+from moldau.cli.common.option_kinds import pairs_option, repeated_option
+from moldau.cli.common.options import (
+    connection_options,
+    connection_options_without_x,
+    output_option,
+    replication_factor_option,
+)
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.cli.records.last_records import last_offsets
 from moldau.client.admin.admin_client import Admin
@@ -50,12 +55,7 @@ def list_topics(connection: Connection, output: str, internal: bool) -> None:
 @topic.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("-p", "--partitions", type=PARTITIONS, help="The number of partitions.  [default: the broker's]")
-@click.option(
-    "-r",
-    "--replication-factor",
-    type=click.IntRange(1, 10_000),
-    help="The number of replicas.  [default: the broker's]",
-)
+@replication_factor_option
 @pairs_option("-X", "configs", help="A topic config; may be repeated.")
 @click.option("--if-not-exists", is_flag=True, help="Skip topics that already exist.")
 @click.option("--dry-run", is_flag=True, help="Validate the request and create nothing.")
@@ -159,7 +159,7 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 @topic.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @pairs_option("-X", "--set", "setting", help="Set a config.")
-@click.option("--reset", "removing", multiple=True, metavar="KEY", help="Reset a config to its default.")
+@repeated_option("--reset", "removing", metavar="KEY", help="Reset a config to its default.")
 @click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
 @connection_options_without_x
 @output_option

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.transactions import HANGING_MS, abort_hanging, fence, find_hanging, transaction, transactions
@@ -29,9 +30,7 @@ def txn() -> None:
 
 
 @txn.command("list")
-@click.option(
-    "--state", "states", multiple=True, metavar="STATE", help="Only this state, such as Ongoing; may be repeated."
-)
+@repeated_option("--state", "states", metavar="STATE", help="Only this state, such as Ongoing; may be repeated.")
 @click.option("--longer-than", metavar="DURATION", help="Only transactions open for longer than this, such as PT10M.")
 @click.option("--hanging", "hangs", is_flag=True, help="List open transactions that no coordinator will complete.")
 @click.option(

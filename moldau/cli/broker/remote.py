@@ -14,7 +14,12 @@ from moldau.cli.broker.remote_verify import leader_logs, missing_topics, verify_
 from moldau.cli.broker.storage import running_settings_of, settings_options
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.option_kinds import pairs_option
-from moldau.cli.common.options import NumberRange, connection_options_without_x, output_option
+from moldau.cli.common.options import (
+    NumberRange,
+    connection_options_without_x,
+    output_option,
+    replication_factor_option,
+)
 from moldau.cli.common.output import emit_rows, message, printable, table
 from moldau.cli.common.platform_defaults import platform_use
 from moldau.client.config import Connection
@@ -175,12 +180,7 @@ def records(topic: str, topic_id: str | None, kept: bool, history: str | None, a
 @remote.command()
 @click.argument("topic")
 @_id_option
-@click.option(
-    "-r",
-    "--replication-factor",
-    type=click.IntRange(1, 10_000),
-    help="The number of replicas.  [default: the broker's]",
-)
+@replication_factor_option
 @pairs_option("--set", "configs", help="Replace a topic config; may be repeated.")
 @click.option(
     "--wait",

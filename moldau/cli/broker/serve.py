@@ -13,7 +13,7 @@ import click
 from moldau.cli.broker import container as container_mode
 from moldau.cli.common.data_dir import check_data_dir, data_dir_option, default_data_dir
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.option_kinds import pairs_option
+from moldau.cli.common.option_kinds import pairs_option, repeated_option
 from moldau.cli.common.output import message
 from moldau.core.server.config.sources import LoadedSettings, RawSetting, load
 from moldau.core.server.monitoring.log_format import json_line
@@ -24,18 +24,16 @@ DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}
 
 @click.command()
 @data_dir_option
-@click.option(
+@repeated_option(
     "--listener",
     "listeners",
-    multiple=True,
     metavar="HOST:PORT",
     help="The listen address; may be repeated as NAME://HOST:PORT.  [default: 127.0.0.1:9092]",
 )
-@click.option(
+@repeated_option(
     "-c",
     "--config",
     "files",
-    multiple=True,
     metavar="FILE",
     help="A server.properties or .toml file; may be repeated, and the last one wins.",
 )

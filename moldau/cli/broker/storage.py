@@ -10,7 +10,7 @@ import click
 from moldau.cli.broker.serve import load_settings, stored_join_settings
 from moldau.cli.common.data_dir import data_dir_option
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.option_kinds import file_option, pairs_option
+from moldau.cli.common.option_kinds import file_option, pairs_option, repeated_option
 from moldau.cli.common.options import option_group, output_option
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.cli.common.platform_defaults import platform_data_settings
@@ -32,7 +32,7 @@ from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 
 settings_options = option_group(
     data_dir_option,
-    click.option("-c", "--config", "files", multiple=True, metavar="FILE", help="A server.properties or a .toml file."),
+    repeated_option("-c", "--config", "files", metavar="FILE", help="A server.properties or a .toml file."),
     pairs_option("-X", "overrides", help="Set a broker config."),
 )
 
@@ -128,7 +128,7 @@ def format_command(
     help="Use the longer metadata log of a stopped broker. DIR has its meta.properties and __cluster_metadata-0.",
 )
 @click.option("--rejoin", is_flag=True, help="On a node that stopped because it has metadata that a recovery dropped.")
-@click.option("--listener", "listeners", multiple=True, metavar="ADDRESS", help="As for `moldau serve`.")
+@repeated_option("--listener", "listeners", metavar="ADDRESS", help="As for `moldau serve`.")
 @click.option("--profile", metavar="NAME", help="As for `moldau serve --join`.")
 @click.option("--command-config", metavar="FILE", help="As for `moldau serve --join`.")
 @settings_options

@@ -10,7 +10,7 @@ import click
 
 from moldau.cli.cluster.node_membership import NODE_ID
 from moldau.cli.common.errors import CliError, Exit, usage_errors
-from moldau.cli.common.option_kinds import file_option, pairs_option
+from moldau.cli.common.option_kinds import file_option, pairs_option, repeated_option
 from moldau.cli.common.options import connection_options_without_x, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
@@ -35,7 +35,7 @@ _PROPAGATION_S = 2.0
 @click.argument("node", type=NODE_ID, required=False)
 @click.option("--default", is_flag=True, help="Change the default for all brokers instead of one broker.")
 @pairs_option("-X", "--set", "pairs", help="Set a config.")
-@click.option("--reset", "removing", multiple=True, metavar="KEY", help="Remove a dynamic config.")
+@repeated_option("--reset", "removing", metavar="KEY", help="Remove a dynamic config.")
 @file_option("--from-file", "file", help="Set all configs in a properties file. Use this for passwords.")
 @click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
 @connection_options_without_x

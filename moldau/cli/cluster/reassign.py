@@ -19,6 +19,7 @@ from moldau.cli.cluster.reassign_throttle import (
     wait_and_release,
 )
 from moldau.cli.common.errors import usage_errors
+from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.client.config import Connection
@@ -39,7 +40,7 @@ def reassign_group() -> None:
 
 
 @reassign_group.command("plan")
-@click.option("--topic", "topics", metavar="NAME", multiple=True, help="Only this topic; may be repeated.")
+@repeated_option("--topic", "topics", metavar="NAME", help="Only this topic; may be repeated.")
 @click.option("--without", type=int, multiple=True, metavar="ID", help="Move all replicas off this broker.")
 @click.option("--replication-factor", "factor", type=click.IntRange(min=1), help="The new replication factor.")
 @click.option("--save", type=click.File("w", lazy=True), metavar="FILE", help="Write the plan for `apply`.")
@@ -153,7 +154,7 @@ def status(connection: Connection, output: str) -> None:
 
 
 @reassign_group.command()
-@click.option("--topic", "topics", metavar="NAME", multiple=True, help="Only this topic; may be repeated.")
+@repeated_option("--topic", "topics", metavar="NAME", help="Only this topic; may be repeated.")
 @connection_options
 def cancel(connection: Connection, topics: tuple[str, ...]) -> None:
     """Cancel the reassignments in progress.

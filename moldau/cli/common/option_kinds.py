@@ -1,4 +1,4 @@
-"""The kinds of options that commands declare: limits, choices, KEY=VALUE pairs and input files."""
+"""The kinds of options that commands declare: limits, choices, repeated values, KEY=VALUE pairs and input files."""
 
 from __future__ import annotations
 
@@ -19,6 +19,11 @@ def limit_option(
 def choice_option(*names: str, choices: Sequence[str], default: str, help: str) -> Callable[[F], F]:
     """Return an option for one of `choices`. Its help shows the default."""
     return click.option(*names, type=click.Choice(choices), default=default, show_default=True, help=help)
+
+
+def repeated_option(*names: str, metavar: str, help: str) -> Callable[[F], F]:
+    """Return a repeatable option. The command gets a tuple of strings."""
+    return click.option(*names, multiple=True, metavar=metavar, help=help)
 
 
 def pairs_option(*names: str, help: str, metavar: str = "KEY=VALUE", required: bool = False) -> Callable[[F], F]:

@@ -83,6 +83,13 @@ output_option = click.option(
     show_default=True,
     help="The output format.",
 )
+replication_factor_option = click.option(
+    "-r",
+    "--replication-factor",
+    type=click.IntRange(1, 10_000),
+    help="The number of replicas.  [default: the broker's]",
+)
+
 # Apply this decorator above `connection_options_without_x`, which consumes the settings.
 client_overrides = click.option(
     "-X",

@@ -13,7 +13,7 @@ import click
 
 from moldau.cli.common.data_dir import VARIABLE, default_data_dir
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.option_kinds import pairs_option
+from moldau.cli.common.option_kinds import pairs_option, repeated_option
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_socket import DEFAULT_FILE
 from moldau.core.base.errors import ConfigError
@@ -27,9 +27,7 @@ from moldau.core.base.extras import install_command
 @pairs_option(
     "--set", "overrides", help="Override a key of the file, such as broker.listener=127.0.0.1:19092; may be repeated."
 )
-@click.option(
-    "--without", multiple=True, metavar="SECTION", help="Ignore a section, such as services.generate; may be repeated."
-)
+@repeated_option("--without", metavar="SECTION", help="Ignore a section, such as services.generate; may be repeated.")
 def up(
     file: str | None, once: bool, watch: bool, overrides: tuple[tuple[str, str], ...], without: tuple[str, ...]
 ) -> int:

@@ -14,7 +14,7 @@ import click
 from click.core import ParameterSource
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
-from moldau.cli.common.option_kinds import choice_option, pairs_option
+from moldau.cli.common.option_kinds import choice_option, pairs_option, repeated_option
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_object, message
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
@@ -164,8 +164,8 @@ def produce(
     multiple=True,
     help="Only this partition; may be repeated.",
 )
-@click.option("--filter-key", "keys", multiple=True, metavar="GLOB", help="Only records whose key matches.")
-@click.option("--filter-value", "values", multiple=True, metavar="GLOB", help="Only records whose value matches.")
+@repeated_option("--filter-key", "keys", metavar="GLOB", help="Only records whose key matches.")
+@repeated_option("--filter-value", "values", metavar="GLOB", help="Only records whose value matches.")
 @pairs_option(
     "--filter-header",
     "headers",

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.tenant_errors import check_own_name
@@ -133,7 +134,7 @@ def delete(connection: Connection, yes: bool, **options: Any) -> None:
 @click.argument("kind")
 @click.argument("name", default=CLUSTER_NAME)
 @click.option("--host", default="127.0.0.1", show_default=True, help="The client's address.")
-@click.option("--member-of", metavar="GROUP", multiple=True, help="A group in the user's token; may be repeated.")
+@repeated_option("--member-of", metavar="GROUP", help="A group in the user's token; may be repeated.")
 @connection_options
 @output_option
 def explain(connection: Connection, output: str, host: str, member_of: tuple[str, ...], **asked: str) -> int:

@@ -14,6 +14,7 @@ from pathlib import Path
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.output import message
 from moldau.core.base.extras import install_command
 
@@ -62,9 +63,7 @@ def ca(name: str, days: int, directory: Path) -> None:
 
 @cert.command()
 @click.argument("name")
-@click.option(
-    "--host", "hosts", multiple=True, metavar="HOST", help="A broker's host name or IP address; may be repeated."
-)
+@repeated_option("--host", "hosts", metavar="HOST", help="A broker's host name or IP address; may be repeated.")
 @click.option("--days", type=DAYS, default=365, show_default=True, help="Validity in days.")
 @_directory
 def issue(name: str, hosts: tuple[str, ...], days: int, directory: Path) -> None:

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.tenant_errors import check_own_name
@@ -36,9 +37,7 @@ def role() -> None:
 
 
 # What a role applies to. `grant_from` reads these options.
-role_options = option_group(
-    *(click.option(flag, key, metavar="NAME", multiple=True, help=text) for flag, key, text in _OPTIONS)
-)
+role_options = option_group(*(repeated_option(flag, key, metavar="NAME", help=text) for flag, key, text in _OPTIONS))
 
 
 def grant_from(kind: str | None, options: dict[str, Any]) -> dict[str, Any]:

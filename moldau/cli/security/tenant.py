@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
-from moldau.cli.common.option_kinds import pairs_option
+from moldau.cli.common.option_kinds import pairs_option, repeated_option
 from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.cli.common.tenant_errors import check_own_name
@@ -51,11 +51,10 @@ settings_options = option_group(
         pairs_option(flag, help=f"The {word} value of a topic config; may be repeated.")
         for flag, word in (("--topic-min", "lowest"), ("--topic-max", "highest"))
     ),
-    click.option(
+    repeated_option(
         "--admin",
         "admins",
         metavar="NAME",
-        multiple=True,
         help="An administrator as the tenant sees it, such as alice or Group:ops; may be repeated.",
     ),
     click.option(
@@ -123,7 +122,7 @@ def create(connection: Connection, output: str, name: str, admins: tuple[str, ..
 @tenant.command()
 @click.argument("name")
 @settings_options
-@click.option("--remove-admin", "removed", metavar="NAME", multiple=True, help="An administrator to remove.")
+@repeated_option("--remove-admin", "removed", metavar="NAME", help="An administrator to remove.")
 @connection_options
 @output_option
 def alter(

@@ -16,7 +16,7 @@ from typing import Any, BinaryIO
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
-from moldau.cli.common.option_kinds import file_option
+from moldau.cli.common.option_kinds import file_option, repeated_option
 from moldau.cli.common.options import F, connection_options, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.tenant_errors import check_own_name
@@ -160,9 +160,7 @@ def lifetime_option(name: str, text: str) -> Callable[[F], F]:
 
 
 @token.command("list")
-@click.option(
-    "--user", "names", metavar="NAME", multiple=True, help="Only tokens that involve this user; may be repeated."
-)
+@repeated_option("--user", "names", metavar="NAME", help="Only tokens that involve this user; may be repeated.")
 @click.option("--secrets", "with_secrets", is_flag=True, help="Show the secrets too.")
 @connection_options
 @output_option
@@ -175,9 +173,7 @@ def list_tokens(connection: Connection, output: str, names: tuple[str, ...], wit
 
 @token.command("create")
 @click.option("--owner", metavar="NAME", help="The token's owner.  [default: you]")
-@click.option(
-    "--renewer", "renewers", metavar="NAME", multiple=True, help="Another user who may renew it; may be repeated."
-)
+@repeated_option("--renewer", "renewers", metavar="NAME", help="Another user who may renew it; may be repeated.")
 @lifetime_option("--lifetime", "The maximum lifetime")
 @connection_options
 @output_option

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.platform_socket import DEFAULT_FILE, platforms_in
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
 from moldau.core.base.errors import ConfigError
@@ -23,8 +24,8 @@ if TYPE_CHECKING:
 _STOPPED_REGISTRY = "http://the-registry-is-not-running.invalid"
 
 files_argument = click.argument("files", nargs=-1, type=click.Path(exists=True, dir_okay=False), metavar="[FILE]...")
-connector_option = click.option(
-    "--connector", "names", multiple=True, metavar="NAME", help="Use only this connector; may be repeated."
+connector_option = repeated_option(
+    "--connector", "names", metavar="NAME", help="Use only this connector; may be repeated."
 )
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.common.errors import TRACEBACK, CliError, Exit, usage_errors
-from moldau.cli.common.option_kinds import limit_option
+from moldau.cli.common.option_kinds import limit_option, repeated_option
 from moldau.cli.common.output import emit_object, message, table
 from moldau.cli.common.platform_socket import DEFAULT_FILE, platforms_in
 from moldau.cli.services.connect_files import connector_option, files_argument, read_connectors
@@ -38,8 +38,8 @@ _LONGEST_VALUE = 80
 @files_argument
 @connector_option
 @click.option("--worker", "worker_file", type=_FILE, help="The worker's file, if it defines config providers.")
-@click.option("--table", "tables", multiple=True, metavar="REGEX", help="Only these source tables, as SCHEMA.TABLE.")
-@click.option("--ignore-column", "ignored", multiple=True, metavar="NAME", help="A column of the copy to leave out.")
+@repeated_option("--table", "tables", metavar="REGEX", help="Only these source tables, as SCHEMA.TABLE.")
+@repeated_option("--ignore-column", "ignored", metavar="NAME", help="A column of the copy to leave out.")
 @limit_option("--wait", click.FloatRange(0), 30.0, "Seconds that a change may take to reach the copy.")
 @limit_option("--max-differences", click.IntRange(1), 1000, "Keys to list for each table.")
 @limit_option("--range-rows", click.IntRange(1), 20_000, "Rows in one checksum.")

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
-from moldau.cli.common.option_kinds import file_option, limit_option
+from moldau.cli.common.option_kinds import file_option, limit_option, repeated_option
 from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_defaults import platform_url
@@ -35,10 +35,9 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     "--registry", default="", envvar="MOLDAU_REGISTRY", metavar="URL", help="A schema registry, for decoding records."
 )
 @watch_options
-@click.option(
+@repeated_option(
     "--tenant-service",
     "tenant_services",
-    multiple=True,
     metavar="TENANT:KIND=URL",
     help="A tenant's connect, program or projection, which only its users see; may be repeated.",
 )

@@ -14,6 +14,7 @@ import click
 import msgspec
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.option_kinds import limit_option
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_object, emit_rows, message
 from moldau.cli.common.signals import run_until_signal
@@ -52,13 +53,7 @@ def _with_log(log: TopicLog, work: Callable[[EventLog], Awaitable[T]]) -> T:
 
 @eventstore.command()
 @click.argument("topic")
-@click.option(
-    "--partitions",
-    type=click.IntRange(1, 10_000),
-    default=1,
-    show_default=True,
-    help="The number of partitions. It cannot be changed later.",
-)
+@limit_option("--partitions", click.IntRange(1, 10_000), 1, "The number of partitions. It cannot be changed later.")
 @click.option("--replication-factor", type=click.IntRange(1, 32_767), help="Default: up to 3, as the cluster allows.")
 @connection_options
 def create(connection: Connection, topic: str, partitions: int, replication_factor: int | None) -> None:
@@ -89,7 +84,7 @@ def create(connection: Connection, topic: str, partitions: int, replication_fact
 @click.argument("stream", required=False)
 @click.option("--after", type=click.IntRange(0), default=0, help="Only events after this stream version.")
 @click.option("--backwards", is_flag=True, help="Show the newest events of STREAM first.")
-@click.option("--limit", type=click.IntRange(1), default=1000, show_default=True, help="The most events to show.")
+@limit_option("--limit", click.IntRange(1), 1000, "The most events to show.")
 @click.option("--receipts", is_flag=True, help="Also show the records that remember command and transaction ids.")
 @output_option
 @connection_options
@@ -194,8 +189,8 @@ def _exact_number(digits: str) -> float | Decimal:
 @eventstore.command()
 @click.argument("topic")
 @click.option("--prefix", default="", help="Only streams whose names start with this.")
-@click.option("--limit", type=click.IntRange(1), default=50, show_default=True, help="The most streams to show.")
-@click.option("--scan", type=click.IntRange(1), default=20_000, show_default=True, help="The most records to search.")
+@limit_option("--limit", click.IntRange(1), 50, "The most streams to show.")
+@limit_option("--scan", click.IntRange(1), 20_000, "The most records to search.")
 @click.option("--receipts", is_flag=True, help="Also show the streams that remember command and transaction ids.")
 @output_option
 @connection_options

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, ExitStack, closing
 from datetime import UTC, datetime
 from typing import Any
 
@@ -10,6 +10,7 @@ import click
 import msgspec
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP, connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.platform_defaults import is_same_cluster, platform_use
@@ -64,7 +65,7 @@ def _warn_of_replaced_address(name: str, store: Store, used: Connection) -> None
 @click.command()
 @click.argument("subscription", metavar="MODULE:SUBSCRIPTION")
 @click.argument("store", metavar="MODULE:STORE")
-@click.option("--target", metavar="MODULE:STORE", multiple=True, help="Another store that a process manager sends to.")
+@repeated_option("--target", metavar="MODULE:STORE", help="Another store that a process manager sends to.")
 @click.option("--once", is_flag=True, help="Exit at the current end; with code 1 if an event was parked.")
 @click.option("--skip-deleted", is_flag=True, help="Continue after deleted or lost events, or a recreated topic.")
 @click.option("--http", metavar="HOST:PORT", help="Serve the subscription's status and metrics at this address.")
@@ -119,8 +120,7 @@ def subscribe(
         if http:
             exposure = "read the subscription's status and errors"
             listener = open_listener(*split_address(http), status.routes(), connection, security, exposure=exposure)
-            stack.callback(listener.close)
-            listener.start()
+            stack.enter_context(closing(listener)).start()
             message(f"{subscriber.name} reports its status at {listener.url}/status")
         run_until_signal(work())
     message(f"{subscriber.name}: events handled {status.events}")

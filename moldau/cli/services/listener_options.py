@@ -8,6 +8,8 @@ from typing import Any
 
 import click
 
+from moldau.cli.common.option_kinds import repeated_option
+
 certificate_option = click.option(
     "--certificate",
     default="",
@@ -21,10 +23,9 @@ def listener_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
     @certificate_option
     @click.option("--login", is_flag=True, help="HTTP callers log in as users of the cluster, and its ACLs apply.")
-    @click.option(
+    @repeated_option(
         "--name",
         "names",
-        multiple=True,
         metavar="HOST",
         help="A host name that HTTP callers may use without --login; may be repeated.",
     )

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from moldau.cli.common.option_kinds import limit_option
+from moldau.cli.common.option_kinds import limit_option, repeated_option
 from moldau.cli.common.options import NumberRange
 from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
 
@@ -20,7 +20,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 def part_option(kind: str, title: str) -> Callable[[F], F]:
     """Return a repeatable option for the URLs of one kind of part. For example, --program becomes `programs`."""
     text = f"The HTTP listener of {title}; may be repeated."
-    return click.option(f"--{kind}", f"{kind}s", multiple=True, metavar="[NAME=]URL", help=text)
+    return repeated_option(f"--{kind}", f"{kind}s", metavar="[NAME=]URL", help=text)
 
 
 def watch_options(command: F) -> F:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.option_kinds import limit_option
+from moldau.cli.common.option_kinds import limit_option, repeated_option
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.cli.services.listener_options import certificate_option
@@ -31,10 +31,9 @@ if TYPE_CHECKING:
     help="The URL at which other instances reach this one.  [default: the listener's address]",
 )
 @certificate_option
-@click.option(
+@repeated_option(
     "--name",
     "names",
-    multiple=True,
     metavar="HOST",
     help="A host name that clients may use if the cluster has no authentication; may be repeated.",
 )

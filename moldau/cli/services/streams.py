@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from moldau.cli.common.errors import CliError, Exit, describe_error
+from moldau.cli.common.option_kinds import choice_option
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP, deferred_connection_options
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.cli.services.faust_apps import is_faust_app, run_faust
@@ -137,12 +138,7 @@ def run(
 
 @streams.command()
 @click.argument("program")
-@click.option(
-    "--output",
-    type=click.Choice(["text", "list", "mermaid", "dot"]),
-    default="text",
-    help="The kind of drawing.  [default: text]",
-)
+@choice_option("--output", choices=["text", "list", "mermaid", "dot"], default="text", help="The kind of drawing.")
 @deferred_connection_options
 def describe(program: str, output: str, connection: Connection) -> int:
     """Draw a program's topology.

@@ -15,6 +15,7 @@ import click
 from click.core import ParameterSource
 
 from moldau.cli.common.errors import Exit
+from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.platform_defaults import platform_at, platform_use
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
@@ -68,10 +69,9 @@ class _SqlCommand(click.Command):
     help="In CSV output, put ' before text that a spreadsheet would run as a formula.",
 )
 @registry_option
-@click.option(
+@repeated_option(
     "--program",
     "programs",
-    multiple=True,
     metavar="[NAME=]URL",
     help="The HTTP listener of a stream program; may be repeated.  [default: the platform's]",
 )
