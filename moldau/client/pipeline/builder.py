@@ -243,11 +243,8 @@ class _GraphBuilder:
         if report is not None:
             node = replace(node, records=sum(status.events for status in reports), detail=", ".join(report.tables))
             node = replace(node, progress=PartProgress(set_aside=parked_events(report.parked, "view parked")))
-            # `position` lists the partitions topic by topic. After a hidden topic, whose partition count is unknown,
-            # the offsets cannot be matched to partitions.
             topics = list(takewhile(self._topics.__contains__, [report.topic, *report.other_topics]))
-            keys = [key for topic in topics for key in self._topics[topic].keys]
-            offsets = dict(zip(keys, report.position, strict=False))
+            offsets = report.offsets(self._topics)
             rates = {} if report.other_topics else {report.topic: self._rate_of(node.id, node.records)}
             node = self._reads(node, topics or [report.topic], offsets, rates, from_start=False)
         self._nodes.append(node)

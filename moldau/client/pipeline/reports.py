@@ -5,11 +5,13 @@ Counters restart with the process or task. A new field must have a default, so t
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from itertools import takewhile
 
 import msgspec
 
+from moldau.client.model import PartitionKey, TopicDescription
 from moldau.client.pipeline.model import NodeState, PipelineError
 from moldau.core.base.options import HIDDEN
 
@@ -229,6 +231,14 @@ class ProjectionReport(msgspec.Struct, frozen=True):
     is_lag_exact: bool = False
     parked: int = 0
     other_topics: list[str] = []
+
+    def offsets(self, topics: Mapping[str, TopicDescription]) -> dict[PartitionKey, int]:
+        """Return `position` by partition, up to the first topic that `topics` lacks.
+
+        That topic's partition count is unknown, so the later offsets cannot be matched to partitions.
+        """
+        names = takewhile(topics.__contains__, [self.topic, *self.other_topics])
+        return dict(zip((key for name in names for key in topics[name].keys), self.position, strict=False))
 
 
 class PartitionReport(msgspec.Struct, frozen=True):

@@ -117,12 +117,13 @@ def show_projection(context: PageContext) -> Response:
     reports = [part.report for part in parts if part.report is not None and part.report.topic]
     report = max(reports, key=lambda status: sum(status.position), default=None)
     extents = view.sample.extents
-    position = {(report.topic, at): offset for at, offset in enumerate(report.position)} if report else {}
+    position = report.offsets({topic.name: topic for topic in view.sample.cluster.topics}) if report else {}
     rows = [
-        {"partition": key[1], "committed": offset, "end": extents.ends.get(key), **_lag(extents.unread(key, offset))}
+        {"topic": key[0], "partition": key[1], "committed": offset, "end": extents.ends.get(key)}
+        | _lag(extents.unread(key, offset))
         for key, offset in position.items()
     ]
-    page = paginate(rows, context.query, "partition", ("partition", "committed", "end", "lag"))
+    page = paginate(rows, context.query, "topic", ("topic", "partition", "committed", "end", "lag"))
     return context.page(
         "projection.html", age_s=age_s, problem=problem, node=node, parts=parts, report=report, page=page
     )

@@ -17,8 +17,12 @@ from playwright.sync_api import expect
 from moldau import streams
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.client.pipeline.parts import PartAddress
-from moldau.client.pipeline.reports import TableReport, TopologyStep
+from moldau.client.admin.metadata import ClusterState
+from moldau.client.model import PartitionInfo, TopicDescription
+from moldau.client.pipeline.builder import LogExtents, PipelineSample, build_graph
+from moldau.client.pipeline.parts import PartAddress, PartStatus
+from moldau.client.pipeline.reports import ProjectionReport, TableReport, TopologyStep
+from moldau.console.monitoring.pipeline import PipelineView
 from moldau.console.monitoring.program_tables import masked_row
 from moldau.console.pages.programs import StepChain, chains
 from moldau.console.records import masking
@@ -112,6 +116,21 @@ def test_a_field_with_a_declared_type_is_reported_by_its_name() -> None:
     by_id.aggregate("top", most=streams.max(streams.col("salary", int)))
     plan = app.plan()
     assert _table(plan, plan.tables["top"]).fields == {"id": ["id"], "most": ["salary"]}
+
+
+def test_a_projection_lists_the_partitions_of_each_visible_store(web: Web, monkeypatch: pytest.MonkeyPatch) -> None:
+    topics = tuple(TopicDescription(name, "", False, (PartitionInfo(0, 1, (1,), (1,)),)) for name in ("cards", "loans"))
+    report = ProjectionReport("debts", topic="cards", other_topics=["loans", "payroll"], position=[3, 5, 7])
+    extents = LogExtents(ends={("cards", 0): 4, ("loans", 0): 9}, is_read=True)
+    sample = PipelineSample(
+        ClusterState("c", 1, (), topics), {}, extents, projections=[PartStatus("debts", "", report)]
+    )
+    view = PipelineView(build_graph(sample), sample)
+    monkeypatch.setattr("moldau.console.pages.programs.pipeline_view", lambda _: (view, 0.0, ""))
+    page = web.get("/projections/show?projection=debts")
+    assert "cards 0 3 4" in page.text
+    assert "loans 0 5 9" in page.text
+    assert "payroll" not in page.source
 
 
 def test_a_cluster_without_programs_says_so(web: Web) -> None:
