@@ -136,7 +136,7 @@ def disk_findings(directories: Iterable[LogDirDescription], trends: Trends) -> I
     """Yield findings for disks that have failed, are full, or will be full soon."""
     for disk in directories:
         where = f"{disk.path} of broker {disk.broker}"
-        page = ("brokers",), {"id": str(disk.broker)}
+        page = ("brokers", "show"), {"id": str(disk.broker)}
         room = "Free disk space, delete topics or shorten their retention."
         if disk.error:
             step = "Replace the disk, or take the directory out of log.dirs, and start the broker again."

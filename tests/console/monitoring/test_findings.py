@@ -11,7 +11,7 @@ from moldau.client.connect_rest import ConnectorStatus, TaskStatus
 from moldau.client.groups.lag import GroupLag, PartitionLag
 from moldau.client.model import BrokerNode, GroupDescription, MemberDescription, PartitionInfo, TopicDescription
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot
-from moldau.console.monitoring.findings import Severity, connector_findings, findings
+from moldau.console.monitoring.findings import Severity, connector_findings, disk_findings, findings
 from moldau.console.monitoring.trends import Trends
 
 NOW_S = 1_800_000_000.0
@@ -69,6 +69,11 @@ def test_a_silent_controller_is_a_warning() -> None:
 
 def disk(usable: int, error: int = 0) -> LogDirDescription:
     return LogDirDescription(1, "/data", error, 5, GIB, 100 * GIB, usable)
+
+
+def test_a_disk_finding_links_to_its_broker() -> None:
+    (finding,) = disk_findings([disk(0)], Trends(1))
+    assert (finding.page, finding.query) == (("brokers", "show"), {"id": "1"})
 
 
 def test_failed_full_and_filling_disks_are_reported() -> None:
