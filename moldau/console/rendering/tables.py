@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -26,7 +26,11 @@ class TablePage:
 
 
 def paginate(
-    rows: Iterable[Mapping[str, Any]], query: Mapping[str, str], default: str, columns: Sequence[str], size: int = ROWS
+    rows: Collection[Mapping[str, Any]],
+    query: Mapping[str, str],
+    default: str,
+    columns: Sequence[str],
+    size: int = ROWS,
 ) -> TablePage:
     """Sort table rows and return the page that the query asks for.
 
