@@ -243,7 +243,7 @@ class _GraphBuilder:
         if report is not None:
             node = replace(node, records=sum(status.events for status in reports), detail=", ".join(report.tables))
             node = replace(node, progress=PartProgress(set_aside=parked_events(report.parked, "view parked")))
-            topics = list(takewhile(self._topics.__contains__, [report.topic, *report.other_topics]))
+            topics = list(takewhile(self._topics.__contains__, report.topics))
             offsets = report.offsets(self._topics)
             rates = {} if report.other_topics else {report.topic: self._rate_of(node.id, node.records)}
             node = self._reads(node, topics or [report.topic], offsets, rates, from_start=False)

@@ -232,12 +232,17 @@ class ProjectionReport(msgspec.Struct, frozen=True):
     parked: int = 0
     other_topics: list[str] = []
 
+    @property
+    def topics(self) -> list[str]:
+        """The topics of all event stores that the projection reads."""
+        return [topic for topic in (self.topic, *self.other_topics) if topic]
+
     def offsets(self, topics: Mapping[str, TopicDescription]) -> dict[PartitionKey, int]:
         """Return `position` by partition, up to the first topic that `topics` lacks.
 
         That topic's partition count is unknown, so the later offsets cannot be matched to partitions.
         """
-        names = takewhile(topics.__contains__, [self.topic, *self.other_topics])
+        names = takewhile(topics.__contains__, self.topics)
         return dict(zip((key for name in names for key in topics[name].keys), self.position, strict=False))
 
 

@@ -151,7 +151,7 @@ class _LoginPipeline:
             for part in sample.programs
         ]
         projections = [
-            replace(part, report=structs.replace(view, errors=safe(view.errors, [view.topic] if view.topic else [])))
+            replace(part, report=structs.replace(view, errors=safe(view.errors, view.topics)))
             if (view := part.report)
             else part
             for part in sample.projections
