@@ -45,7 +45,7 @@ _LIBPQ = (
 )
 
 # Parameters of the JDBC driver that libpq also has, under the same name or under another name.
-_SAME_NAME = ("options", "password", "sslcert", "sslkey", "sslmode", "sslpassword", "sslrootcert", "user")
+_SAME_NAME = ("password", "sslcert", "sslkey", "sslmode", "sslpassword", "sslrootcert", "user")
 _RENAMED = {
     "ApplicationName": "application_name",
     "channelBinding": "channel_binding",
@@ -198,7 +198,9 @@ def libpq_parameters(asked: Mapping[str, str]) -> dict[str, str]:
     """Translate JDBC parameters to libpq parameters. Raise ValueError for an unsupported parameter."""
     parameters: dict[str, str] = {}
     for name, value in asked.items():
-        if name in _SAME_NAME or name in _RENAMED:
+        if name == "options":
+            parameters.setdefault(name, value)  # an earlier currentSchema has already included them
+        elif name in _SAME_NAME or name in _RENAMED:
             parameters[_RENAMED.get(name, name)] = value
         elif name == "ssl" and value in ("", "true", "false"):
             if value != "false" and "sslmode" not in asked:

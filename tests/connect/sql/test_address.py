@@ -103,3 +103,8 @@ def test_sqlite_urls_become_file_paths() -> None:
 def test_a_misspelled_password_is_not_shown() -> None:
     with pytest.raises(ValueError, match=r"^the parameter sslPassword is not supported$"):
         parse_address("jdbc:postgresql://db.example/shop?sslPassword=sesame")
+
+
+@pytest.mark.parametrize("query", ["currentSchema=a&options=-c jit=off", "options=-c jit=off&currentSchema=a"])
+def test_the_current_schema_is_added_to_the_options_in_either_order(query: str) -> None:
+    assert parameters(f"jdbc:postgresql:shop?{query}")["options"] == "-c jit=off -c search_path=a"
