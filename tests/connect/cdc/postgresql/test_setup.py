@@ -68,6 +68,16 @@ def test_a_table_without_a_key_stays_writable(database: Database) -> None:
         assert summary(run.drain())[-1][1] == 3
 
 
+def test_the_identity_moves_to_another_index(database: Database) -> None:
+    database.run(
+        "CREATE TABLE t (id int PRIMARY KEY); CREATE UNIQUE INDEX a ON t (id); CREATE UNIQUE INDEX b ON t (id)"
+    )
+    with Run(database, {"replica.identity.autoset.values": "public.t:INDEX a"}) as run:
+        run.drain()
+        run.restart({"replica.identity.autoset.values": "public.t:INDEX b"})
+        assert database.run("SELECT indexrelid::regclass::text FROM pg_index WHERE indisreplident") == [("b",)]
+
+
 def test_a_partitioned_table_without_its_partitions_is_explained(database: Database) -> None:
     database.run("CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE p PARTITION OF t DEFAULT")
     assert "publish_via_partition_root" in statements_of(Run(database, {"table.include.list": "public.t"}))[0]

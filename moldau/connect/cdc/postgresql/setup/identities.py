@@ -16,6 +16,9 @@ from moldau.core.base.errors import ConfigError
 logger = logging.getLogger("moldau.connect")
 
 _FIRST_COLUMN = "SELECT quote_ident(attname) FROM pg_attribute WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped"
+_UNUSED_INDEX = """
+SELECT FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = %s AND relname = %s::name AND NOT indisreplident
+"""
 _REJECTED = (psycopg.errors.InvalidColumnReference, psycopg.errors.ObjectNotInPrerequisiteState)
 
 
@@ -30,6 +33,12 @@ class Identities:
         self._settings = settings
         self._runner = SetupRunner(connection, settings)
         self._impossible: set[int] = set()  # another attempt would only lock these tables again
+
+    def differs(self, table: Table, kind: str, index: str | None) -> bool:
+        """Return whether the table's identity is of another kind, or is not `index` although that index exists."""
+        if kind[0].lower() != table.identity:
+            return True
+        return index is not None and bool(self._connection.execute(_UNUSED_INDEX, [table.oid, index]).rowcount)
 
     def set_wanted(self, table: Table, kind: str, index: str | None) -> list[str]:
         """Set the replica identity that `replica.identity.autoset.values` names for a table.

@@ -438,7 +438,7 @@ class Publication:
         steps = []
         for table in tables:
             wanted = self._settings.wanted_identity(table.id)
-            if wanted and self._settings.captures(table.id) and wanted[0][0].lower() != table.identity:
+            if wanted and self._settings.captures(table.id) and self._identities.differs(table, *wanted):
                 if wanted[0] == "FULL" and existing is not None:
                     steps += self._prepare_for_full(table, existing)
                 steps += self._identities.set_wanted(table, *wanted)
