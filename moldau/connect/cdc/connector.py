@@ -260,6 +260,7 @@ class CaptureSource(SourceConnector):
     def _declared(self, given: Mapping[str, str]) -> dict[str, str]:
         """Return the settings to parse, under their current names. Record a problem for each unsupported setting."""
         declared = {}
+        undeclared = (*self.without_effect, f"{_OVERRIDES}.", _SIGNAL_CONSUMER)
         for name, value in given.items():
             if _COMMENT.match(name):
                 continue
@@ -271,9 +272,7 @@ class CaptureSource(SourceConnector):
             elif name in self.renamed:
                 if self.renamed[name] not in given:
                     declared[self.renamed[name]] = value
-            elif not is_mask_setting(name) and not any(
-                _covers(key, name) for key in (*self.without_effect, f"{_OVERRIDES}.", _SIGNAL_CONSUMER)
-            ):
+            elif not is_mask_setting(name) and not any(_covers(key, name) for key in undeclared):
                 declared[name] = value
         if mode := _OLD_SNAPSHOT_MODES.get(declared.get("snapshot.mode", "").strip().lower()):
             declared["snapshot.mode"] = mode
@@ -338,6 +337,10 @@ class CaptureSource(SourceConnector):
     def partition(self) -> Partition:
         """The only source partition."""
         return {"server": self.prefix}
+
+    @property
+    def heartbeat_topic(self) -> str:
+        return self.heartbeat_name or f"{self.heartbeat_prefix}{self.delimiter}{self.prefix}"
 
     @property
     def stop_scope(self) -> str:

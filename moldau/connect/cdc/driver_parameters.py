@@ -24,6 +24,7 @@ _MYSQL_INSTEAD = {
     "write_timeout": "database.query.timeout.ms",
     "sessionVariables": "database.initial.statements",
 }
+_MYSQL_TIMEOUTS = {"connect_timeout": "connect.timeout.ms", "read_timeout": "database.query.timeout.ms"}
 _POSTGRESQL_TLS = ("sslmode", "sslrootcert", "sslcert", "sslkey", "sslpassword")
 
 
@@ -71,10 +72,7 @@ class DriverParameters:
         address = self._parsed(parse, _MYSQL_INSTEAD, {"sslMode": mode.strip().lower()} if mode else {})
         self._settings.setdefault("database.ssl.mode", address.ssl_mode)
         self._set("database.ssl.truststore", address.tls_files.get("ca"))
-        for argument, name in (
-            ("connect_timeout", "connect.timeout.ms"),
-            ("read_timeout", "database.query.timeout.ms"),
-        ):
+        for argument, name in _MYSQL_TIMEOUTS.items():
             if argument in address.parameters:
                 self._settings.setdefault(name, str(round(max(address.parameters[argument], 1) * 1000)))
         return address.tls_versions

@@ -102,14 +102,10 @@ class TableEvents:
             for at, column in enumerate(columns)
             if column.schema is not None
         }
-        self.key_fields = [
-            known[name] for name in connector.message_key(table, list(known), primary_key) if name in known
-        ]
-        self.fields = [
-            self._masked(field, columns[field.at])
-            for name, field in known.items()
-            if connector.columns.match(f"{table}.{name}")
-        ]
+        key = connector.message_key(table, list(known), primary_key)
+        self.key_fields = [known[name] for name in key if name in known]
+        selected = (field for name, field in known.items() if connector.columns.match(f"{table}.{name}"))
+        self.fields = [self._masked(field, columns[field.at]) for field in selected]
         self.column_names = [columns[field.at].name for field in self.fields]
         for used in (self.key_fields, self.fields):
             _require_distinct(table, columns, used)
@@ -149,11 +145,8 @@ class TableEvents:
         type_name = f"{self.table}.{column.type_name}"
         if connector.propagated_columns.match(name) or connector.propagated_types.match(type_name):
             facts = {"type": column.type_name.upper(), "length": column.length, "scale": column.scale}
-            extra = {
-                f"__debezium.source.column.{key}": str(value)
-                for key, value in (facts | {"name": column.name}).items()
-                if value is not None
-            }
+            facts["name"] = column.name
+            extra = {f"__debezium.source.column.{key}": str(value) for key, value in facts.items() if value is not None}
             return field._replace(schema=structs.replace(field.schema, parameters={**field.schema.parameters, **extra}))
         return field
 
@@ -270,15 +263,8 @@ class TableEvents:
             "ts_ns": now_ns,
         }
         key_schema = None if key is None else self.key_schema
-        return SourceRecord(
-            self.topic,
-            value,
-            key,
-            None,
-            (*headers, *common) if headers else common,
-            self.value_schema,
-            key_schema,
-        )
+        all_headers = (*headers, *common) if headers else common
+        return SourceRecord(self.topic, value, key, None, all_headers, self.value_schema, key_schema)
 
 
 def _require_distinct(table: TableId, columns: Sequence[Column], fields: Sequence[Field]) -> None:

@@ -18,7 +18,7 @@ class Heartbeats:
     def __init__(self, connector: CaptureSource) -> None:
         self._connector = connector
         self._interval_s = connector.heartbeat_ms / 1000
-        self._topic = connector.heartbeat_name or f"{connector.heartbeat_prefix}{connector.delimiter}{connector.prefix}"
+        self._topic = connector.heartbeat_topic
         self._due_s = 0.0
 
     def due(self) -> SourceRecord | None:

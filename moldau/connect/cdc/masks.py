@@ -58,11 +58,8 @@ def mask_rule(name: str, columns: str, placeholder: bytes) -> MaskRule:
 
     if match := _TRUNCATE.fullmatch(name):
         most = int(match[1])
-        return MaskRule(
-            Patterns(columns),
-            lambda schema, _: _truncating(schema, most, of_values(lambda value: value[:most])),
-            hides=False,
-        )
+        truncate = of_values(lambda value: value[:most])
+        return MaskRule(Patterns(columns), lambda schema, _: _truncating(schema, most, truncate), hides=False)
     if match := _MASK.fullmatch(name):
         stars = "*" * int(match[1])
         return MaskRule(Patterns(columns), lambda schema, _: _masking(schema, lambda _: stars))

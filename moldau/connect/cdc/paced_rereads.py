@@ -46,11 +46,9 @@ class PacedRereads:
         for table in [table for table in self._reading if not self._is_queued(table)]:
             self._reading.remove(table)
             self._due_s[table] = now_s + self._interval_s
-        due = [
-            table
-            for table in sorted(self.waiting)
-            if at_once or (now_s >= self._due_s.get(table, now_s) and not self._is_queued(table))
-        ]
+        due = sorted(self.waiting)
+        if not at_once:
+            due = [table for table in due if now_s >= self._due_s.get(table, now_s) and not self._is_queued(table)]
         self.waiting.difference_update(due)
         self._reading.update(due)
         return due

@@ -27,6 +27,11 @@ def semantic(carrier: SchemaType, name: str, **parameters: str) -> Schema:
     return Schema(carrier, name=f"io.debezium.{name}", version=1, parameters=parameters)
 
 
+def semantic_struct(name: str, doc: str, /, **fields: Schema) -> Schema:
+    """Return the schema of one of Debezium's types whose values are structs."""
+    return Schema("struct", name=f"io.debezium.{name}", version=1, doc=doc, fields=fields)
+
+
 DATE = semantic("int32", "time.Date")
 TIME = semantic("int32", "time.Time")
 MICRO_TIME = semantic("int64", "time.MicroTime")
@@ -45,24 +50,13 @@ YEAR = semantic("int32", "time.Year")
 JSON = semantic("string", "data.Json")
 XML = semantic("string", "data.Xml")
 UUID = semantic("string", "data.Uuid")
-VARIABLE_DECIMAL = structs.replace(
-    semantic("struct", "data.VariableScaleDecimal"),
-    doc="Variable scaled decimal",
-    fields={"scale": INT32, "value": BYTES},
-)
-_WKB = {"wkb": BYTES, "srid": optional(INT32)}
+VARIABLE_DECIMAL = semantic_struct("data.VariableScaleDecimal", "Variable scaled decimal", scale=INT32, value=BYTES)
+_SRID, _EXTENSIONS = optional(INT32), Schema("map", optional=True, keys=STRING, items=STRING)
 GEOMETRY = structs.replace(
-    semantic("struct", "data.geometry.Geometry"),
-    doc="Geometry",
-    version=2,
-    fields={**_WKB, "extensions": Schema("map", optional=True, keys=STRING, items=STRING)},
+    semantic_struct("data.geometry.Geometry", "Geometry", wkb=BYTES, srid=_SRID, extensions=_EXTENSIONS), version=2
 )
-GEOGRAPHY = structs.replace(semantic("struct", "data.geometry.Geography"), doc="Geography", fields=_WKB)
-POINT = structs.replace(
-    semantic("struct", "data.geometry.Point"),
-    doc="Geometry (POINT)",
-    fields={"x": DOUBLE, "y": DOUBLE, "wkb": optional(BYTES), "srid": optional(INT32)},
-)
+GEOGRAPHY = semantic_struct("data.geometry.Geography", "Geography", wkb=BYTES, srid=_SRID)
+POINT = semantic_struct("data.geometry.Point", "Geometry (POINT)", x=DOUBLE, y=DOUBLE, wkb=optional(BYTES), srid=_SRID)
 
 
 def bits(length: int) -> Schema:

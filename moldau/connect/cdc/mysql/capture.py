@@ -62,11 +62,9 @@ class Capture:
         self._server.interrupt()
 
     def close(self) -> None:
-        if self._snapshot is not None:
-            self._snapshot.close()
-        self._server.close()
-        if self._signals is not None:
-            self._signals.close()
+        for part in (self._snapshot, self._server, self._signals):
+            if part is not None:
+                part.close()
 
     def start(self, position: Position | None) -> None:
         """Connect and check the server's setup. Then resume from the stored position, or begin anew."""
@@ -168,23 +166,23 @@ class Capture:
             raise error
         logger.warning("%s takes a new snapshot: %s", self._settings.name, error)
         self._settings.counts["lost_binlogs"] += 1
-        for reader in (self._stream, self._snapshot):
-            if reader is not None:
-                reader.close()
+        self._stop_reading()
         self._stream = None
-        self._incremental.discard_chunk()
         tables = self._catalog.captured()
         self._require_capturable(tables, None)
         self._read_newly_readable(tables)
         self._end = self._server.log_end()
         self._begin(tables, is_repeated=True)
 
+    def _stop_reading(self) -> None:
+        """Close the stream and the snapshot, and discard the chunk that waits for the stream."""
+        for reader in filter(None, (self._stream, self._snapshot)):
+            reader.close()
+        self._incremental.discard_chunk()
+
     def _continue_snapshot(self, progress: Progress) -> None:
         """Continue the snapshot in a new consistent view. The binlog is first streamed up to the place of that view."""
-        for reader in (self._stream, self._snapshot):
-            if reader is not None:
-                reader.close()
-        self._incremental.discard_chunk()
+        self._stop_reading()
         self._snapshot = Snapshot(self._settings, self._server, self._catalog, progress)
         self._migrations.is_ahead_until(None)
         self._open_stream()

@@ -87,7 +87,7 @@ class Connection:
                 raise no_tls from None
             raise
         try:
-            if "ssl" in tls and not self._is_encrypted():  # older drivers go on without TLS
+            if "ssl" in tls and not isinstance(self.driver._sock, ssl.SSLSocket):  # older drivers go on without TLS
                 raise no_tls
             for statement in re.findall(r"(?:[^;]|;;)+", settings.initial_statements):
                 if statement.strip():
@@ -96,9 +96,6 @@ class Connection:
         except BaseException:
             self.close()
             raise
-
-    def _is_encrypted(self) -> bool:
-        return isinstance(self.driver._sock, ssl.SSLSocket)
 
     def rows(self, statement: str) -> list[tuple[Any, ...]]:
         with self.driver.cursor() as cursor:

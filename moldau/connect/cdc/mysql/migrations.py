@@ -261,9 +261,8 @@ class Migrations:
         table, settings = effect.table, self._settings
         tables = [table]
         if not table.name:
-            tables = [
-                name for name in self.known.existing if name.namespace == table.namespace and settings.captures(name)
-            ]
+            captured = filter(settings.captures, self.known.existing)
+            tables = [name for name in captured if name.namespace == table.namespace]
             if not self.known.lists_all and settings.captures_database(table.namespace):
                 tables.append(table)
         elif not settings.captures(table):
@@ -352,15 +351,11 @@ class Migrations:
             cause = "message.key.columns gives it another key now"
         if cause is None and self._incremental.is_queued(table):  # its cursor may be in an order that has changed
             cause = "it was altered before its snapshot had finished"
+        cause = effect.cause or cause
         for edit in effect.columns:
-            if (
-                edit.old is None
-                and edit.new
-                and not (effect.cause or cause)
-                and self._is_captured(table, after, edit.new)
-            ):
+            if edit.old is None and edit.new and not cause and self._is_captured(table, after, edit.new):
                 cause = self._settings.history.added_column(table, edit.new)
-        if cause := effect.cause or cause:
+        if cause:
             causes[table] = cause
             # The key may have changed; forget it, so that it causes no second snapshot.
             after = replace(after, key=None)

@@ -14,17 +14,10 @@ from moldau.connect.cdc.mysql.values import cells
 from moldau.connect.cdc.names import TableId
 
 _PARTIAL_UPDATE = 39
-# By event type: the operation, whether the header has extra data, and whether the rows are compressed.
-_ROWS = {
-    first + number: (op, has_extra, is_compressed)
-    for first, has_extra, is_compressed in (
-        (23, False, False),
-        (30, True, False),
-        (166, False, True),
-        (169, True, True),
-    )
-    for number, op in enumerate("cud")
-}
+# By the event type of an insert: whether the header has extra data, and whether the rows are compressed.
+_FORMS = {23: (False, False), 30: (True, False), 166: (False, True), 169: (True, True)}
+# By event type: the operation and the form. The types of an update and a delete follow the type of the insert.
+_ROWS = {first + number: (op, *form) for first, form in _FORMS.items() for number, op in enumerate("cud")}
 OPERATIONS = {kind: facts[0] for kind, facts in _ROWS.items()} | {_PARTIAL_UPDATE: "u"}  # by event type
 
 

@@ -44,9 +44,8 @@ class Server:
         user, _, host = self.control.value("SELECT CURRENT_USER()").rpartition("@")
         self.account = f"{self.control.literal(user)}@{self.control.literal(host)}"
         names = ", ".join(f"'{name}'" for name in _VARIABLES)
-        self.variables: dict[str, str] = dict(
-            self.control.rows(f"SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})")
-        )
+        rows = self.control.rows(f"SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})")
+        self.variables: dict[str, str] = dict(rows)
         self.id = int(self.variables["server_id"])
         self.uuid = self.variables.get("server_uuid")
         self.has_gtids = self.is_mariadb or self.variables.get("gtid_mode") == "ON"
@@ -68,12 +67,11 @@ class Server:
         holders = self.control.rows("SELECT " + ", ".join(f"IS_USED_LOCK('{name}')" for name in names))[0]
         for session in filter(None, holders):
             try:
-                self.control.rows(f"KILL CONNECTION {int(session)}")
+                self.control.try_rows(f"KILL CONNECTION {int(session)}", _NO_SUCH_SESSION)
             except pymysql.MySQLError as error:
-                if code_of(error) == _NOT_OWNER:
-                    logger.warning("%s may not end a session of its last task; run: KILL %s;", settings.name, session)
-                elif code_of(error) != _NO_SUCH_SESSION:
+                if code_of(error) != _NOT_OWNER:
                     raise
+                logger.warning("%s may not end a session of its last task; run: KILL %s;", settings.name, session)
         self._session_locks = dict.fromkeys(names)
 
     def connect(self) -> Connection:

@@ -182,10 +182,8 @@ class TableMap:
             if kind == _STRING:  # two more bits of the length are in the type's byte, inverted
                 size = (parameters[0] & 0x30 ^ 0x30) << 4 | parameters[1]
             prefix = 1 if size < 256 else 2
-            facts |= {
-                "type": names[kind != _STRING],
-                "length": (size - is_compressed) // self._charsets.widths[charset],
-            }
+            facts["type"] = names[kind != _STRING]
+            facts["length"] = (size - is_compressed) // self._charsets.widths[charset]
         if facts["type"] == "binary":
             if declared is not None and ADDRESSES.get(declared) == size:
                 return {"type": declared}, cells.sized(1, lambda content: _address(declared, content, size))
@@ -215,11 +213,8 @@ def _address(kind: str, content: bytes, size: int) -> str:
     content = content.ljust(size, b"\0")
     if kind == "uuid":
         return str(uuid.UUID(bytes=content))
-    if (
-        size == 16
-        and not any(content[:10])
-        and (content[10:12] == b"\xff\xff" or content[10:12] == b"\0\0" != content[12:14])
-    ):
+    embeds_ipv4 = content[10:12] == b"\xff\xff" or content[10:12] == b"\0\0" != content[12:14]
+    if size == 16 and not any(content[:10]) and embeds_ipv4:
         return f"::{'ffff:' * bool(content[10])}{ipaddress.ip_address(content[12:])}"
     return str(ipaddress.ip_address(content))
 

@@ -523,9 +523,8 @@ class ChangeDecoder:
                 return []
             self._advance(message.lsn)
             self.place.lsn = max(self.place.lsn, self._live.lsn)
-            source = source_info(
-                settings, TableId("", ""), Provenance(now_us, None, self._previous_commit), message.lsn
-            )
+            provenance = Provenance(now_us, None, self._previous_commit)
+            source = source_info(settings, TableId("", ""), provenance, message.lsn)
         return [self._messages.record(message, source, block)] if is_captured else []
 
 

@@ -107,13 +107,9 @@ class PostgresChunks:
                 return None
             table = self._use(stored)
             after = None if scan.after is None else order.compared(">", scan.after)
-            query = sql.SQL("SELECT {} FROM {} {} ORDER BY {} LIMIT {}").format(
-                identifiers(table.names),
-                relation_sql(stored),
-                where(stored.row_filter, scan.condition, after, order.compared("<=", scan.last or [])),
-                order.expression,
-                limit,
-            )
+            condition = where(stored.row_filter, scan.condition, after, order.compared("<=", scan.last or []))
+            select = sql.SQL("SELECT {} FROM {} {} ORDER BY {} LIMIT {}")
+            query = select.format(identifiers(table.names), relation_sql(stored), condition, order.expression, limit)
             rows = list(raw_rows(self._connection, query))
         size = sum(len(value) for row in rows for value in row if value)
         self._limit = max(1, min(32 * limit, limit * _CHUNK_BYTES // (size + 1)))

@@ -45,11 +45,9 @@ class DeferrableKeys:
 
     def _has_any(self, table: CapturedTable, keys: list[Key]) -> bool:
         """Return whether the table has a row with any of these keys. Also return True if the query fails."""
-        connection = self._context.connection
         try:
-            return any(
-                connection.execute(query).rowcount for query in table.lookups(sql.SQL(""), table.key_places, keys)
-            )
+            queries = table.lookups(sql.SQL(""), table.key_places, keys)
+            return any(self._context.connection.execute(query).rowcount for query in queries)
         except (psycopg.ProgrammingError, psycopg.DataError):  # it was altered since, or may not be read
             return True
 

@@ -98,9 +98,7 @@ class GeneratedColumns:
     def _read(self, keys: Sequence[Key]) -> dict[Key, list[RawRow]]:
         """Select the input columns and generated columns of the rows with these keys, and return them by key."""
         connection, table = self._context.connection, self._streamed
-        columns = sql.SQL("{}, {}").format(
-            table.present_names([*table.row_key, *self._inputs]), identifiers(self._names)
-        )
+        columns = table.present_names([*table.row_key, *self._inputs]) + sql.SQL(", ") + identifiers(self._names)
         rows, width = defaultdict(list), len(table.row_key)
         with connection.transaction():
             connection.execute("SET LOCAL lock_timeout = '2s'")

@@ -123,14 +123,10 @@ class _RowSource:
             is_nullable = label == "old" or (label == "new" and field.schema.optional)
             if is_nullable:
                 self.globals[f"null_{variable}"] = converter.payload(absent, field.schema)
-            is_special = (
-                field.mask is not None
-                or (kind.form == "decimal" and converter.decimals == "NUMERIC")
-                or (kind.form == "zoned" and not kind.scale)
-            )
-            statement = _STATEMENTS["" if is_special else kind.form].format(
-                out=variable, id=variable, v=v, scale=kind.scale
-            )
+            is_numeric = kind.form == "decimal" and converter.decimals == "NUMERIC"
+            is_special = field.mask is not None or is_numeric or (kind.form == "zoned" and not kind.scale)
+            template = _STATEMENTS["" if is_special else kind.form]
+            statement = template.format(out=variable, id=variable, v=v, scale=kind.scale)
             self.statements += [
                 f"if {v} is None: " + (f"{variable} = null_{variable}" if is_nullable else "raise ValueError"),
                 f"else: {statement}",

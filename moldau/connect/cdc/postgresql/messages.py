@@ -33,11 +33,6 @@ class MessageEvents:
 
     def record(self, message: LogicalMessage, source: Source, transaction: dict[str, Any] | None) -> SourceRecord:
         content = {"prefix": message.prefix, "content": self._convert(message.content)}
-        value = {
-            "op": "m",
-            "ts_ms": time.time_ns() // 1_000_000,
-            "source": source,
-            "transaction": transaction,
-            "message": content,
-        }
+        now_ms = time.time_ns() // 1_000_000
+        value = {"op": "m", "ts_ms": now_ms, "source": source, "transaction": transaction, "message": content}
         return SourceRecord(self._topic, value, {"prefix": message.prefix}, None, (), self._schema, _KEY)

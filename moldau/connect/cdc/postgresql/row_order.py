@@ -31,11 +31,8 @@ class RowOrder:
     def of(cls, table: StoredTable, available: Sequence[str]) -> RowOrder:
         """Return the order by the table's key if its columns are `available`, and else the order by hash."""
         key = table.facts.row_key
-        return (
-            cls(table, key, is_hashed=False)
-            if key and {*key} <= {*available}
-            else cls(table, available, is_hashed=True)
-        )
+        has_key = bool(key) and {*key} <= {*available}
+        return cls(table, key if has_key else available, is_hashed=not has_key)
 
     @classmethod
     def resumed(cls, table: StoredTable, cursor: Cursor) -> RowOrder | None:

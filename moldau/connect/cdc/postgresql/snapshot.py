@@ -196,16 +196,13 @@ class Snapshot:
             raise SnapshotOutdated
         available = [name for name in table.names if not is_overridden or name in {column.name for column in described}]
         order = self._cursors.get(pending.table, (None, None))[1] if pending.cursor else None
-        order = order or RowOrder.of(
-            stored, [name for name in available if not stored.facts.columns[name].is_generated]
-        )
+        logged = [name for name in available if not stored.facts.columns[name].is_generated]
+        order = order or RowOrder.of(stored, logged)
         places = table.places(order.columns) or []
         is_small = size <= _SMALL_TABLE_BYTES and not (stored.is_partitioned or is_overridden or pending.cursor)
         is_ordered = not (order.is_hashed and is_small)
-        query = sql.SQL("SELECT {} {}").format(
-            sql.SQL(", ").join(sql.Identifier(name) if name in available else sql.NULL for name in table.names),
-            selection,
-        )
+        columns = sql.SQL(", ").join(sql.Identifier(name) if name in available else sql.NULL for name in table.names)
+        query = sql.SQL("SELECT {} {}").format(columns, selection)
         if pending.cursor:
             query += sql.SQL(" AND ") + order.compared(">", pending.cursor.after)
         if is_ordered:
@@ -250,9 +247,8 @@ class Snapshot:
         if pending.cursor is None:
             is_new = pending.is_new and not self._starts_again
             is_filtered = pending.condition is not None or settings.snapshot_select(table.id) is not None
-            records += self._context.finished(
-                settings.history.begin(table.events, source, is_new=is_new, is_filtered=is_filtered)
-            )
+            opening = settings.history.begin(table.events, source, is_new=is_new, is_filtered=is_filtered)
+            records += self._context.finished(opening)
             # These records empty the copies of a table without a key. After a restart, the changes of unread rows must
             # therefore be skipped, as for a new table.
             pending.is_new |= bool(records)

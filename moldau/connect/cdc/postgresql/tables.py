@@ -171,19 +171,17 @@ class CapturedTable:
 
     def _build(self) -> None:
         """Build the table's record builder and JSON encoder from the current column schemas."""
-        context = self._context
+        converters, transactions = self._context.converters, self._context.transactions
         if omitted := [column.name for column in self._columns if column.schema is None and column.name in self._key]:
             raise ConfigError(
                 f"the key column {self.id}.{omitted[0]} has a type that Debezium's records lack; "
                 "set include.unknown.datatypes=true, or exclude the table"
             )
-        self.events = TableEvents(self._settings, self.id, self._columns, self._key, SOURCE, context.transactions)
+        self.events = TableEvents(self._settings, self.id, self._columns, self._key, SOURCE, transactions)
         self.key_places = [field.at for field in self.events.key_fields]
         self.has_logged_key = all(self.relation.columns[at].in_identity for at in self.key_places)
         self._used = sorted({*self.key_places, *(field.at for field in self.events.fields)})
-        self.encoder = context.converters and TableEncoder(
-            self.events, len(self.names), self._types, context.converters
-        )
+        self.encoder = converters and TableEncoder(self.events, len(self.names), self._types, converters)
 
     def places(self, names: Iterable[str]) -> list[int] | None:
         """Return the index in a row of each named column, or None if a column is missing."""

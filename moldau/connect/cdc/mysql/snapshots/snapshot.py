@@ -75,11 +75,9 @@ class Snapshot:
         self._connection = server.connect()
         self._connection.rows(f"SET wait_timeout = {_IDLE_VIEW_S}")
         self._time_us = int(time.time()) * 1_000_000
-        self.place = (
-            Place("", 0)
-            if settings.previewing
-            else begin_snapshot(settings, server, self._connection, catalog.captured)
-        )
+        self.place = Place("", 0)
+        if not settings.previewing:
+            self.place = begin_snapshot(settings, server, self._connection, catalog.captured)
         # Listed after the view began: a table that is created in between is empty there, or the read fails.
         tables = [table for table in catalog.captured() if settings.snapshots(table) and table not in self._done]
         self._tables = sorted(tables, key=lambda table: table != progress.table)

@@ -183,9 +183,8 @@ def _column_edit(verb: str, tokens: Tokens, is_strict: bool) -> ColumnEdit:
     is_computed = is_serial or not _COMPUTING.isdisjoint(words)
     if verb != "ADD":
         # The text is converted to the table's character set or a named one, which may lack some characters.
-        is_recoded = not {"BINARY", "BYTE"}.isdisjoint(words) or (
-            not is_strict and kind.name.endswith(("char", "text"))
-        )
+        is_text = kind.name.endswith(("char", "text"))
+        is_recoded = "BINARY" in words or "BYTE" in words or (is_text and not is_strict)
         return ColumnEdit(name, new, kind, sets_values=is_computed or is_recoded)
     has_default = any(word == "DEFAULT" and value != "NULL" for word, value in pairwise(words))
     return ColumnEdit(None, name, kind, sets_values=is_computed or has_default or not kind.nullable)

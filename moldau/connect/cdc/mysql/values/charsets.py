@@ -61,6 +61,5 @@ class Charsets:
     def _ask(self, charset: str, values: list[bytes]) -> tuple[str, ...]:
         """Let the server convert byte strings from a character set to Unicode. An invalid string gives "?"."""
         texts = (f"CONVERT(CONVERT(x'{value.hex()}' USING {quoted(charset)}) USING utf8mb4)" for value in values)
-        return tuple(
-            "?" if text is None else text for text in self._server.control.rows(f"SELECT {', '.join(texts)}")[0]
-        )
+        [row] = self._server.control.rows(f"SELECT {', '.join(texts)}")
+        return tuple("?" if text is None else text for text in row)

@@ -104,12 +104,9 @@ def renames(old: Layout, new: Layout, is_selected: Callable[[str], bool]) -> lis
 
     The steps are ordered so that no column is renamed to a name that is still in use.
     """
-    names = dict(new.columns) if old.oid == new.oid else {}
+    names = {number: name for number, name in new.columns if number != UNKNOWN} if old.oid == new.oid else {}
     numbers = {name: number for number, name in new.columns}
-    targets: dict[str, str | None] = {}
-    for number, name in old.columns:
-        if number != UNKNOWN and number in names:
-            targets[name] = names[number]
+    targets: dict[str, str | None] = {name: names[number] for number, name in old.columns if number in names}
     for number, name in old.columns:
         is_by_name = name in numbers and (old.oid != new.oid or UNKNOWN in (number, numbers[name]))
         targets.setdefault(name, name if is_by_name and name not in targets.values() else None)

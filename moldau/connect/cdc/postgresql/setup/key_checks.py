@@ -61,11 +61,8 @@ class KeyChecks:
                 continue
             facts = read_facts(self._connection, table.oid)
             key = settings.message_key(table.id, list(facts.columns), facts.key)
-            sent = [
-                name
-                for name, column in facts.columns.items()
-                if (columns is None or name in columns) and (may_send_generated or not column.is_generated)
-            ]
+            sendable = (name for name, column in facts.columns.items() if may_send_generated or not column.is_generated)
+            sent = [name for name in sendable if columns is None or name in columns]
             unsent = [name for name in key if name not in sent]
             if fix := _unsent_key_fix(table, facts, key, sent):
                 if may_send_generated and not self._has_generated:

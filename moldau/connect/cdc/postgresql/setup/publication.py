@@ -193,12 +193,8 @@ class Publication:
             self.has_all_tables = had_all_tables or existing.has_all_tables
             if self._known is None and existing.has_all_tables and existing.is_created_by_connector:
                 keep_tables_writable(self._connection, settings)
-            checks = KeyChecks(
-                self._connection,
-                settings,
-                has_updates=existing.needs_identity,
-                has_generated=bool(existing.has_generated),
-            )
+            has_updates, has_generated = existing.needs_identity, bool(existing.has_generated)
+            checks = KeyChecks(self._connection, settings, has_updates=has_updates, has_generated=has_generated)
             key_steps, advised = checks.steps(captured, published, is_resumed=is_resumed)
             required += key_steps
             warnings += [*advised, *self._rejecting(existing, tables, published)]
@@ -258,20 +254,15 @@ class Publication:
         settings, existing = self._settings, self._existing()
         if existing is None or not existing.is_created_by_connector:
             return []
-        awaiting_full = {
-            table.oid for table in _with_partitions(wanted, tables) if self._identities.may_set_full(table)
-        }
-        unwritable = [
-            table for table in self._unwritable(existing, tables, published) if table.oid not in awaiting_full
-        ]
+        awaiting_full = {leaf.oid for leaf in _with_partitions(wanted, tables) if self._identities.may_set_full(leaf)}
+        unwritable = [leaf for leaf in self._unwritable(existing, tables, published) if leaf.oid not in awaiting_full]
         if not unwritable:
             return []
         affected = {oid for table in unwritable for oid in (table.oid, table.root)}
         if existing.has_all_tables:
             candidates = tables if repairs.may_be_shared(self._connection, settings) else wanted
-            steps = self._replace(
-                [table for table in candidates if table.id in published and table.oid not in affected]
-            )
+            members = [table for table in candidates if table.id in published and table.oid not in affected]
+            steps = self._replace(members)
         else:
             members = [table for table in tables if table.oid in affected]
             if not (members := repairs.listed_members(self._connection, settings, members)):

@@ -67,16 +67,12 @@ def _vector(name: str, element: Schema) -> ColumnType:
 
 
 def _shape(name: str, fields: dict[str, Schema]) -> Schema:
-    schema = schemas.semantic("struct", f"data.geometry.{name}")
-    return structs.replace(schema, doc=f"Geometry ({name.upper()})", fields=fields)
+    return schemas.semantic_struct(f"data.geometry.{name}", f"Geometry ({name.upper()})", **fields)
 
 
 _BOOLEAN = ColumnType(schemas.BOOLEAN, lambda text: text in (b"t", b"true", b"1"), "boolean", b"f", 1, 0)
-_SPARSE_VECTOR = structs.replace(
-    schemas.semantic("struct", "data.SparseDoubleVector"),
-    doc="Sparse double vector",
-    fields={"dimensions": schemas.INT16, "vector": Schema("map", keys=schemas.INT16, items=schemas.DOUBLE)},
-)
+_SPARSE_FIELDS = {"dimensions": schemas.INT16, "vector": Schema("map", keys=schemas.INT16, items=schemas.DOUBLE)}
+_SPARSE_VECTOR = schemas.semantic_struct("data.SparseDoubleVector", "Sparse double vector", **_SPARSE_FIELDS)
 _HSTORE_MAP = Schema("map", keys=schemas.STRING, items=schemas.optional(schemas.STRING))
 _FIXED = {
     "bool": _BOOLEAN,
@@ -270,16 +266,12 @@ def _zoned(digits: int, text: bytes) -> str:
 
 def _date(mode: str) -> ColumnType:
     """Return the mapping of the type `date` for a `time.precision.mode`."""
+    days = temporal.days
     if mode == "connect":
-        return ColumnType(
-            Schema("date"), lambda text: _INFINITE_DATES.get(text) or temporal.as_date(temporal.days(text))
-        )
+        return ColumnType(Schema("date"), lambda text: _INFINITE_DATES.get(text) or temporal.as_date(days(text)))
     if mode == "isostring":
-        return ColumnType(
-            schemas.ISO_DATE,
-            lambda text: _INFINITE_ISO_DATES.get(text) or f"{iso_date(temporal.days(text))}Z",
-        )
-    return ColumnType(schemas.DATE, lambda text: _INFINITE_DATES.get(text) or temporal.days(text), "number")
+        return ColumnType(schemas.ISO_DATE, lambda text: _INFINITE_ISO_DATES.get(text) or f"{iso_date(days(text))}Z")
+    return ColumnType(schemas.DATE, lambda text: _INFINITE_DATES.get(text) or days(text), "number")
 
 
 def _time(mode: str, digits: int) -> ColumnType:
