@@ -306,9 +306,8 @@ class Database(ABC):
     def clause(self, name: TableName) -> sa.TableClause:
         """Return a table or subquery for the FROM clause of a SQLAlchemy query."""
         if isinstance(name, QueryText):
-            return sa.table(
-                sa.quoted_name(name.subquery.replace("%", "%%" if self.has_percent_parameters else "%"), False)
-            )
+            subquery = name.subquery.replace("%", "%%" if self.has_percent_parameters else "%")
+            return sa.table(sa.quoted_name(subquery, False))
         schema = None if name.schema is None else self.identifier(name.schema)
         return sa.table(self.identifier(name.table), schema=schema)
 
@@ -318,9 +317,8 @@ class Database(ABC):
         for name in columns:
             # The values of these kinds are text already, which their types would encode again.
             is_text = table.kinds[name] in (ColumnKind.JSON, ColumnKind.OTHER)
-            clause.append_column(
-                sa.column(self.identifier(name), sa.types.NullType() if is_text else table.columns[name])
-            )
+            type_ = sa.types.NullType() if is_text else table.columns[name]
+            clause.append_column(sa.column(self.identifier(name), type_))
         return clause
 
     def create(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], keys: Sequence[str]) -> None:

@@ -144,13 +144,7 @@ def sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema
     if kind is ColumnKind.BOOLEAN and set(values) <= {0, 1, None}:
         return Schema("boolean", optional=True), [None if value is None else bool(value) for value in values]
     if not types:
-        stored = {
-            ColumnKind.INTEGER: "int64",
-            ColumnKind.FLOAT: "double",
-            ColumnKind.DECIMAL: "double",
-            ColumnKind.BYTES: "bytes",
-        }
-        return Schema(stored.get(kind, "string"), optional=True), values  # type: ignore[arg-type]
+        return Schema(_STORED_BY_KIND.get(kind, "string"), optional=True), values
     if types == {int, float} and all(abs(value) <= 2**53 for value in values if type(value) is int):
         return Schema("double", optional=True), convert(ColumnKind.FLOAT, values)
     if len(types) > 1:
@@ -166,6 +160,7 @@ _WRITTEN_AS_TEXT = {
 }
 _STORED: dict[type, SchemaType] = {int: "int64", float: "double", str: "string", bytes: "bytes"}
 _SQLITE_NUMBERS: dict[ColumnKind, SchemaType] = {ColumnKind.INTEGER: "int64", ColumnKind.DECIMAL: "double"}
+_STORED_BY_KIND = _SQLITE_NUMBERS | {kind: _PLAIN[kind] for kind in (ColumnKind.FLOAT, ColumnKind.BYTES)}
 _SQLITE_KINDS = {
     "boolean": ColumnKind.BOOLEAN,
     "int64": ColumnKind.INTEGER,

@@ -46,12 +46,17 @@ def require_type_keeps(declared: str, type_: TypeEngine[Any], values: Sequence[A
     elif kind is ColumnKind.TEXT and (length := getattr(type_, "length", None)):
         require_fit(declared, lambda value: len(value) <= length, values)  # excess spaces would be dropped
     elif kind in _TIMES:
-        # MySQL's types call the precision `fsp`, and default to whole seconds.
-        digits = (type_.fsp or 0) if hasattr(type_, "fsp") else getattr(type_, "precision", None)
-        if digits is not None and digits < 6:
+        if (digits := second_digits(type_)) < 6:
             require_fit(declared, lambda value: fits_precision(value, digits), values)
         if kind is ColumnKind.TIME and not getattr(type_, "timezone", False):
             require_fit(declared, lambda value: isinstance(value, str) or not value.utcoffset(), values)
+
+
+def second_digits(type_: TypeEngine[Any]) -> int:
+    """Return how many digits of a fraction of a second a time or timestamp column keeps."""
+    # MySQL's types call the precision `fsp`, and default to whole seconds.
+    digits = (type_.fsp or 0) if hasattr(type_, "fsp") else getattr(type_, "precision", None)
+    return 6 if digits is None else digits
 
 
 def fits_precision(value: time | datetime | str, digits: int) -> bool:

@@ -130,9 +130,8 @@ class SQLite(Database):
         # Text is compared literally, so use the column's own spelling of the last time that was read.
         text = _utc(at)
         is_read = sa.and_(sa.func.typeof(time) == "text", sa.func.julianday(time) <= sa.func.julianday(text))
-        latest = self.connection.scalar(
-            sa.select(sa.func.max(time)).select_from(self.clause(table.name)).where(is_read)
-        )
+        query = sa.select(sa.func.max(time)).select_from(self.clause(table.name)).where(is_read)
+        latest = self.connection.scalar(query)
         return round(at.timestamp() * 1000) if latest is None else latest  # the JDBC driver stores milliseconds
 
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> str:

@@ -257,9 +257,8 @@ class MySQLWrites(Database):
         # Also set the key columns, if the collation may have matched a different spelling.
         settled = table.traits.comparable | table.generated
         changes = [pair for column, pair in pairs.items() if column not in keys or column not in settled]
-        return self._run(
-            f"UPDATE {self.quote(table.name)} SET {', '.join(changes or pairs.values())} WHERE {same}", table
-        )
+        assigned = ", ".join(changes or pairs.values())
+        return self._run(f"UPDATE {self.quote(table.name)} SET {assigned} WHERE {same}", table)
 
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
         if len(keys) == 1 and not (table.traits.row_by_row or table.traits.is_ordered):

@@ -33,7 +33,7 @@ from moldau.connect.sql.postgresql import catalog, takeover
 from moldau.connect.sql.postgresql.binary_copy import binary_writer, write_each
 from moldau.connect.sql.postgresql.literals import input_text, literal
 from moldau.connect.sql.postgresql.precision import BaseType, require_unchanged
-from moldau.connect.sql.precision import changed_value
+from moldau.connect.sql.precision import changed_value, second_digits
 from moldau.connect.sql.sink.statement_groups import without_repeats
 from moldau.connect.sql.values import ColumnKind, convert, kind_of
 from moldau.core.base.log_limiter import LogLimiter
@@ -200,10 +200,8 @@ class PostgreSQL(Database):
 
     def quote(self, name: str | TableName) -> str:
         # PostgreSQL would truncate a long name, so two names could collide.
-        if isinstance(name, str) and not 0 < len(name.encode()) <= _LONGEST_NAME:
-            raise ValueError(
-                f"PostgreSQL names must have 1 to {_LONGEST_NAME} bytes, and {name!r} has {len(name.encode())}"
-            )
+        if isinstance(name, str) and not 0 < (size := len(name.encode())) <= _LONGEST_NAME:
+            raise ValueError(f"PostgreSQL names must have 1 to {_LONGEST_NAME} bytes, and {name!r} has {size}")
         return super().quote(name)
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
@@ -303,11 +301,8 @@ class PostgreSQL(Database):
 
     def open_starts(self, column: TypeEngine[Any]) -> frozenset[datetime]:
         """Return the start times of the running transactions. Warn if the user may not see all of them."""
-        precision = getattr(column, "precision", None)
         with self.snapshot():
-            starts = catalog.starts(
-                self.driver, 6 if precision is None else precision, getattr(column, "timezone", False)
-            )
+            starts = catalog.starts(self.driver, second_digits(column), getattr(column, "timezone", False))
         if None in starts:
             self._warnings.warn(
                 "polling by time can miss rows, because %s cannot see when other users' transactions began; "
@@ -322,8 +317,7 @@ class PostgreSQL(Database):
             f"SELECT ({_CLOCK}) AT TIME ZONE 'UTC', clock_timestamp() AT TIME ZONE 'UTC', {_OFFSETS}"
         ).fetchall()
         until: datetime = now - timedelta(milliseconds=delay_ms)
-        precision = getattr(column, "precision", None)
-        if precision is not None and precision < 6:  # later rows are rounded to the same time
+        if (precision := second_digits(column)) < 6:  # later rows are rounded to the same time
             until -= timedelta(microseconds=10 ** (6 - precision))
         if getattr(column, "timezone", False):
             return until.replace(tzinfo=UTC)
@@ -410,13 +404,11 @@ class PostgreSQL(Database):
         if not update_first:
             self._queue(table, [f"{into} VALUES ({', '.join(map(literal, row))}) {conflict}" for row in rows])
             return
-        names = self._names(columns)
+        quoted = {column: self.quote(column) for column in columns}
         statements: list[str] = []
         for row in rows:
             values = list(map(literal, row))
-            pairs = {
-                column: f"{quoted} = {value}" for column, quoted, value in zip(columns, names, values, strict=True)
-            }
+            pairs = {column: f"{quoted[column]} = {value}" for column, value in zip(columns, values, strict=True)}
             same = " AND ".join(pairs.pop(key) for key in keys)
             if pairs:
                 statements.append(f"UPDATE {name} SET {', '.join(pairs.values())} WHERE {same}")
@@ -443,11 +435,9 @@ class PostgreSQL(Database):
         if last_only:  # ctid is in insertion order
             select = f"SELECT DISTINCT ON ({unique}) * FROM {_STAGING} ORDER BY {unique}, ctid DESC"
         if update_first:
-            same, others = self._same(keys), self._names([column for column in columns if column not in keys])
-            if others:
-                assigned = ", ".join(f"{column} = staged.{column}" for column in others)
-                statements.append(f"UPDATE {name} AS target SET {assigned} FROM {_STAGING} AS staged WHERE {same}")
-            select += f" WHERE NOT EXISTS (SELECT FROM {name} AS target WHERE {same})"
+            if others := [column for column in columns if column not in keys]:
+                statements.append(self._staged_update(table, others, keys))
+            select += f" WHERE NOT EXISTS (SELECT FROM {name} AS target WHERE {self._same(keys)})"
         statements.append(f"{self._into(table, columns)} {select} {self._conflict(table, columns, keys)}")
         self._stage(table, columns, rows, statements)
 
@@ -460,16 +450,11 @@ class PostgreSQL(Database):
             places = [columns.index(key) for key in keys]
             identities = table.identities(keys, ([row[place] for place in places] for row in rows))
             if len(set(identities)) == len(rows):
-                assigned = ", ".join(f"{column} = staged.{column}" for column in self._names(others))
-                update = f"UPDATE {name} AS target SET {assigned} FROM {_STAGING} AS staged WHERE {self._same(keys)}"
-                self._stage(table, columns, rows, [update])
+                self._stage(table, columns, rows, [self._staged_update(table, others, keys)])
                 return
-        names, statements = self._names(columns), []
+        quoted, statements = {column: self.quote(column) for column in columns}, []
         for row in rows:
-            pairs = {
-                column: f"{quoted} = {literal(value)}"
-                for column, quoted, value in zip(columns, names, row, strict=True)
-            }
+            pairs = {column: f"{quoted[column]} = {literal(value)}" for column, value in zip(columns, row, strict=True)}
             same = " AND ".join(pairs.pop(key) for key in keys)
             statements.append(f"UPDATE {name} SET {', '.join(pairs.values())} WHERE {same}")
         self._queue(table, statements)
@@ -523,6 +508,11 @@ class PostgreSQL(Database):
     def _same(self, keys: Sequence[str]) -> str:
         """Return the SQL condition that joins the target table and the temporary table on these keys."""
         return " AND ".join(f"target.{name} = staged.{name}" for name in self._names(keys))
+
+    def _staged_update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str]) -> str:
+        """Return the statement that sets these columns from the rows of the temporary table with the same keys."""
+        target, assigned = self.quote(table.name), ", ".join(f"{name} = staged.{name}" for name in self._names(columns))
+        return f"UPDATE {target} AS target SET {assigned} FROM {_STAGING} AS staged WHERE {self._same(keys)}"
 
     def _into(self, table: SqlTable, columns: Sequence[str]) -> str:
         names = ", ".join(self._names(columns))
@@ -593,7 +583,7 @@ def _converted(type_: TypeEngine[Any], kind: ColumnKind, values: Sequence[Any]) 
     """Convert values for a column, and check the range of integers and the zone of times."""
     values = convert(kind, values)
     if kind is ColumnKind.INTEGER:
-        bound = 2 ** (63 if isinstance(type_, sa.BigInteger) else 15 if isinstance(type_, sa.SmallInteger) else 31)
+        bound = 2 ** (8 * _integer_bytes(type_) - 1)
         numbers = list(filter(None, values))
         if numbers and not -bound <= min(numbers) <= max(numbers) < bound:
             raise ValueError(f"the number is out of range for {type_}")
@@ -619,6 +609,10 @@ def _array(item: TypeEngine[Any], base: BaseType, values: list[Any]) -> list[Any
     return converted
 
 
+def _integer_bytes(type_: TypeEngine[Any]) -> int:
+    return 8 if isinstance(type_, sa.BigInteger) else 2 if isinstance(type_, sa.SmallInteger) else 4
+
+
 def _jsonb(text: str | None) -> bytes | None:
     """Encode JSON text in the binary format of jsonb: a version byte, followed by the text."""
     return None if text is None else b"\x01" + text.encode()
@@ -627,9 +621,7 @@ def _jsonb(text: str | None) -> bytes | None:
 def _binary(column: TypeEngine[Any], kind: ColumnKind) -> str | None:
     """Return the type name to use for a column in a binary COPY, or None if the column needs text."""
     if kind is ColumnKind.INTEGER:
-        return (
-            "int8" if isinstance(column, sa.BigInteger) else "int2" if isinstance(column, sa.SmallInteger) else "int4"
-        )
+        return f"int{_integer_bytes(column)}"
     if kind is ColumnKind.FLOAT:
         return "float4" if isinstance(column, sa.REAL) else "float8"
     if kind is ColumnKind.JSON:

@@ -221,10 +221,8 @@ class BaseSqlSink(FingerprintingSink):
         may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
         self._writer = BatchWriter(self._database, options, self.name, may_round=may_round)
         self._warnings = dict(_WARNINGS)
-        self._omissions = OmissionWarnings(
-            "add the column, or "
-            + ("let the user alter the table" if options.evolves else f"set {options.names.evolves}")
-        )
+        remedy = "let the user alter the table" if options.evolves else f"set {options.names.evolves}"
+        self._omissions = OmissionWarnings(f"add the column, or {remedy}")
         self._crowded_out = OmissionWarnings(
             "drop fields that have ids in their names with DropFields, and write to a new table",
             "has the most columns that the database allows, and lacks",

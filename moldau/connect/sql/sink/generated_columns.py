@@ -48,11 +48,8 @@ class GeneratedColumns:
         latest = {repr(key): (key, change.fields or {}) for key, change in zip(keys, changes, strict=True)}.values()
         for field in {field for _, row in latest for field in row}:
             column = table.column(field) or ""
-            if (
-                column not in table.generated
-                or table.kinds[column] not in _COMPARABLE
-                or (table.name, column) in self._warnings.logged
-            ):
+            is_comparable = column in table.generated and table.kinds[column] in _COMPARABLE
+            if not is_comparable or (table.name, column) in self._warnings.logged:
                 continue
             their_keys, values = zip(*((key, row[field]) for key, row in latest if field in row), strict=True)
             stored = [value for (value,) in self._db.lookup_all(table, [column], key_columns, their_keys)]

@@ -86,11 +86,8 @@ class LogColumns:
             of_logs = {field: of_logs[field] for field in (*surplus, *optional)}
         elif table is not None and self._options.adds_log_columns:
             # Text takes every value. A type inferred from this batch could make a later line stop the sink.
-            types = {
-                field: sa.Boolean() if field == "timestamp_missing" else sa.Text()
-                for field, values in of_logs.items()
-                if values
-            }
+            with_values = (field for field, values in of_logs.items() if values)
+            types = {field: sa.Boolean() if field == "timestamp_missing" else sa.Text() for field in with_values}
             self._tables.add_if_possible(table, types)
         return [field for field in fields if field not in of_logs or self._options.requires_log_columns]
 
@@ -143,9 +140,8 @@ class LogColumns:
         for index, row in rows.items():
             key = changes[index].key
             renamed = {field: names[field] for field in row if field in names and field not in key}
-            if not row.keys().isdisjoint(renamed.values()) or self._share_a_column(
-                table, list(map(renamed.get, row, row))
-            ):
+            is_taken = not row.keys().isdisjoint(renamed.values())
+            if is_taken or self._share_a_column(table, list(map(renamed.get, row, row))):
                 renamed = self._distinct_names(table, list(row), key)
             result[index] = RowChange({renamed.get(field, field): value for field, value in row.items()}, key)
         return result, left_out
@@ -192,8 +188,7 @@ class LogColumns:
         Such a field has an invalid name or a generated column, or is a field like `level` whose values do not fit its
         column.
         """
-        new_fields = (field for field in fields if table is None or table.column(field) is None)
-        misfits = set(filter(self._tables.column_name_problem, new_fields))
+        misfits = set(filter(self._tables.column_name_problem, _without_column(table, fields)))
         if table is not None:
             if table.generated:
                 misfits.update(field for field in fields if table.column(field) in table.generated)

@@ -80,6 +80,7 @@ class SinkOffsetsTable:
         self.fingerprints: dict[TopicPartition, str] = {}  # as of the last `open`
         self._db = database
         self._connector = connector
+        self._is_own = OFFSETS.c.connector == connector
         self._ids: Mapping[str, str] = {}
         self._opened: set[TopicPartition] = set()
         self._reopened: set[TopicPartition] = set()  # since the last batch
@@ -127,16 +128,14 @@ class SinkOffsetsTable:
 
     def rounds(self) -> bool:
         """Return whether the connector began in a release that let columns round values."""
-        rows = sa.select(OFFSETS.c.topic).where(OFFSETS.c.connector == self._connector, ~_IS_WRITER)
+        rows = sa.select(OFFSETS.c.topic).where(self._is_own, ~_IS_WRITER)
         with self._db.transaction():
             topics = self._db.connection.scalars(rows).all()
         return _ROUNDS in topics if self._has_ids else bool(topics)
 
     def is_new(self) -> bool:
         """Return whether the connector was never run by an earlier release. Call this before the first batch."""
-        rows = sa.select(OFFSETS.c.topic, OFFSETS.c.next_offset).where(
-            OFFSETS.c.connector == self._connector, ~_IS_WRITER
-        )
+        rows = sa.select(OFFSETS.c.topic, OFFSETS.c.next_offset).where(self._is_own, ~_IS_WRITER)
         with self._db.transaction():
             offsets = {topic: offset for topic, offset in self._db.connection.execute(rows)}  # noqa: C416
         self._is_age_noted = _IS_NEW.topic in offsets
@@ -169,7 +168,7 @@ class SinkOffsetsTable:
         offsets: dict[TopicPartition, int] = {}
         self._db.take_over(self._lock_names(partitions))
         with self._db.transaction():
-            rows = self._db.connection.execute(query.where(OFFSETS.c.connector == self._connector)).all()
+            rows = self._db.connection.execute(query.where(self._is_own)).all()
             for topic, number, offset, topic_id, last_record in rows:
                 place = TopicPartition(topic, number)
                 if place not in wanted:
@@ -263,10 +262,8 @@ class SinkOffsetsTable:
         if connection.dialect.supports_sane_rowcount:
             return connection.execute(move, values).rowcount == 1
         assert move.whereclause is not None
-        if (
-            connection.scalar(sa.select(OFFSETS.c.next_offset).where(move.whereclause).with_for_update(), values)
-            is None
-        ):
+        locked = sa.select(OFFSETS.c.next_offset).where(move.whereclause).with_for_update()
+        if connection.scalar(locked, values) is None:
             return False
         connection.execute(move, values)
         return True
@@ -275,11 +272,11 @@ class SinkOffsetsTable:
         """Set the given offsets, and delete each one that is None. If `offsets` is None, delete them all."""
         with self._db.transaction():
             # Keep the record of who writes to each table, but reset its snapshot state.
-            writers = OFFSETS.update().where(OFFSETS.c.connector == self._connector, _IS_WRITER)
+            writers = OFFSETS.update().where(self._is_own, _IS_WRITER)
             self._db.connection.execute(writers.values(next_offset=0))
             if offsets is None:
                 is_offset = OFFSETS.c.topic.not_in([_ROUNDS, _IS_NEW.topic])
-                delete = OFFSETS.delete().where(OFFSETS.c.connector == self._connector, is_offset, ~_IS_WRITER)
+                delete = OFFSETS.delete().where(self._is_own, is_offset, ~_IS_WRITER)
                 self._db.connection.execute(delete)
                 return
             for place, offset in offsets.items():
@@ -295,7 +292,4 @@ class SinkOffsetsTable:
 
     def _of(self, place: TopicPartition) -> sa.ColumnElement[bool]:
         """Return the SQL condition for this connector's row of a partition."""
-        columns = OFFSETS.c
-        return sa.and_(
-            columns.connector == self._connector, columns.topic == place.topic, columns.partition == place.partition
-        )
+        return sa.and_(self._is_own, OFFSETS.c.topic == place.topic, OFFSETS.c.partition == place.partition)

@@ -152,13 +152,8 @@ def key_replaces_its_part(record: SinkRecord, column: str) -> bool:
     if isinstance(key, str) and key.startswith("["):
         with suppress(msgspec.DecodeError, RecursionError):
             key = _decode_json(key)
-    return (
-        isinstance(key, list)
-        and len(key) > 1
-        and isinstance(fields, dict)
-        and column in fields
-        and fields[column] in key
-    )
+    parts = key if isinstance(key, list) else []
+    return len(parts) > 1 and isinstance(fields, dict) and column in fields and fields[column] in parts
 
 
 def other_key_field(record: SinkRecord, column: str) -> str | None:

@@ -459,14 +459,8 @@ class RowWriter:
         means_same = substitute is None and not text.strip("0-:. ")  # both say that there is no date
         if means_same or not self._options.is_new:  # earlier releases always stored the substitute
             if (table.name, column) not in self._warnings.logged:
-                self._warnings.warn(
-                    "the column %s of %s cannot hold the date %s, and gets %s",
-                    column,
-                    table.name,
-                    text,
-                    stored,
-                    key=(table.name, column),
-                )
+                message = "the column %s of %s cannot hold the date %s, and gets %s"
+                self._warnings.warn(message, column, table.name, text, stored, key=(table.name, column))
         elif self._may_round:
             self.rounded[table.name, column] += 1
         else:

@@ -77,9 +77,8 @@ class TablePoller(ABC):
         self._table = table
         self._names = list(table.columns)
         self._key = [self._column_name(name) for name in self._asked.key]
-        self._select = sa.select(*(self._db.readable(table, name) for name in self._names)).select_from(
-            self._db.clause(table.name)
-        )
+        columns = (self._db.readable(table, name) for name in self._names)
+        self._select = sa.select(*columns).select_from(self._db.clause(table.name))
         if self._asked.suffix:
             self._select = self._select.suffix_with(sa.text(_PARAMETER.sub(r"\\:", self._asked.suffix)))
 
@@ -122,12 +121,9 @@ class TablePoller(ABC):
             ]
         else:
             schemas = repeat(self._struct([schema for schema in columns if isinstance(schema, Schema)]))
-        values = [
-            dict(zip(self._names, row, strict=True)) for row in zip(*(column for _, column in fields), strict=True)
-        ]
         records = [
-            SourceRecord(self._topic, value, value_schema=schema)
-            for value, schema in zip(values, schemas, strict=False)
+            SourceRecord(self._topic, dict(zip(self._names, row, strict=True)), value_schema=schema)
+            for row, schema in zip(zip(*(column for _, column in fields), strict=True), schemas, strict=False)
         ]
         if self._key:
             records = [self._with_key(record) for record in records]
@@ -190,9 +186,8 @@ class BulkPoller(TablePoller):
         with self._db.snapshot():
             self._refresh_columns()
             name, streamed = self._table.name, {"stream_results": True}
-            if isinstance(name, QueryText) and all(
-                isinstance(column, sa.ColumnClause) for column in self._select.selected_columns
-            ):
+            is_plain = all(isinstance(column, sa.ColumnClause) for column in self._select.selected_columns)
+            if isinstance(name, QueryText) and is_plain:
                 # Not as a subquery, whose ORDER BY some databases ignore.
                 verbatim = streamed | {"no_parameters": True}
                 result = self._db.connection.exec_driver_sql(name.table, execution_options=verbatim)
@@ -321,10 +316,7 @@ class IncrementingPoller(TablePoller):
             if not self._is_unique:
                 self._seen = Counter(map(_digest, new[numbers.index(self._last) :]))
                 self._count = self._seen.total()
-        rows = [*late, *new]
-        if not rows:
-            return None
-        return self._batch(rows, self._position())
+        return self._batch([*late, *new], self._position()) if late or new else None
 
     def _position(self) -> Position:
         position: dict[str, int | str | None] = {"incrementing": self._last}
@@ -424,11 +416,9 @@ class TimestampPoller(TablePoller):
         with self._db.snapshot():
             self._refresh_columns()
             select = self._select.add_columns(*order).order_by(*order)
-            new = select.where(self._db.is_before(self._time, self._until), *self._after())
-            if self._skipped:
-                new = new.where(
-                    self._time.not_in([self._db.time_operand(start, self._type) for start in self._skipped])
-                )
+            new = select.where(self._db.is_before(self._time, self._until), *self._after(order))
+            if skipped := [self._db.time_operand(start, self._type) for start in self._skipped]:
+                new = new.where(self._time.not_in(skipped))
             rows = self._db.connection.execute(new.limit(self._ahead.limit)).all()
             is_full = len(rows) == self._ahead.limit
             if self._together and is_full:
@@ -437,9 +427,8 @@ class TimestampPoller(TablePoller):
                 same = [self._time == self._db.time_operand(end[0], self._type)]
                 if self._number is not None:
                     same.append(self._number == end[1])
-                rows = [row for row in rows if tuple(row[-len(order) :]) != end] or (
-                    self._db.connection.execute(select.where(*same)).all()
-                )
+                earlier = [row for row in rows if tuple(row[-len(order) :]) != end]
+                rows = earlier or self._db.connection.execute(select.where(*same)).all()
         self._ahead.put(rows)
         if is_full and not (self._indexed_by and self._from.is_indexed(self._indexed_by)):
             self._ahead.raise_limit()
@@ -482,10 +471,9 @@ class TimestampPoller(TablePoller):
             position[_SKIPPED] = _skipped_text(skipped)
         return position
 
-    def _after(self) -> list[sa.ColumnElement[bool]]:
+    def _after(self, order: Sequence[Column]) -> list[sa.ColumnElement[bool]]:
         """Return the SQL conditions for the rows that come after the current position."""
-        places = [self._time] if self._number is None else [self._time, self._number]
-        known: list[sa.ColumnElement[bool]] = [place.is_not(None) for place in places]
+        known: list[sa.ColumnElement[bool]] = [column.is_not(None) for column in order]
         if self._last is None:
             return known
         last = self._db.time_operand(self._last, self._type)
@@ -494,7 +482,7 @@ class TimestampPoller(TablePoller):
         if not self._db.compares_rows:
             return [self._time >= last, sa.or_(self._time > last, self._number > self._last_number), *known]
         # Compare as a pair, which can use an index on both columns even if many rows have the same time.
-        return [sa.tuple_(*places) > sa.tuple_(last, sa.literal(self._last_number)), *known]
+        return [sa.tuple_(*order) > sa.tuple_(last, sa.literal(self._last_number)), *known]
 
     def _advance_time_limit(self) -> None:
         """Advance the time limit once the transactions that were writing at that time have ended."""

@@ -65,9 +65,8 @@ class AddedColumns:
                 if form not in schemas:
                     schemas[form] = structs.replace(row.value_schema, fields={**row.value_schema.fields, **lacking})
                 defaults = {field: schema.default for field, schema in lacking.items()}
-                completed.append(structs.replace(row, value=row.value | defaults, value_schema=schemas[form]))
-            else:
-                completed.append(row)
+                row = structs.replace(row, value=row.value | defaults, value_schema=schemas[form])
+            completed.append(row)
         return completed
 
     def _note(self, name: TableName, table: SqlTable | None, row: SinkRecord) -> None:

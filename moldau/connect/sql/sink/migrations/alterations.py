@@ -223,9 +223,8 @@ class _MySQLAlterations(Alterations):
         ]
         declared = {key: self._definition(table, key)[0] for key in keys if key not in added}
         for suffix, limited_type in (("text", short), ("blob", binary)):
-            clauses += [
-                f"MODIFY {self._db.quote(key)} {limited_type}" for key in declared if declared[key].endswith(suffix)
-            ]
+            unlimited = (key for key in declared if declared[key].endswith(suffix))
+            clauses += [f"MODIFY {self._db.quote(key)} {limited_type}" for key in unlimited]
         for column in sorted(table.traits.numbered - set(keys[:1])):
             definition = "".join(self._definition(table, column)).replace(" AUTO_INCREMENT", "", 1)
             clauses.append(f"MODIFY {self._db.quote(column)} {definition}")

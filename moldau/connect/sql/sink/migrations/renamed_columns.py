@@ -90,17 +90,17 @@ class RenamedColumns:
             shown = shown_steps(record, steps_in(record, header), is_envelope=are_envelopes)
             pending += [step for step in shown if identity(step) not in known]
             known.update(map(identity, pending))
-        renamer = Renamer([*migrations.steps, *pending], are_envelopes=are_envelopes)
+        steps = [*migrations.steps, *pending]
+        renamer = Renamer(steps, are_envelopes=are_envelopes)
         renamed = list(map(renamer.renamed, records, headers))
-        topics = {step.topic for step in (*migrations.steps, *pending)}  # others may share the table
-        fields = _fields(
-            [record for record in renamed if (record.original_topic or record.topic) in topics], are_envelopes
-        )
+        topics = {step.topic for step in steps}  # others may share the table
+        of_topics = [record for record in renamed if (record.original_topic or record.topic) in topics]
+        fields = _fields(of_topics, are_envelopes)
         # A drop is not even stored until the name is reused, so it needs no privileges.
         dropped = {*migrations.dropped, *(step.old for step in pending)}
         if migrations.planned or any(step.new for step in pending) or not dropped.isdisjoint(fields):
             names = set(_fields(records, are_envelopes))
-            for step in (*migrations.steps, *pending):
+            for step in steps:
                 if step.new is not None and step.old in names:
                     names.add(step.new)
             batch = _Batch(fields, names, records[-1].origin.topic, any(map(_awaits_rows, records)))
@@ -110,19 +110,15 @@ class RenamedColumns:
             fields = _fields([record for record in renamed if _is_row_of(record, snapshot)], are_envelopes)
             if self._garbled(self._tables.get(name), migrations, fields):
                 raise NeedsMigration(partial(self._take_back, name, _Batch(fields, (), records[-1].origin.topic, True)))
-        steps = [*migrations.steps, *pending]
         reused = self._reused.get(name, ())
         if not (reused or any(map(is_retype, steps))) or all(map(is_, renamed, records)):
             return renamed
         # Keep an older value if its column can store it, because a table that logs changes would not get it again.
         takes = partial(self._retyped.takes, self._tables.get(name))
         renamer = Renamer(steps, are_envelopes=are_envelopes, takes=takes)
-        is_keyed = self._options.pk_mode == "record_key" and self._options.insert_mode != "insert"
-        pairs = [
-            pair
-            for pair in zip(records, headers, strict=True)
-            if not (is_keyed and renamer.has_former_key(*pair, reused))
-        ]
+        pairs = list(zip(records, headers, strict=True))
+        if self._options.pk_mode == "record_key" and self._options.insert_mode != "insert":
+            pairs = [pair for pair in pairs if not renamer.has_former_key(*pair, reused)]
         if skipped := len(records) - len(pairs):
             logger.info("skipped %d records for %s whose key has its former type; their rows follow", skipped, name)
         return [renamer.renamed(*pair) for pair in pairs]
@@ -315,10 +311,8 @@ class RenamedColumns:
         if not self._options.evolves or columns.index(old) < columns.index(new):
             return None
         is_lost = sa.and_(self._db.column(old).is_(None), self._db.column(new).is_not(None))
-        count = self._db.connection.scalar(
-            sa.select(sa.func.count()).select_from(self._db.clause(table.name)).where(is_lost)
-        )
-        if not count:
+        query = sa.select(sa.func.count()).select_from(self._db.clause(table.name)).where(is_lost)
+        if not (count := self._db.connection.scalar(query)):
             return None
         if any(schema and not schema.optional and table.column(field) == new for field, schema in fields.items()):
             return f"{count} rows lack a value in {old}, so it may have been renamed already"

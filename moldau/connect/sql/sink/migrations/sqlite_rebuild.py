@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from itertools import groupby
 
 from moldau.connect.sql.database import Database, SqlTable
 
@@ -35,12 +36,8 @@ class TableDefinition:
         words = _words(_one_line(next(sql for kind, sql in objects if kind == "table")))
         body = next(index for index, word in enumerate(words) if word.startswith("("))
         self._options = words[body + 1 :]
-        self._parts: list[list[str]] = [[]]
-        for word in _words(words[body][1:-1]):
-            if word == ",":
-                self._parts.append([])
-            else:
-                self._parts[-1].append(word)
+        runs = groupby(_words(words[body][1:-1]), lambda word: word == ",")
+        self._parts = [list(run) for is_comma, run in runs if not is_comma]
 
     def retype(self, column: str, type_text: str) -> None:
         words = self._column(column)
@@ -67,8 +64,7 @@ class TableDefinition:
             if "UNIQUE" in upper and upper[0] in _TABLE_CONSTRAINTS:
                 words.clear()
             elif "UNIQUE" in upper:
-                words.insert(upper.index("UNIQUE") + 1, "KEY")  # `_remove` takes two words
-                _remove(words, "UNIQUE", "KEY")
+                _remove(words, "UNIQUE")
             has_any |= "UNIQUE" in upper
         return has_any
 
@@ -117,13 +113,13 @@ def _joined(words: Sequence[str]) -> str:
     return "".join(word if word.startswith("(") else f" {word}" for word in words).lstrip()
 
 
-def _remove(words: list[str], first: str, second: str) -> bool:
-    """Remove a two-word constraint, such as NOT NULL, with its name and options. Return whether it existed."""
+def _remove(words: list[str], *keywords: str) -> bool:
+    """Remove a constraint, such as NOT NULL, with its name and options. Return whether it existed."""
     upper = [word.upper() for word in words]
-    start = next((at for at in range(len(words)) if upper[at : at + 2] == [first, second]), None)
+    start = next((at for at in range(len(words)) if upper[at : at + len(keywords)] == list(keywords)), None)
     if start is None:
         return False
-    end = start + 2
+    end = start + len(keywords)
     while end < len(words) and upper[end] in {"ASC", "DESC", "AUTOINCREMENT", "ON", *_CONFLICT_ACTIONS}:
         end += 1
     del words[start - 2 if start > 2 and upper[start - 2] == "CONSTRAINT" else start : end]

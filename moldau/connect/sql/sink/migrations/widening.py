@@ -21,6 +21,7 @@ from moldau.connect.converters.logical_types import PRECISION
 from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.sql.database import Database, SqlTable
 from moldau.connect.sql.mysql.literals import members_of
+from moldau.connect.sql.precision import second_digits
 from moldau.connect.sql.sink import debezium_types
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.statement_groups import RowChange
@@ -100,26 +101,24 @@ class Widening:
         for field in fields:
             if (column := table.column(field)) is None or column in table.generated:
                 continue
+            subject = f"the column {column} of the table {table.name}"
             known = [of_record[field] for of_record in schemas if field in of_record]
-            may_be_null = not known or any(schema.optional for schema in known)
-            has_null = (
-                may_be_null and column in table.traits.not_null and any(row.get(field, 0) is None for row in rows)
-            )
+            is_stricter = column in table.traits.not_null and (not known or any(schema.optional for schema in known))
+            has_null = is_stricter and any(row.get(field, 0) is None for row in rows)
             # A trigger may supply the value. If it does not, the resulting error shows the statement.
             is_left = table.traits.has_triggers and not self._options.evolves and self._db.family == "postgresql"
             if has_null and not is_left and column not in self._db.primary_key(table.name):
-                cause = f"the column {column} of the table {table.name} cannot be null, but its source can"
+                cause = f"{subject} cannot be null, but its source can"
                 return self._tables.evolved(table, cause, alterations.allow_null(table, column))
             if known and known[-1].name in _ENUMERATIONS:
                 texts = (value for row in rows if isinstance(value := row.get(field), str))
                 allowed = known[-1].parameters.get("allowed", "").split(",")
                 if statements := alterations.add_members(table, column, texts, allowed):
-                    cause = f"the column {column} of the table {table.name} lacks a member that its source has"
-                    return self._tables.evolved(table, cause, statements)
+                    return self._tables.evolved(table, f"{subject} lacks a member that its source has", statements)
             if known and is_from_mysql and self._db.family == "mysql":
                 present = (value for row in rows if (value := row.get(field)) is not None)
                 if (varying := self._varying(table, column, present, known[-1])) is not None:
-                    cause = f"the column {column} of the table {table.name} cannot keep a value that its source has"
+                    cause = f"{subject} cannot keep a value that its source has"
                     return self._tables.evolved(table, cause, alterations.retype(table, column, varying))
             for schema in reversed(known) if known else [None]:
                 if self._covers(table, column, schema):
@@ -128,7 +127,7 @@ class Widening:
                 if values and not self._fits(table, column, values, schema):
                     wider = self._wider(table, column, values, schema)
                     if wider is not None and _text(alterations.type_text(wider)) != self._declared(table, column):
-                        cause = f"the column {column} of the table {table.name} is narrower than its source"
+                        cause = f"{subject} is narrower than its source"
                         padding = self._padding(table, column, schema) if isinstance(wider, sa.Text) else []
                         return self._tables.evolved(table, cause, [*alterations.retype(table, column, wider), *padding])
         return None
@@ -163,11 +162,8 @@ class Widening:
         texts = (value for value in values if isinstance(value, str))
         # Earlier releases let the server remove trailing spaces. An upgraded sink that may not alter the column
         # continues to do so.
-        if (
-            declared.startswith("char(")
-            and (self._options.evolves or self._options.is_new)
-            and any(text.endswith(" ") for text in texts)
-        ):
+        keeps_spaces = self._options.evolves or self._options.is_new
+        if declared.startswith("char(") and keeps_spaces and any(text.endswith(" ") for text in texts):
             return sa.String(self._length(table, column))
         if declared.startswith("enum(") and not {*texts} <= {*members_of(table.declared[column])}:
             return sa.String(255)
@@ -187,7 +183,7 @@ class Widening:
         if kind in (ColumnKind.JSON, ColumnKind.ANY, ColumnKind.OTHER):
             return True
         if schema is None or self._kind(schema) is not kind:
-            return schema is not None and {kind, self._kind(schema)} == set(_TIMESTAMPS) and _digits(type_) == 6
+            return schema is not None and {kind, self._kind(schema)} == set(_TIMESTAMPS) and second_digits(type_) == 6
         if kind is ColumnKind.INTEGER:
             bits = int(schema.type[3:]) if schema.type.startswith("int") else 64
             allowed = self._range(type_)
@@ -201,7 +197,7 @@ class Widening:
             if precision is None or schema.scale is None or PRECISION not in schema.parameters:
                 return precision is None
             return bool(scale >= schema.scale and precision - scale >= int(schema.parameters[PRECISION]) - schema.scale)
-        return self._db.family == "sqlite" or _digits(type_) == 6
+        return self._db.family == "sqlite" or second_digits(type_) == 6
 
     def _kind(self, schema: Schema) -> ColumnKind:
         return kind_of(debezium_types.new_column(schema, self._db.family, captured=True))
@@ -264,7 +260,7 @@ class Widening:
             return self._decimal(type_, values, schema) if schema or wanted_kind is ColumnKind.DECIMAL else None
         if kind is ColumnKind.DATE and wanted_kind in _TIMESTAMPS:
             return wanted
-        if (kind is ColumnKind.TIME or kind in _TIMESTAMPS) and family != "sqlite" and _digits(type_) < 6:
+        if (kind is ColumnKind.TIME or kind in _TIMESTAMPS) and family != "sqlite" and second_digits(type_) < 6:
             has_zone = getattr(type_, "timezone", False)
             if family == "mysql" and kind is ColumnKind.TIMESTAMP:
                 return mysql.TIMESTAMP(fsp=6)
@@ -295,12 +291,6 @@ class Widening:
 def _text(declared: str) -> str:
     """Normalize the text of a SQL type for comparison."""
     return declared.lower().replace(", ", ",")
-
-
-def _digits(type_: _Type) -> int:
-    """Return how many fractional digits of a second the type keeps. MySQL's types call this `fsp`."""
-    digits = (type_.fsp or 0) if hasattr(type_, "fsp") else getattr(type_, "precision", None)
-    return 6 if digits is None else digits
 
 
 def _converts(kind: ColumnKind, values: Sequence[Any]) -> bool:

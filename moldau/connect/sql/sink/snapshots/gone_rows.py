@@ -383,9 +383,8 @@ class GoneRows:
         elif not is_enabled:
             self._keep(followed, f"{setting}.enabled is false")
         elif options.insert_mode == "update" and not (is_truncate or options.removes_older_rows):
-            self._keep(
-                followed, "insert.mode is update, so others insert its rows; moldau.reread.deletes=true deletes them"
-            )
+            why = "insert.mode is update, so others insert its rows; moldau.reread.deletes=true deletes them"
+            self._keep(followed, why)
         elif options.insert_mode == "insert" and not is_empty:
             self._keep(followed, "insert.mode is insert; set it to upsert")
         elif not (copy.topic == mark.topic or copy.topic.endswith(f".{mark.topic}")):  # a mirror adds a prefix
@@ -453,9 +452,8 @@ class GoneRows:
             return
         types = {column: repr(table.columns[column]) for column in columns}
         # A column that the table no longer has was renamed.
-        is_same = list(types.values()) == list(progress.keys.values()) and all(
-            old == new or old not in table.columns for old, new in zip(progress.keys, types, strict=True)
-        )
+        names_fit = all(old == new or old not in table.columns for old, new in zip(progress.keys, types, strict=False))
+        is_same = names_fit and list(types.values()) == list(progress.keys.values())
         if not columns or (progress.keys and not is_same):
             self._keep(followed, f"its key has changed meanwhile; {_READ_AGAIN}")
             return
@@ -507,11 +505,9 @@ class GoneRows:
         progress, topic = followed.noting, followed.copy.topic
         if progress is None or progress.expected is None:
             return
-        has_all = len(progress.ended) >= self._partitions[topic]
-        if has_all:
+        if len(progress.ended) >= self._partitions[topic]:  # the topic may have more partitions than are known
             self._partitions[topic] = max(self._partitions[topic], self._origins.partition_count(topic))
-            has_all = len(progress.ended) >= self._partitions[topic]
-        if has_all or progress.later > self._options.snapshot_wait_records:
+        if len(progress.ended) >= self._partitions[topic] or progress.later > self._options.snapshot_wait_records:
             self._keep(
                 followed,
                 f"it has got only {progress.counted} of the snapshot's {progress.expected} records. The others were "

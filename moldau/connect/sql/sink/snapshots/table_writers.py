@@ -95,13 +95,9 @@ class TableWriters:
 
     def register(self, copy: Copy, sources: Iterable[tuple[str | None, str | None]], *, is_tracked: bool) -> None:
         """Register a table's topic and sources in separate transactions, before their records are written."""
-        number, topic_text = self._number(copy.table), _text(TOPIC_WRITER, copy.topic)
-        texts = {
-            _text(kind, name)
-            for source in sources
-            for kind, name in zip(WRITERS[1:], source, strict=True)
-            if name is not None
-        }
+        number, topic_text = _number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic)
+        names = (pair for source in sources for pair in zip(WRITERS[1:], source, strict=True))
+        texts = {_text(kind, name) for kind, name in names if name is not None}
         for text in (topic_text, *sorted(texts)):
             if (number, text) in self._registered:
                 continue
@@ -116,7 +112,7 @@ class TableWriters:
 
     def source_tables(self, table: TableName) -> set[str]:
         """Return the source tables that are registered for a table, in lower case."""
-        is_source = sa.and_(OFFSETS.c.partition == self._number(table), OFFSETS.c.topic.startswith(WRITERS[2]))
+        is_source = sa.and_(OFFSETS.c.partition == _number(self._db, table), OFFSETS.c.topic.startswith(WRITERS[2]))
         texts = self._db.connection.scalars(sa.select(OFFSETS.c.topic).where(is_source))
         return {text.removeprefix(WRITERS[2]).casefold() for text in texts}
 
@@ -144,7 +140,7 @@ class TableWriters:
             copy: The table and its topic.
             is_routed: Whether a router has named the topic, so that several capture connectors may write to it.
         """
-        number, columns = self._number(copy.table), OFFSETS.c
+        number, columns = _number(self._db, copy.table), OFFSETS.c
         select = sa.select(columns.connector, columns.topic)
         older = {text for _, text in self._db.connection.execute(select.where(columns.partition == number))}
         if _FOREIGN in older:
@@ -161,7 +157,7 @@ class TableWriters:
 
     def lock(self, copy: Copy, *, is_shared: bool) -> Tracking:
         """Lock the registration of a table and topic until the transaction ends, and return its tracking state."""
-        number, text = self._number(copy.table), _text(TOPIC_WRITER, copy.topic)
+        number, text = _number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic)
         select = sa.select(OFFSETS.c.next_offset).where(self._row(number, text)).with_for_update(read=is_shared)
         if (tracking := self._db.connection.scalar(select)) is None:  # somebody has deleted it
             self._insert(number, text)
@@ -169,7 +165,7 @@ class TableWriters:
 
     def track(self, copy: Copy, tracking: Tracking) -> None:
         """Store the tracking state of a table and topic. The update also makes the row's lock exclusive."""
-        row = self._row(self._number(copy.table), _text(TOPIC_WRITER, copy.topic))
+        row = self._row(_number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic))
         self._db.connection.execute(OFFSETS.update().where(row).values(next_offset=int(tracking)))
 
     def sharing(self, copy: Copy, may_write: Callable[[str], bool]) -> str | None:
@@ -179,7 +175,7 @@ class TableWriters:
             copy: The table and its topic.
             may_write: Tells whether an unregistered topic that the connector has read may write to the table.
         """
-        number, columns = self._number(copy.table), OFFSETS.c
+        number, columns = _number(self._db, copy.table), OFFSETS.c
         is_relevant = sa.or_(columns.connector == self._connector, columns.partition == number)
         rows = self._db.connection.execute(sa.select(columns.topic, columns.partition).where(is_relevant)).all()
         names: dict[str, set[str]] = defaultdict(set)
@@ -204,9 +200,6 @@ class TableWriters:
                     "snapshot signal"
                 )
         return None
-
-    def _number(self, table: TableName) -> int:
-        return _number(self._db, table)
 
     def _row(self, number: int, text: str) -> sa.ColumnElement[bool]:
         columns = OFFSETS.c
