@@ -224,9 +224,8 @@ def array(values: Sequence[Any], kind: ColumnType) -> pa.Array:
     if kind.name == "list":
         lists = [value or () for value in values]
         offsets = pa.array([0, *accumulate(map(len, lists))], pa.int32())
-        return pa.ListArray.from_arrays(
-            offsets, array(list(chain.from_iterable(lists)), kind.fields["item"]), mask=nulls
-        )
+        items = array(list(chain.from_iterable(lists)), kind.fields["item"])
+        return pa.ListArray.from_arrays(offsets, items, mask=nulls)
     return pa.StructArray.from_arrays(field_arrays(values, kind), list(kind.fields), mask=nulls)
 
 

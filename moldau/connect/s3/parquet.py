@@ -116,8 +116,7 @@ class Parquet(FileFormat):
                     tables, size = [], 0
             if tables:
                 writer.write_table(pa.concat_tables(tables))
-        content: bytes = output.getvalue().to_pybytes()
-        return content
+        return bytes(output.getvalue())
 
 
 def _slices(chunks: Sequence[bytes], rows_max: int | None) -> Iterator[list[Any]]:

@@ -121,9 +121,8 @@ class Paths:
             "path.format": self._time_directory(0),
         }
         why = "a key cannot have control characters, or . or .. as a directory"
-        if bad := [
-            name for name, text in texts.items() if {".", ".."} & set(text.split("/")) or not text.isprintable()
-        ]:
+        bad = [name for name, text in texts.items() if {".", ".."} & set(text.split("/")) or not text.isprintable()]
+        if bad:
             raise BadSettings(dict.fromkeys(bad, why))
 
     def times(self, records: Sequence[SinkRecord], now_ms: int) -> Sequence[int]:

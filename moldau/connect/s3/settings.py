@@ -319,9 +319,8 @@ _SEPARATOR = S3Settings.bytes_separator.name
 def _unsupported(name: str, value: str) -> dict[str, str]:
     """Return `{name: problem}` if Moldau does not support this value of the setting, and otherwise `{}`."""
     if name.startswith(_PROVIDER):
-        return (
-            {} if name == f"{_PROVIDER}class" and value.rpartition(".")[2] in _PROVIDERS else {name: _PROVIDER_ADVICE}
-        )
+        is_included = name == f"{_PROVIDER}class" and value.rpartition(".")[2] in _PROVIDERS
+        return {} if is_included else {name: _PROVIDER_ADVICE}
     values, advice = _FIXED[name]
     if value.lower() in (allowed.lower() for allowed in values):
         return {}

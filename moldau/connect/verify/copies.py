@@ -242,9 +242,8 @@ class Copy:
         origins = dict(zip(self.columns, self.feeds[0].origins, strict=False))
         if len(self.feeds) > 1 or not key or list(map(origins.get, key)) != source.range_columns:
             return None
-        pairs = [
-            (self.reader.columns[ours], source.columns[theirs]) for ours, theirs in zip(key, source.key, strict=False)
-        ]
+        ours, theirs = [self.reader.columns[name] for name in key], [source.columns[name] for name in source.key]
+        pairs = zip(ours, theirs, strict=False)
         return key if all(one.order == other.order and one.form is not Form.OTHER for one, other in pairs) else None
 
     def target_rows(self, condition: str) -> Iterator[Texts]:
@@ -317,10 +316,8 @@ class Copy:
             if len(values) == 1:
                 return [None if values[0] is None else texts.unstorable(values[0])]
         middle = len(values) // 2
-        return [
-            *self._stored(shape, column, field, values[:middle]),
-            *self._stored(shape, column, field, values[middle:]),
-        ]
+        halves = values[:middle], values[middle:]
+        return [text for half in halves for text in self._stored(shape, column, field, half)]
 
     def look_up(self, identities: Collection[Texts], range_rows: int) -> tuple[RowsByIdentity, RowsByIdentity]:
         """Look up rows by identity in the source and in the copy. Return each row as one digest per column."""

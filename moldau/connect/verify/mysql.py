@@ -7,6 +7,7 @@ import struct
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Any
 
 import pymysql
@@ -128,9 +129,7 @@ class MySqlSourceTable:
         self.id = table.id
         self.events = self._table.events
         self.names: Sequence[str] = [column.name for column in table.columns]
-        self.reader: TableReader = MySqlReader(
-            lambda statement: _stream(connection.driver, statement), quoted(*self.id)
-        )
+        self.reader: TableReader = MySqlReader(partial(_stream, connection.driver), quoted(*self.id))
         self.source_block: Source = source_block(settings, self.id, time.time_ns() // 1000, "", 0, "true")
 
     def rows(self, texts: Sequence[str], condition: str, limit: int | None = None) -> Iterator[SourceRow]:

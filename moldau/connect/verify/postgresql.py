@@ -168,9 +168,8 @@ class PostgresSourceTable:
         self.id = self._table.id
         self.adjusted: dict[str, str] = {}
         self.names: Sequence[str] = self._table.names
-        name, relation = (
-            part.as_string(session.connection) for part in (sql.Identifier(*self.id), relation_sql(stored))
-        )
+        name = sql.Identifier(*self.id).as_string(session.connection)
+        relation = relation_sql(stored).as_string(session.connection)
         self.reader: TableReader = PostgresReader(session.query, name, relation)
         heirs = () if stored.is_partitioned else session.query(_DESCENDANTS.format(literal(name), "names <> '{}'"))
         self.heirs: Sequence[str] = [heir for _, heir in heirs]
@@ -178,11 +177,8 @@ class PostgresSourceTable:
         provenance = Provenance(time.time_ns() // 1000, 0, snapshot="true")
         self.source_block: Source = source_info(settings, self.id, provenance, 0)
         self._used = {field.at for field in (*self.events.fields, *self.events.key_fields)}
-        self.unsupported: Sequence[str] = [
-            column
-            for index, column in enumerate(self.names)
-            if index not in self._used and settings.columns.match(f"{self.id}.{column}")
-        ]
+        unused = (column for index, column in enumerate(self.names) if index not in self._used)
+        self.unsupported: Sequence[str] = [name for name in unused if settings.columns.match(f"{self.id}.{name}")]
         self.generated: Sequence[str] = [column for column in self.names if stored.facts.columns[column].is_generated]
 
     @property
@@ -196,10 +192,8 @@ class PostgresSourceTable:
         for raw in self._session.raw_rows(statement):
             values: Any = self._table.values(raw[:width])
             if self._counts.pop("unconverted_values", 0):
-                values[:] = [
-                    raw[index].decode() if value is None and raw[index] is not None else value
-                    for index, value in enumerate(values)
-                ]
+                pairs = zip(values, raw, strict=False)
+                values[:] = [cell.decode() if value is None and cell is not None else value for value, cell in pairs]
             asked = [None if cell is None else cell.decode() for cell in raw[width:]]
             yield SourceRow(values, asked, sum(map(len, filter(None, raw))))
 

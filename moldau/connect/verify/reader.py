@@ -136,15 +136,11 @@ class TableReader(ABC):
     def within(self, names: Sequence[str], key_range: KeyRange) -> str:
         """Return the SQL condition that selects a key range of these columns."""
         columns = [self.columns[name] for name in names]
-        bounds = [
-            self.compared(
-                [column.quoted for column in columns],
-                operator,
-                [self.literal(column, str(value)) for column, value in zip(columns, bound, strict=True)],
-            )
-            for operator, bound in zip((">", "<="), key_range, strict=True)
-            if bound is not None
-        ]
+        bounds = []
+        for operator, bound in zip((">", "<="), key_range, strict=True):
+            if bound is not None:
+                values = [self.literal(column, str(value)) for column, value in zip(columns, bound, strict=True)]
+                bounds.append(self.compared([column.quoted for column in columns], operator, values))
         return " AND ".join(bounds) or "1 = 1"
 
     def compared(self, names: Sequence[str], operator: str, values: Sequence[str]) -> str:

@@ -287,14 +287,10 @@ def _as_later_change(record: Record) -> Record:
     """
     assert record.value_schema is not None
     schemas = record.value_schema.fields["source"].fields
-    source = {
-        name: value
-        if name in _SAME_IN_ALL_CHANGES
-        else f"{value}1"
-        if schemas[name].type == "string"
-        else (value or 0) + (1 if schemas[name].type == "int32" else _LATER)
-        for name, value in record.value["source"].items()
-    }
+    source = dict(record.value["source"])
+    for name in source.keys() - _SAME_IN_ALL_CHANGES:
+        kind, value = schemas[name].type, source[name]
+        source[name] = f"{value}1" if kind == "string" else (value or 0) + (1 if kind == "int32" else _LATER)
     times = {name: record.value[name] + _LATER for name in ("ts_ms", "ts_us", "ts_ns")}
     transaction = {"id": "1", "total_order": 1, "data_collection_order": 1}
     changed = {"op": "u", "before": record.value["after"], "source": source, "transaction": transaction, **times}

@@ -11,7 +11,6 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
-from functools import partial
 from typing import Any
 
 from moldau.connect.verify.copies import Copy, Feed
@@ -68,12 +67,10 @@ class Scan:
     def _by_rows(self) -> None:
         """Enter the hashes of all rows in the ledger. The two sides alternate, so that most rows match in memory."""
         copy, rows = self._copy, self._range_rows
-        sources = (
-            partial(self._add_source, feed, piece) for feed in copy.feeds for piece in feed.table.reader.pieces(rows)
-        )
-        for add_source, piece in itertools.zip_longest(sources, copy.reader.pieces(rows)):
-            if add_source is not None:
-                add_source()
+        sources = ((feed, piece) for feed in copy.feeds for piece in feed.table.reader.pieces(rows))
+        for source, piece in itertools.zip_longest(sources, copy.reader.pieces(rows)):
+            if source is not None:
+                self._add_source(*source)
             if piece is not None:
                 self._ledger.add(TARGET, self._target_hashes(piece))
 

@@ -184,7 +184,8 @@ class Verification:
     def _unmatched_names(self, tables: Sequence[TableId]) -> Iterator[TableReport]:
         """Yield a problem report for each table or topic that the settings name, but that the source does not have."""
         capture, known = self._capture, {str(table).lower() for table in tables}
-        topics = {*self._route.reached_topics, *self._metadata_topics()}
+        metadata = capture.topic(capture.transaction_suffix), capture.topic("message"), capture.heartbeat_topic
+        topics = {*self._route.reached_topics, *metadata, capture.prefix}  # schema changes go to the topic PREFIX
         advice = "check the source's lists and its user's rights, or choose the tables with --table"
         for pattern in (capture.table_include or "").split(","):
             name = _PLAIN_TABLE.fullmatch(pattern.strip())
@@ -194,11 +195,6 @@ class Verification:
         for topic in self._route.listed_topics:
             if topic not in topics:
                 yield TableReport([], problems=[f"the sink reads {topic}, but no table is written to it; {advice}"])
-
-    def _metadata_topics(self) -> tuple[str, ...]:
-        capture = self._capture
-        heartbeats = capture.heartbeat_name or f"{capture.heartbeat_prefix}{capture.delimiter}{capture.prefix}"
-        return heartbeats, capture.prefix, capture.topic(capture.transaction_suffix), capture.topic("message")
 
     def _feed(self, table: TableId) -> Feed | None:
         """Pair a source table with what the sink writes for it. Return None if its rows do not reach the sink."""
@@ -266,13 +262,11 @@ class Verification:
 
     def _fill(self, check: _Check, shares: int) -> bool:
         """Start watching a table's next mismatched rows, up to its share of memory. Return whether there are any."""
-        size = 0
+        size, suspect_bytes = 0, _SUSPECT_BYTES + _COLUMN_BYTES * len(check.copy.columns)
         if check.report.differences < self._limits.differences:
             for identity in check.waiting:
                 check.watched[identity] = None
-                size += (
-                    _SUSPECT_BYTES + _COLUMN_BYTES * len(check.copy.columns) + 4 * sum(map(len, filter(None, identity)))
-                )
+                size += suspect_bytes + 4 * sum(map(len, filter(None, identity)))
                 if size * shares >= _PAGE_BYTES:
                     break
         return bool(check.watched)

@@ -328,13 +328,12 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         while not self._is_failing():
             now_s = time.monotonic()
             is_urgent = draining or bool(self._retries.error or self._sizes) or self._is_full()
+            is_due = is_urgent or now_s >= self._linger_until_s
             if self._response is not None:
                 if not self._await(self._response, deadline if is_urgent else now_s):
                     return
                 self._finish(self._response)
-            elif not self._queue or self._retries.left_s or now_s > deadline:
-                return
-            elif is_urgent or now_s >= self._linger_until_s:
+            elif self._queue and is_due and not self._retries.left_s and now_s <= deadline:
                 self._begin()
             else:
                 return

@@ -108,12 +108,10 @@ class Endpoint:
                 body, headers["Content-Encoding"] = gzip.compress(body, 1, mtime=0), "gzip"
         failures: list[str] = []
         while True:
-            url = self._urls[self._current]
+            url, client = self._urls[self._current], self._clients[self._current]
             login = {"Authorization": url.authorization} if url.authorization else {}
             try:
-                return self._clients[self._current].request(
-                    method, url.path + path, body, headers | login | self._headers
-                )
+                return client.request(method, url.path + path, body, headers | login | self._headers)
             except HttpFailure as failure:
                 failures.append(f"{self.name}: {failure}")
                 if failure.is_untrusted:

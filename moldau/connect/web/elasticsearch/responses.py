@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from enum import Enum, auto
 from http import HTTPStatus
 from typing import Any
@@ -116,11 +117,9 @@ def bulk_results(response: HttpResponse) -> list[Result]:
 
 def request_error(response: HttpResponse) -> Result:
     """Return the error of a whole request, or only its status if the body is not an Elasticsearch error."""
-    try:
-        if response.status >= HTTPStatus.BAD_REQUEST:
+    if response.status >= HTTPStatus.BAD_REQUEST:
+        with suppress(msgspec.DecodeError, RecursionError):
             return msgspec.json.decode(response.body, type=prepared(Result))
-    except (msgspec.DecodeError, RecursionError):
-        pass
     return Result(response.status)
 
 

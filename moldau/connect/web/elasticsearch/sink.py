@@ -107,13 +107,11 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         for item, result, verdict in zip(items, results, verdicts, strict=True):
             action: Action = item.route
             # If a document is retried, its later changes are sent again too, to keep their order.
-            if verdict is Verdict.RETRY or (again and action.id and (action.index, action.id) in again):
+            is_retried = verdict is Verdict.RETRY or (again and action.id and (action.index, action.id) in again)
+            if is_retried or (verdict is Verdict.MALFORMED and self._omit_unmapped_field(item, result)):
                 again.add((action.index, action.id))
                 left.append(item)
                 why = why or (self._describe(item, result) if verdict is Verdict.RETRY else None)
-            elif verdict is Verdict.MALFORMED and self._omit_unmapped_field(item, result):
-                again.add((action.index, action.id))
-                left.append(item)
             elif verdict is Verdict.MALFORMED:
                 left += self.leftover(item, self._describe(item, result))
             elif verdict is Verdict.CONFLICT:
