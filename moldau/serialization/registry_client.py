@@ -144,14 +144,11 @@ class RegistryClient:
         return names
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[int]:
-        numbers: list[int] = self.request(
-            "GET", f"/subjects/{_quoted(subject)}/versions", query=_query(deleted=deleted)
-        )
+        numbers: list[int] = self.request("GET", _versions_path(subject), query=_query(deleted=deleted))
         return numbers
 
     def version(self, subject: str, version: int | str = "latest", *, deleted: bool = False) -> RegisteredSchema:
-        path = f"/subjects/{_quoted(subject)}/versions/{_quoted(str(version))}"
-        return _registered(self.request("GET", path, query=_query(deleted=deleted)))
+        return _registered(self.request("GET", _versions_path(subject, version), query=_query(deleted=deleted)))
 
     def schema(self, schema_id: int, *, subject: str = "", form: str = "", topic: str = "") -> RegisteredSchema:
         """Fetch a schema by its id. `form` is sent as the API's `format` parameter.
@@ -195,7 +192,7 @@ class RegistryClient:
         With `migration`, Moldau's registry checks compatibility only if a level was set. Other registries ignore it.
         """
         body, query = _body(text, kind, references), _query(normalize=normalize, migration=migration)
-        response = self.request("POST", f"/subjects/{_quoted(subject)}/versions", body, query)
+        response = self.request("POST", _versions_path(subject), body, query)
         return int(response["id"])
 
     def check(
@@ -211,9 +208,7 @@ class RegistryClient:
 
         `version` limits the comparison to one version of the subject.
         """
-        path = f"/compatibility/subjects/{_quoted(subject)}/versions"
-        if version is not None:
-            path = f"{path}/{_quoted(str(version))}"
+        path = f"/compatibility{_versions_path(subject, version)}"
         response = self.request("POST", path, _body(text, kind, references), {"verbose": "true"})
         if response["is_compatible"]:
             return []
@@ -221,16 +216,12 @@ class RegistryClient:
 
     def referenced_by(self, subject: str, version: int | str) -> list[int]:
         """Return the ids of the schemas that refer to a version of a subject."""
-        ids: list[int] = self.request(
-            "GET", f"/subjects/{_quoted(subject)}/versions/{_quoted(str(version))}/referencedby"
-        )
+        ids: list[int] = self.request("GET", f"{_versions_path(subject, version)}/referencedby")
         return ids
 
     def delete(self, subject: str, version: int | str | None = None, *, permanent: bool = False) -> list[int]:
         """Delete one version or all, and return their numbers. `permanent` requires an earlier soft delete."""
-        path = f"/subjects/{_quoted(subject)}"
-        if version is not None:
-            path = f"{path}/versions/{_quoted(str(version))}"
+        path = _scoped("subjects", subject) if version is None else _versions_path(subject, version)
         response = self.request("DELETE", path, query=_query(permanent=permanent))
         return response if isinstance(response, list) else [response]
 
@@ -330,14 +321,12 @@ class RegistryClient:
 
 
 def _registered(answer: Mapping[str, Any]) -> RegisteredSchema:
+    references = answer.get("references") or ()
     return RegisteredSchema(
         id=answer["id"],
         kind=answer.get("schemaType") or "AVRO",
         text=answer.get("schema") or "",
-        references=tuple(
-            SchemaReference(entry["name"], entry["subject"], entry["version"])
-            for entry in answer.get("references") or ()
-        ),
+        references=tuple(SchemaReference(entry["name"], entry["subject"], entry["version"]) for entry in references),
         subject=answer.get("subject") or "",
         version=answer.get("version") or 0,
         fields=answer,
@@ -359,6 +348,11 @@ def _query(**options: str | bool) -> dict[str, str]:
 
 def _quoted(name: str) -> str:
     return quote(name, safe="")
+
+
+def _versions_path(subject: str, version: int | str | None = None) -> str:
+    """Return the path of a subject's list of versions, or of one version."""
+    return f"/subjects/{_quoted(subject)}/versions" + ("" if version is None else f"/{_quoted(str(version))}")
 
 
 def _scoped(what: str, subject: str | None) -> str:

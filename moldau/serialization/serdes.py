@@ -6,6 +6,7 @@ Calls raise InvalidData, RegistryUnavailable or ConfigError; the package docstri
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ConfigError
@@ -23,6 +24,7 @@ class TypedValue(NamedTuple):
     message_name: str  # the full name of a Protobuf message; empty for the other formats
 
 
+@dataclass(eq=False)
 class RegistryDeserializer:
     """Deserializes keys or values of one schema type: AVRO, PROTOBUF or JSON. Null becomes None.
 
@@ -30,27 +32,20 @@ class RegistryDeserializer:
     `UnionValue` for a union with several non-null branches. `logical_types=False` returns values as they are stored.
     """
 
-    def __init__(
-        self,
-        cache: SchemaCache,
-        kind: str,
-        topic: str = "",
-        *,
-        is_key: bool = False,
-        reader_schema: str | None = None,
-        references: Sequence[SchemaReference] = (),
-        tag_unions: bool = False,
-        logical_types: bool = True,
-    ) -> None:
-        if reader_schema is not None and kind != "AVRO":
+    cache: SchemaCache
+    kind: str
+    topic: str = ""
+    _: KW_ONLY
+    is_key: bool = False
+    reader_schema: str | None = None
+    references: Sequence[SchemaReference] = ()
+    tag_unions: bool = False
+    logical_types: bool = True
+
+    def __post_init__(self) -> None:
+        if self.reader_schema is not None and self.kind != "AVRO":
             raise ConfigError("only Avro has reader schemas")
-        self._cache = cache
-        self._kind = kind
-        self._topic = topic
-        self._is_key = is_key
-        self._reader_schema = reader_schema
-        self._references = references
-        self._options = ReadOptions(None, tag_unions, logical_types, cache.settings.validate_json)
+        self._options = ReadOptions(None, self.tag_unions, self.logical_types, self.cache.settings.validate_json)
         self._readers: dict[int | str, tuple[TypedReader, CachedSchema]] = {}
         self._by_prefix: dict[bytes, TypedReader] = {}
 
@@ -67,7 +62,7 @@ class RegistryDeserializer:
 
     def read(self, data: bytes, headers: Headers | None = None) -> TypedValue:
         """Deserialize a key or value, and return it together with the writer's schema."""
-        framed = frame(data, headers, is_key=self._is_key)
+        framed = frame(data, headers, is_key=self.is_key)
         if framed is None:
             start = f"starts with byte 0x{data[0]:02x}" if len(data) >= ID_BYTES else f"has only {len(data)} bytes"
             raise InvalidData(
@@ -76,28 +71,28 @@ class RegistryDeserializer:
             )
         reader, schema = self._readers.get(framed.schema) or self._load(framed.schema)
         try:
-            name = schema.parsed.name_in(framed.payload) if self._kind == "PROTOBUF" else ""  # type: ignore[attr-defined]
+            name = schema.parsed.name_in(framed.payload) if self.kind == "PROTOBUF" else ""  # type: ignore[attr-defined]
             return TypedValue(reader(framed.payload, 0), schema, name)
         except SchemaError as error:
             raise InvalidData(f"{self._what} cannot be read with schema {schema.id}: {error}") from None
 
     @property
     def _what(self) -> str:
-        topic = self._topic.partition(TOPIC_SEPARATOR)[0]
-        return ("the key" if self._is_key else "the value") + (f" in {topic}" if topic else "")
+        topic = self.topic.partition(TOPIC_SEPARATOR)[0]
+        return ("the key" if self.is_key else "the value") + (f" in {topic}" if topic else "")
 
     def _load(self, schema_id: int | str) -> tuple[TypedReader, CachedSchema]:
         """Fetch a schema, build its reader, and cache and return both."""
-        schema, options = self._cache.schema(schema_id, self._topic), self._options
-        if schema.kind != self._kind:
-            raise InvalidData(f"{self._what} has schema {schema_id}, which is of type {schema.kind}, not {self._kind}")
-        if self._reader_schema is not None:
-            options = options._replace(schema=self._cache.parsed("AVRO", self._reader_schema, self._references))
+        schema, options = self.cache.schema(schema_id, self.topic), self._options
+        if schema.kind != self.kind:
+            raise InvalidData(f"{self._what} has schema {schema_id}, which is of type {schema.kind}, not {self.kind}")
+        if self.reader_schema is not None:
+            options = options._replace(schema=self.cache.parsed("AVRO", self.reader_schema, self.references))
         try:
             reader = schema.parsed.typed_reader(options)
         except SchemaError as error:
             raise ConfigError(f"cannot use schema {schema_id}: {error}") from None
-        if len(self._readers) >= self._cache.settings.cache_size:
+        if len(self._readers) >= self.cache.settings.cache_size:
             self._readers.clear()
             self._by_prefix.clear()
         self._readers[schema_id] = reader, schema
@@ -106,6 +101,7 @@ class RegistryDeserializer:
         return reader, schema
 
 
+@dataclass(eq=False)
 class RegistrySerializer:
     """Writes the keys or values of one topic with one schema, which it registers on first use. None stays null.
 
@@ -113,25 +109,17 @@ class RegistrySerializer:
     message; the default is the first one of the schema.
     """
 
-    def __init__(
-        self,
-        cache: SchemaCache,
-        kind: str,
-        topic: str,
-        schema: str | None,
-        references: Sequence[SchemaReference] = (),
-        *,
-        is_key: bool = False,
-        message_name: str = "",
-    ) -> None:
-        self._cache = cache
-        self._kind = kind
-        self._topic = topic
-        self._text = schema
-        self._references = references
-        self._is_key = is_key
-        self._message_name = message_name
-        self._expires = cache.settings.use_latest and cache.settings.latest_ttl_s >= 0
+    cache: SchemaCache
+    kind: str
+    topic: str
+    schema: str | None
+    references: Sequence[SchemaReference] = ()
+    _: KW_ONLY
+    is_key: bool = False
+    message_name: str = ""
+
+    def __post_init__(self) -> None:
+        self._expires = self.cache.settings.use_latest and self.cache.settings.latest_ttl_s >= 0
         self._writer: tuple[CachedSchema, bytes, Callable[[Any], bytes]] | None = None
 
     def __call__(self, value: Any) -> bytes | None:
@@ -142,8 +130,8 @@ class RegistrySerializer:
         try:
             return head + write(value)
         except SchemaError as error:
-            what = "key" if self._is_key else "value"
-            raise InvalidData(f"the {what} for {self._topic} does not match schema {schema.id}: {error}") from None
+            what = "key" if self.is_key else "value"
+            raise InvalidData(f"the {what} for {self.topic} does not match schema {schema.id}: {error}") from None
 
     def prepare(self) -> CachedSchema:
         """Register or look up the schema now, and return the one that values are written with."""
@@ -153,15 +141,15 @@ class RegistrySerializer:
         """Return the schema, the id prefix and the encoder to write with, and look them up if needed."""
         if self._writer is not None and not self._expires:
             return self._writer
-        cache, name = self._cache, self._message_name
+        cache, name = self.cache, self.message_name
         schema = cache.schema_to_write(
-            self._topic, self._kind, self._text, self._references, is_key=self._is_key, record_name=name
+            self.topic, self.kind, self.schema, self.references, is_key=self.is_key, record_name=name
         )
         if self._writer is None or self._writer[0] is not schema:
             settings = cache.settings
             is_own = not settings.use_latest and settings.schema_id < 0
-            if is_own and not name and self._text is not None:
-                name = cache.parsed(self._kind, self._text, self._references).name
+            if is_own and not name and self.schema is not None:
+                name = cache.parsed(self.kind, self.schema, self.references).name
             try:
                 # Values are built for the caller's own schema, so validate them if another schema is used.
                 write = schema.parsed.typed_writer(name, validate=settings.validate_json or not is_own)

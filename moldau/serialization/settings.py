@@ -156,7 +156,9 @@ class SerializerSettings:
         is inherited only for the registry in MOLDAU_REGISTRY, or if the credentials source asks for it.
         """
         texts = dict(_renamed(key, _text(value)) for key, value in given.items() if value is not None)
-        texts = _without_store_types(texts)
+        for key in _STORE_TYPES:
+            if texts.pop(key, "PEM").upper() != "PEM":
+                raise ConfigError(f"{key}: {_PEM_ONLY}")
         parsed = options.parse(cls, texts)
         changes: dict[str, Any] = {}
         if not parsed.urls:
@@ -313,11 +315,3 @@ def _renamed(key: str, text: str) -> tuple[str, str]:
     close = difflib.get_close_matches(key, rows, 1, 0.85)
     hint = f"did you mean {close[0]}?" if close else "see docs/reference/schemas/serialization.md"
     raise ConfigError(f"{key} is not a supported serializer setting; {hint}")
-
-
-def _without_store_types(texts: dict[str, str]) -> dict[str, str]:
-    """Remove Java's keystore and truststore types. Raise ConfigError unless they are PEM."""
-    for key in _STORE_TYPES:
-        if texts.pop(key, "PEM").upper() != "PEM":
-            raise ConfigError(f"{key}: {_PEM_ONLY}")
-    return texts

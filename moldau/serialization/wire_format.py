@@ -116,9 +116,8 @@ def origin_mark(origin: str, key: bytes | None, value: bytes | None) -> bytes:
 
 def marked_origin(mark: bytes | str | None, data: bytes | None, *, is_key: bool) -> str:
     """Return the topic in an origin header, or "" if the header's checksum does not match `data`."""
-    match = _MARK.fullmatch(_text(mark or ""))
-    is_valid = match is not None and data is not None and match["key" if is_key else "value"] == _checksum(data)
-    return match["origin"] if match and is_valid else ""
+    match = None if data is None else _MARK.fullmatch(_text(mark or ""))
+    return match["origin"] if match and match["key" if is_key else "value"] == _checksum(data) else ""
 
 
 def without_origin(headers: Iterable[tuple[str, bytes | None]], *, is_key: bool) -> list[tuple[str, bytes | None]]:

@@ -121,8 +121,7 @@ def conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
 
     Return None if the values need no conversion.
     """
-    others, _ = shapes.alternatives(wanted)
-    wanted = shapes.bare(others[0]) if len(others) == 1 else mi.AnyType()
+    wanted = shapes.single_type(wanted)
     if column.name == "Json":
         return None if isinstance(wanted, mi.StrType | mi.AnyType) else load_json
     if column.name in ("string", "") and isinstance(wanted, _DOCUMENTS):  # MariaDB's JSON is text
@@ -171,8 +170,7 @@ def captured_fields(column: ColumnType, wanted: mi.Type) -> Conversion | None:
 
     Return None if there is nothing to convert.
     """
-    others, _ = shapes.alternatives(wanted)
-    wanted = shapes.bare(others[0]) if len(others) == 1 else mi.AnyType()
+    wanted = shapes.single_type(wanted)
     if isinstance(wanted, mi.StructType) and column.fields:
         fields = ((field.encode_name, field.type) for field in wanted.fields)
         converted = {name: convert for name, kind in fields if (convert := captured_fields(column.of(name), kind))}

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -64,6 +65,7 @@ class ChangeEvent(NamedTuple):
     time_ms: int | None = None
 
 
+@dataclass(eq=False)
 class ChangeEventReader:
     """Decodes record values into ChangeEvents whose rows have the declared fields and types.
 
@@ -74,32 +76,23 @@ class ChangeEventReader:
     `on_layout` is called for each new row layout, with the fields that have a column and with all column names.
     """
 
-    def __init__(
-        self,
-        read: PayloadReader,
-        fields: Mapping[str, mi.Type],
-        renames: Sequence[DeclaredRename] = (),
-        *,
-        has_all_columns: bool,
-        is_table: bool,
-        ignores_case: bool = False,
-        zero_date_is_null: bool = False,
-        on_layout: Callable[[Collection[str], Sequence[str]], None] = lambda _fields, _columns: None,
-    ) -> None:
-        self._on_layout = on_layout
-        self._renames = renames
-        self._rename_times = [time for _, _, time in renames]
-        self._is_table = is_table
-        self._ignores_case = ignores_case
-        self._zero_date_is_null = zero_date_is_null
-        self._read = read
-        self._fields = fields
-        self._has_all_columns = has_all_columns
+    read: PayloadReader
+    fields: Mapping[str, mi.Type]
+    renames: Sequence[DeclaredRename] = ()
+    _: KW_ONLY
+    has_all_columns: bool
+    is_table: bool
+    ignores_case: bool = False
+    zero_date_is_null: bool = False
+    on_layout: Callable[[Collection[str], Sequence[str]], None] = lambda _fields, _columns: None
+
+    def __post_init__(self) -> None:
+        self._rename_times = [time for _, _, time in self.renames]
         self._conversions = lru_cache(CACHED_SCHEMAS)(self._new_conversions)
 
     def event(self, data: bytes | None, headers: RowHeaders, time: int) -> ChangeEvent:
         """Decode the change event in a record's value. `time` is the record's timestamp."""
-        value, types = (None, UNKNOWN_TYPE) if data is None else self._read(data)
+        value, types = (None, UNKNOWN_TYPE) if data is None else self.read(data)
         if value is None:
             return ChangeEvent()
         if not isinstance(value, dict):
@@ -135,8 +128,8 @@ class ChangeEventReader:
             value = columns[column]
             try:
                 if column in headers.texts:
-                    text, wanted = headers.texts[column], self._fields.get(field, _ANY)
-                    is_null = self._zero_date_is_null and is_missing_date(text, wanted)
+                    text, wanted = headers.texts[column], self.fields.get(field, _ANY)
+                    is_null = self.zero_date_is_null and is_missing_date(text, wanted)
                     value = None if is_null else text_value(text, wanted)
                 elif value in _PLACEHOLDERS.get(type(value), ()):
                     unchanged.append(field)
@@ -155,17 +148,17 @@ class ChangeEventReader:
 
         `renamed` is the number of declared renames that happened before the row was written.
         """
-        names = ColumnNames(self._renames, renamed, headers.renames)
-        known = [*(rename.old for rename in headers.renames), *columns] if self._ignores_case else []
+        names = ColumnNames(self.renames, renamed, headers.renames)
+        known = [*(rename.old for rename in headers.renames), *columns] if self.ignores_case else []
         spellings = {name.lower(): name for name in known}
-        fields = {field if field in known else spellings.get(field.lower(), field): field for field in self._fields}
-        matches = names.of_all(columns) if self._has_all_columns else names.of_fields(fields, columns)
-        if self._is_table:
+        fields = {field if field in known else spellings.get(field.lower(), field): field for field in self.fields}
+        matches = names.of_all(columns) if self.has_all_columns else names.of_fields(fields, columns)
+        if self.is_table:
             names.check(matches)
         matches = {fields.get(spelled, spelled): column for spelled, column in matches.items()}
-        self._on_layout(matches, columns)
+        self.on_layout(matches, columns)
         return [
-            (field, name, conversion(types.of(name), self._fields.get(field, _ANY))) for field, name in matches.items()
+            (field, name, conversion(types.of(name), self.fields.get(field, _ANY))) for field, name in matches.items()
         ]
 
 

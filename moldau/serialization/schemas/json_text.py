@@ -82,12 +82,10 @@ def _constant(name: str) -> NoReturn:
 def check_depth(value: Any) -> None:
     """Raise SchemaError if a value is nested too deeply. The check itself does not recurse."""
     level: list[Any] = [value]
-    depth = 0
-    while level:
-        depth += 1
-        if depth > limits.MAX_DEPTH:
-            raise too_deep()
-        level = [inner for outer in level for inner in _inner(outer)]
+    for _ in range(limits.MAX_DEPTH):
+        if not (level := [inner for outer in level for inner in _inner(outer)]):
+            return
+    raise too_deep()
 
 
 def _inner(value: Any) -> Iterable[Any]:
@@ -117,6 +115,4 @@ def _string(text: str) -> str:
 
 def java_double(number: float) -> str:
     """Format a double as Java does, such as 1.0E10. NaN and the infinities are quoted."""
-    if not math.isfinite(number):
-        return '"NaN"' if math.isnan(number) else '"Infinity"' if number > 0 else '"-Infinity"'
-    return options.java_double(number)
+    return options.java_double(number) if math.isfinite(number) else f'"{json.dumps(number)}"'

@@ -75,10 +75,8 @@ class _JsonDerivation:
             return {"type": "array", "items": items}
         if isinstance(info, mi.DictType):
             key = "additionalProperties"
-            return {
-                "type": "object",
-                key: self.derive(info.value_type, before("object").get(key), path, f"{pointer}/{key}"),
-            }
+            entries = self.derive(info.value_type, before("object").get(key), path, f"{pointer}/{key}")
+            return {"type": "object", key: entries}
         if values := shapes.choices(info):
             return {"type": "string", "enum": values} if set(map(type, values)) == {str} else {"enum": values}
         if type(info) in _SCALARS:

@@ -83,8 +83,7 @@ def _pruned(writer: AvroType, info: mi.Type, known: dict[tuple[int, type], AvroR
 
     An unconvertible date or decimal in an unused field then causes no error.
     """
-    others, _ = shapes.alternatives(info)
-    wanted = shapes.bare(others[0]) if len(others) == 1 else None
+    wanted = shapes.single_type(info)
     if isinstance(writer, AvroUnion):
         return replace(writer, branches=[_pruned(branch, info, known) for branch in writer.branches])
     if isinstance(writer, AvroArray) and isinstance(wanted, mi.CollectionType):
@@ -185,8 +184,8 @@ class _Adapters:
 
         self._structs[info.cls] = adapt
         for member in shapes.members(info):
-            others, nullable = shapes.alternatives(member.type)
-            only = shapes.bare(others[0]) if len(others) == 1 else member.type
+            _, nullable = shapes.alternatives(member.type)
+            only = shapes.single_type(member.type)
             if (inner := self.of(member.type)) is not _same:
                 adapted.append((member.name, _SCALARS.get(type(only), (None,))[0], inner))
             if nullable and member.required:

@@ -193,12 +193,10 @@ class StructRegistry:
                 latest = latest if latest is not None and latest.kind == schema_type else None
                 # An Avro schema is derived with all its types inline; the others keep parts of the latest version.
                 references = latest.registered.references if latest is not None and schema_type != "AVRO" else ()
-                text = derived_schema(schema_type, kind, latest)
-                schema = self.cache.schema_to_write(
-                    topic, schema_type, text, references, is_key=is_key, record_name=name
-                )
+                text: str | None = derived_schema(schema_type, kind, latest)
             else:
-                schema = self.cache.schema_to_write(topic, schema_type, None, is_key=is_key, record_name=name)
+                text, references = None, ()
+            schema = self.cache.schema_to_write(topic, schema_type, text, references, is_key=is_key, record_name=name)
         except SchemaError as error:
             raise ConfigError(f"cannot write to {topic}: {error}") from None
         try:

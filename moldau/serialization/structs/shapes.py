@@ -69,6 +69,12 @@ def alternatives(info: mi.Type) -> tuple[list[mi.Type], bool]:
     return ([], True) if isinstance(inner, mi.NoneType) else ([info], False)
 
 
+def single_type(info: mi.Type) -> mi.Type:
+    """Return a type without None and annotations. Return AnyType unless exactly one type remains."""
+    others, _ = alternatives(info)
+    return bare(others[0]) if len(others) == 1 else mi.AnyType()
+
+
 def choices(info: mi.Type) -> list[Any]:
     """Return the values of an enum or a Literal, or an empty list for other types."""
     if isinstance(info, mi.EnumType):

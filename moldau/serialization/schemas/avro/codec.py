@@ -9,6 +9,7 @@ exhausts its memory.
 
 from __future__ import annotations
 
+import json
 import math
 import struct
 from collections.abc import Callable
@@ -62,7 +63,7 @@ class AvroValueMismatch(Exception):
 
 def _as_json(value: Any) -> str:
     if value is None or isinstance(value, bool):
-        return {None: "null", True: "true", False: "false"}[value]
+        return json.dumps(value)
     return f'"{excerpt(value)}"' if isinstance(value, str) else excerpt(value)
 
 
@@ -310,9 +311,7 @@ def _read_double(data: bytes, position: int) -> tuple[Any, int]:
 
 
 def _json_float(number: float) -> float | str:
-    if math.isfinite(number):
-        return number
-    return "NaN" if math.isnan(number) else "Infinity" if number > 0 else "-Infinity"
+    return number if math.isfinite(number) else json.dumps(number)
 
 
 def read_bytes(data: bytes, position: int) -> tuple[bytes, int]:

@@ -36,7 +36,7 @@ class LogicalConversion(NamedTuple):
 def conversion(type_: AvroType) -> LogicalConversion | None:
     """Return the text conversions of a logical type, or None if its values are shown as stored."""
     match type_.logical:
-        case None:
+        case None | "duration" | "big-decimal":
             return None
         case "date":
             return LogicalConversion(iso_date, _store_date)
@@ -44,8 +44,6 @@ def conversion(type_: AvroType) -> LogicalConversion | None:
             return LogicalConversion(_show_uuid, _store_uuid) if isinstance(type_, AvroFixed) else None
         case "decimal":
             return _decimals(type_.properties.get("scale", 0), type_.size if isinstance(type_, AvroFixed) else None)
-        case "duration" | "big-decimal":
-            return None
         case name:
             kind, _, unit = name.rpartition("-")
             digits = _UNITS[unit]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Any
 
 from moldau.serialization.schemas.avro.defaults import typed
@@ -36,30 +37,17 @@ def same_definition(one: NamedType, other: NamedType) -> bool:
 
     Nested named types are compared only by name.
     """
-    first, second = (
-        _AvroPrinter(_AllBut(type_.name.full), described=False).print(type_, None) for type_ in (one, other)
-    )
+    first, second = (_AvroPrinter(set(), is_outline=True).print(type_, None) for type_ in (one, other))
     return bool(first == second)
 
 
-class _AllBut(set[str]):
-    """A set that contains every name except `name`, until that name is added too."""
-
-    def __init__(self, name: str) -> None:
-        super().__init__()
-        self._name = name
-
-    def __contains__(self, name: object) -> bool:
-        return name != self._name or super().__contains__(name)
-
-
+@dataclass
 class _AvroPrinter:
-    """Converts Avro types to JSON values. `described=False` omits docs and aliases."""
+    """Converts Avro types to JSON values. An outline omits docs and aliases, and defines only the first named type."""
 
-    def __init__(self, known: set[str], *, normal: bool = False, described: bool = True) -> None:
-        self._known = known
-        self._normal = normal
-        self._described = described
+    known: set[str]
+    normal: bool = False
+    is_outline: bool = False
 
     def print(self, type_: AvroType, space: str | None) -> Any:
         match type_:
@@ -76,17 +64,17 @@ class _AvroPrinter:
     def _named(self, type_: NamedType, space: str | None) -> Any:
         """Return the JSON definition of a named type at its first use, and only its name afterwards."""
         name = type_.name
-        if name.full in self._known:
+        if name.full in self.known or (self.is_outline and self.known):
             return _reference(name, space)
-        self._known.add(name.full)
+        self.known.add(name.full)
         node: dict[str, Any] = {"type": type_.kind, "name": name.short}
         if name.space != (space or ""):
             node["namespace"] = name.space
-        if self._described and type_.doc is not None and not (self._normal and not type_.doc):
+        if not self.is_outline and type_.doc is not None and not (self.normal and not type_.doc):
             node["doc"] = type_.doc
         match type_:
             case AvroRecord():
-                if type_.is_error and not self._normal:
+                if type_.is_error and not self.normal:
                     node["type"] = "error"
                 node["fields"] = [self._field(field, name.space) for field in type_.fields]
             case AvroEnum():
@@ -96,27 +84,27 @@ class _AvroPrinter:
             case AvroFixed():
                 node["size"] = type_.size
         node.update(self._properties(type_))
-        if self._described and type_.aliases:
-            aliases = sorted(type_.aliases, key=lambda alias: alias.full) if self._normal else type_.aliases
+        if not self.is_outline and type_.aliases:
+            aliases = sorted(type_.aliases, key=lambda alias: alias.full) if self.normal else type_.aliases
             node["aliases"] = [_reference(alias, name.space) for alias in aliases]
         return node
 
     def _field(self, field: Any, space: str) -> dict[str, Any]:
         node = {"name": field.name, "type": self.print(field.type, space)}
-        if self._described and field.doc is not None:
+        if not self.is_outline and field.doc is not None:
             node["doc"] = field.doc
         if field.has_default:
-            node["default"] = typed(field.type, field.default) if self._normal else field.default
+            node["default"] = typed(field.type, field.default) if self.normal else field.default
         if field.order != "ascending":
             node["order"] = field.order
-        if self._described and field.aliases:
-            node["aliases"] = sorted(field.aliases) if self._normal else field.aliases
-        node.update(dict(sorted(field.properties.items())) if self._normal else field.properties)
+        if not self.is_outline and field.aliases:
+            node["aliases"] = sorted(field.aliases) if self.normal else field.aliases
+        node.update(dict(sorted(field.properties.items())) if self.normal else field.properties)
         return node
 
     def _properties(self, type_: AvroType) -> dict[str, Any]:
         """Return a type's extra properties. When normalizing, sort them, with the logical type first."""
-        if not self._normal:
+        if not self.normal:
             return type_.properties
         ordered = dict(sorted(type_.properties.items()))
         if type_.logical is None:

@@ -44,8 +44,7 @@ _Reader = Callable[[bytes, int, list[int]], tuple[Any, int]]
 
 def compile_reader(writer: AvroType, reader: AvroType, options: ReadOptions) -> TypedReader:
     """Compile a function that decodes Avro data of the schema `writer` into values of `reader`."""
-    compiler = _ReaderCompiler(options)
-    read = compiler.build(writer, reader)
+    read = _ReaderCompiler(options).build(writer, reader)
     empty_items_max = limits.MAX_EMPTY_ITEMS
 
     def read_all(data: bytes, start: int) -> Any:
@@ -213,15 +212,10 @@ class _ReaderCompiler:
 
     def _union(self, writer: AvroUnion, reader: AvroType, target: str, where: str, raw: bool) -> Lines:
         """Return source lines that read a union's branch index, and then its value into `target`."""
-        lines = _varint("n")
+        lines = [*_varint("n"), f"if not 0 <= n < {len(writer.branches)}: damaged('union branch')"]
         if len(writer.branches) > _INLINE_BRANCHES_MAX:
             functions = [self._compile(self._value(branch, reader, "v", where, raw)) for branch in writer.branches]
-            return [
-                *lines,
-                f"if not 0 <= n < {len(functions)}: damaged('union branch')",
-                f"{target}, p = {self._constant(functions)}[n](d, p, s)",
-            ]
-        lines.append(f"if not 0 <= n < {len(writer.branches)}: damaged('union branch')")
+            return [*lines, f"{target}, p = {self._constant(functions)}[n](d, p, s)"]
         for index, branch in enumerate(writer.branches):
             lines += [f"elif n == {index}:", *_indented(self._value(branch, reader, target, where, raw))]
         return lines

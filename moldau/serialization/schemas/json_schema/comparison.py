@@ -15,12 +15,14 @@ import math
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import compress
 from typing import Any, Final
 
 from moldau.serialization.schemas import limits
 from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.json_schema import constraints, discriminators
+from moldau.serialization.schemas.json_schema.discriminators import Discriminators
 from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaNode
 from moldau.serialization.schemas.json_schema.equivalence import SchemaEquivalence
 from moldau.serialization.schemas.json_schema.patterns import compiled
@@ -60,7 +62,7 @@ class _JsonSchemaComparison:
         self._sameness = SchemaEquivalence()
         # Derived schemas, cached per purpose so that their identity is stable.
         self._made: dict[tuple[int, str], dict[str, Any]] = {}
-        self._marks: dict[int, tuple[discriminators.Discriminators, discriminators.Discriminators]] = {}
+        self._marks: dict[int, tuple[Discriminators, Discriminators]] = {}
 
     def check(self, written: Iterable[SchemaNode], reader: SchemaNode, path: str) -> list[SchemaDifference]:
         """Return the reasons why `reader` rejects values that satisfy all the schemas in `written`.
@@ -87,7 +89,7 @@ class _JsonSchemaComparison:
 
     def _compare(self, leaves: list[SchemaNode], reader: SchemaNode, path: str) -> Iterator[SchemaDifference]:
         """Yield the reader's constraints that any alternative of the writer's schemas may violate."""
-        if leaves and not constraints.types(leaves):
+        if not constraints.types(leaves):
             return
         alternatives = list(self._alternatives(leaves))
         if alternatives:
@@ -151,9 +153,7 @@ class _JsonSchemaComparison:
             self._made[id(reduced), "kept"] = node.schema
         return node.at(reduced)
 
-    def discriminators_of(
-        self, branch: SchemaNode
-    ) -> tuple[discriminators.Discriminators, discriminators.Discriminators]:
+    def discriminators_of(self, branch: SchemaNode) -> tuple[Discriminators, Discriminators]:
         """Return the discriminators of a union's branch, first as a writer's schema and then as a reader's."""
         if id(branch.schema) not in self._marks:
             leaves = self.flat([branch]) or []
@@ -162,7 +162,8 @@ class _JsonSchemaComparison:
 
     def of_type(self, node: SchemaNode, name: str) -> SchemaNode:
         """Return a schema that allows only the type `name`."""
-        return node.at(self._made.setdefault((0, name), _only(name)))
+        schema: Any = {"type": "number", "not": {"type": "integer"}} if name == "fraction" else {"type": name}
+        return node.at(self._made.setdefault((0, name), schema))
 
     def any_of(self, node: SchemaNode, schemas: Sequence[Any], purpose: str) -> SchemaNode:
         """Return a cached `anyOf` schema with these branches."""
@@ -186,10 +187,6 @@ class _JsonSchemaComparison:
         return any(key in leaf.schema and self._sameness.same_keyword(leaf, part, key) for leaf in leaves)
 
 
-def _only(name: str) -> dict[str, Any]:
-    return {"type": "number", "not": {"type": "integer"}} if name == "fraction" else {"type": name}
-
-
 @dataclass
 class _ReaderConstraints:
     """Checks the constraints of one reader schema against the writer's set of schemas."""
@@ -201,8 +198,8 @@ class _ReaderConstraints:
 
     def __post_init__(self) -> None:
         self._schema: dict[str, Any] = self.part.schema
-        self._values = constraints.values(self.leaves) if self.leaves else None
-        self._types = constraints.types(self.leaves) if self.leaves else constraints.ALL_TYPES
+        self._values = constraints.values(self.leaves)
+        self._types = constraints.types(self.leaves)
 
     def unmet(self) -> Iterator[SchemaDifference]:
         """Yield a difference for each constraint of the reader that the writer's data may violate."""
@@ -381,21 +378,18 @@ class _ReaderConstraints:
             for name in sorted(types):
                 yield from self._choice(key, [*leaves, self.comparison.of_type(self.part, name)], frozenset((name,)))
         elif not fitting:
-            nearest = min(
-                (errors for errors, is_near in zip(reasons, near, strict=True) if is_near == any(near)), key=len
-            )
+            candidates = list(compress(reasons, near))
+            nearest = min(candidates or reasons, key=len)
             kinds = _type_names(types)
             why = f"no branch of {key} takes all {kinds} of the data; nearest: {nearest[0]}"
             failure = self._difference("SUM_TYPE_NARROWED", why, kinds, key)
             # Only a branch of the right type says what changed.
             inside = [
                 errors
-                for errors, is_near in zip(reasons, near, strict=True)
-                if is_near
-                and not any(error.kind.startswith("TYPE_") and error.field == failure.field for error in errors)
+                for errors in candidates
+                if not any(error.kind.startswith("TYPE_") and error.field == failure.field for error in errors)
             ]
-            inside.sort(key=len)
-            yield failure._replace(causes=tuple(inside[0])) if inside else failure
+            yield failure._replace(causes=tuple(min(inside, key=len, default=[])))
         elif key == "oneOf" and (fitting > 1 or self._is_covered(branches, reasons.index([]), types)):
             yield self._difference(
                 "SUM_TYPE_CHANGED", "the data fits more than one branch of oneOf, which allows exactly one; use anyOf"
@@ -407,13 +401,12 @@ class _ReaderConstraints:
         Such data matches two branches, which `oneOf` forbids.
         """
         comparison, reader = self.comparison, branches[fitting]
+        _, accepted = comparison.discriminators_of(reader)
         return any(
             index != fitting
             and isinstance(branch.schema, dict)
             and types & constraints.named_types(branch.schema)
-            and not discriminators.differ(
-                comparison.discriminators_of(branch)[0], comparison.discriminators_of(reader)[1]
-            )
+            and not discriminators.differ(comparison.discriminators_of(branch)[0], accepted)
             and any(not comparison.check(data, reader, self.path) for data in self._parts(branch, types))
             for index, branch in enumerate(branches)
         )
@@ -466,11 +459,8 @@ class _ReaderConstraints:
         written = constraints.written_member(self.leaves, name)
         shown = excerpt(name)
         path = f"{self.path}/properties/{shown}"
-        reasons = [
-            reason
-            for reader in constraints.read_member(self.part, name)
-            for reason in self.comparison.check(written, reader, path)
-        ]
+        readers = constraints.read_member(self.part, name)
+        reasons = [reason for reader in readers for reason in self.comparison.check(written, reader, path)]
         if not reasons or is_named == was_named:
             yield from reasons
             return

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
-from itertools import chain, islice
+from itertools import chain, islice, product
 from typing import Any, Final
 
 from moldau.serialization.schemas import limits
@@ -108,11 +108,9 @@ class _JsonExample:
         conditions = (
             [[]] if "if" not in schema else [[schema["if"], schema.get("then", True)], [schema.get("else", True)]]
         )
-        for one in schema.get("oneOf", [True]):
-            for other in schema.get("anyOf", [True]):
-                for condition in conditions:
-                    inner = map(node.at, (*schema.get("allOf", ()), one, other, *condition))
-                    yield from self._alternatives([*targets, *inner, *rest], [*leaves, node], seen)
+        for one, other, condition in product(schema.get("oneOf", [True]), schema.get("anyOf", [True]), conditions):
+            inner = map(node.at, (*schema.get("allOf", ()), one, other, *condition))
+            yield from self._alternatives([*targets, *inner, *rest], [*leaves, node], seen)
 
     def _candidates(self, leaves: Leaves, name: str, outer: frozenset[int]) -> Iterator[Any]:
         """Yield unvalidated example values: the schemas' own examples first, then generated ones."""

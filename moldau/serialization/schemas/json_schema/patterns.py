@@ -93,20 +93,15 @@ class SchemaPattern:
             if position == len(text) or (not waiting and not anywhere):
                 break
             character = text[position]
-            threads = {
-                step.to[0]
-                for step in map(self._steps.__getitem__, waiting)
-                if step.test is not None and step.test(character)
-            }
+            threads = {step.to[0] for step in waiting if step.test is not None and step.test(character)}
         return False
 
-    def _spread(self, threads: set[int], text: str, position: int, cost: list[int]) -> tuple[list[int], bool]:
+    def _spread(self, threads: set[int], text: str, position: int, cost: list[int]) -> tuple[list[NfaStep], bool]:
         """Epsilon closure: return the steps that wait for a character, and whether the pattern has matched."""
         seen, stack = set(threads), list(threads)
-        waiting: list[int] = []
+        waiting: list[NfaStep] = []
         while stack:
-            index = stack.pop()
-            step = self._steps[index]
+            step = self._steps[stack.pop()]
             cost[0] += 1
             if cost[0] > limits.MAX_PATTERN_STEPS:
                 raise SchemaError(
@@ -115,7 +110,7 @@ class SchemaPattern:
             if step.kind == "match":
                 return waiting, True
             if step.kind == "take":
-                waiting.append(index)
+                waiting.append(step)
             elif step.kind == "fork" or self._holds(step, text, position, cost):
                 fresh = [target for target in step.to if target not in seen]
                 seen.update(fresh)

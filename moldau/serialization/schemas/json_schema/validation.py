@@ -20,7 +20,8 @@ from moldau.serialization.schemas.json_schema import constraints
 from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaDocument, SchemaNode
 from moldau.serialization.schemas.json_schema.patterns import compiled
 
-Keyword = Callable[[Any, Any, Any, Any], Iterator[exceptions.ValidationError] | None]
+_Errors = Iterator[exceptions.ValidationError]
+Keyword = Callable[[Any, Any, Any, Any], _Errors | None]
 
 _MAX_ERRORS: Final = 50
 _lookups: ContextVar[list[int]] = ContextVar("lookups")
@@ -76,7 +77,7 @@ def _bounded(validator_class: Any) -> Any:
 def _counted(keyword: Keyword) -> Keyword:
     """Wrap the check of a reference keyword, so that following too many references raises SchemaError."""
 
-    def check(validator: Any, ref: Any, instance: Any, schema: Any) -> Iterator[exceptions.ValidationError]:
+    def check(validator: Any, ref: Any, instance: Any, schema: Any) -> _Errors:
         left = _lookups.get()
         left[0] -= 1
         if left[0] < 0:
@@ -86,15 +87,13 @@ def _counted(keyword: Keyword) -> Keyword:
     return check
 
 
-def _pattern(validator: Any, source: str, instance: Any, _schema: Any) -> Iterator[exceptions.ValidationError]:
+def _pattern(validator: Any, source: str, instance: Any, _schema: Any) -> _Errors:
     pattern = compiled(source) if validator.is_type(instance, "string") else None
     if pattern is not None and not pattern.search(instance):
         yield exceptions.ValidationError(f"{excerpt(instance)!r} does not match {excerpt(source)!r}")
 
 
-def _pattern_properties(
-    validator: Any, patterns: Any, instance: Any, _schema: Any
-) -> Iterator[exceptions.ValidationError]:
+def _pattern_properties(validator: Any, patterns: Any, instance: Any, _schema: Any) -> _Errors:
     if not validator.is_type(instance, "object"):
         return
     for source, inner in patterns.items():
@@ -104,9 +103,7 @@ def _pattern_properties(
                 yield from validator.descend(value, inner, path=name, schema_path=source)
 
 
-def _additional_properties(
-    validator: Any, additional: Any, instance: Any, schema: Any
-) -> Iterator[exceptions.ValidationError]:
+def _additional_properties(validator: Any, additional: Any, instance: Any, schema: Any) -> _Errors:
     if not validator.is_type(instance, "object"):
         return
     for name, value in instance.items():
@@ -119,7 +116,7 @@ def _additional_properties(
             yield from validator.descend(value, additional, path=name)
 
 
-def _unique_items(validator: Any, unique: Any, instance: Any, _schema: Any) -> Iterator[exceptions.ValidationError]:
+def _unique_items(validator: Any, unique: Any, instance: Any, _schema: Any) -> _Errors:
     if not unique or not validator.is_type(instance, "array"):
         return
     if len(set(map(constraints.canonical, instance))) < len(instance):
@@ -132,7 +129,7 @@ def _unevaluated(keyword: Keyword) -> Keyword:
     The jsonschema package would match those patterns itself, without a time limit.
     """
 
-    def check(validator: Any, inner: Any, instance: Any, schema: Any) -> Iterator[exceptions.ValidationError]:
+    def check(validator: Any, inner: Any, instance: Any, schema: Any) -> _Errors:
         if "patternProperties" not in str(schema):
             yield from keyword(validator, inner, instance, schema) or ()
 

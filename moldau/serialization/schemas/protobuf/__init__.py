@@ -48,18 +48,17 @@ class ProtobufSchema:
         # the choice only if it matters for this schema.
         is_affected = has_message_after_map(self._written.message_type)
         self._has_entries = is_affected and not _MAP_FIELD.search(text_)
-        chosen = chosen_counting() if is_affected and not self._has_entries else None
-        is_marked = is_affected and not self._has_entries and text_.startswith(TEXT_MARK)
+        is_ambiguous = is_affected and not self._has_entries
+        chosen = chosen_counting() if is_ambiguous else None
         self.linked = LinkedFile(
             self._written,
             [(name, _referred(name, referred)) for name, referred in references],
-            chosen or (Counting.TEXT if is_marked else Counting.DESCRIPTOR),
+            chosen or (Counting.TEXT if is_ambiguous and text_.startswith(TEXT_MARK) else Counting.DESCRIPTOR),
             is_certain=self._has_entries or chosen is not None,
         )
         # A text that a registry stored without the mark may already have records. Adding the mark would change how they
         # are read.
-        is_source = is_affected and not self._has_entries and not self._is_printed(text_)
-        self._mark = TEXT_MARK if is_source else ""
+        self._mark = TEXT_MARK if is_ambiguous and not self._is_printed(text_) else ""
         self.text = self._printed() if is_affected else self._plain
 
     def _is_printed(self, text_: str) -> bool:

@@ -23,6 +23,7 @@ from moldau.serialization.schemas import limits
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 from moldau.serialization.schemas.protobuf.linker import LinkedFile
+from moldau.serialization.schemas.protobuf.parser import is_map, item_field
 
 _LONG = (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
 
@@ -53,7 +54,7 @@ def _as_json(message: Any, pool: Any) -> Any:
     value: dict[str, Any] = {}
     for field, content in message.ListFields():
         name = f"[{field.full_name}]" if field.is_extension else field.name
-        if _holds_messages(field):
+        if item_field(field).message_type is not None:
             value[name] = _nested(field, content, pool)
             if field.is_extension:
                 known.ClearExtension(field)
@@ -74,16 +75,9 @@ def _mapped(message: Any, pool: Any) -> Any:
     )
 
 
-def _holds_messages(field: Any) -> bool:
-    kind = field.message_type
-    if kind is not None and kind.GetOptions().map_entry:
-        kind = kind.fields_by_name["value"].message_type
-    return kind is not None
-
-
 def _nested(field: Any, content: Any, pool: Any) -> Any:
     """Convert a field that holds a message, or a list or map of messages, to JSON."""
-    if field.message_type.GetOptions().map_entry:
+    if is_map(field):
         return {
             str(key).lower() if isinstance(key, bool) else str(key): _as_json(content[key], pool) for key in content
         }
@@ -179,7 +173,7 @@ def _with_numbers(descriptor: Any, value: Any) -> None:
         if name not in value:
             continue
         inner = value[name]
-        if field.message_type is not None and field.message_type.GetOptions().map_entry:
+        if is_map(field):
             entry = field.message_type.fields_by_name["value"]
             value[name] = {key: _number(entry, item) for key, item in inner.items()}
         elif isinstance(inner, list) and not (

@@ -11,7 +11,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.example_values import ExampleBudget, text_for, timestamp_text
 from moldau.serialization.schemas.protobuf.linker import LinkedFile
-from moldau.serialization.schemas.protobuf.parser import is_repeated, is_required
+from moldau.serialization.schemas.protobuf.parser import is_map, is_repeated, is_required
 
 # Messages with a JSON form of their own, or whose fields depend on each other.
 _WELL_KNOWN: Final[dict[str, Any]] = {
@@ -78,7 +78,7 @@ class _ProtobufExample:
         return value
 
     def _field(self, field: Any) -> Any:
-        if field.message_type is not None and field.message_type.GetOptions().map_entry:
+        if is_map(field):
             entry = field.message_type.fields_by_name
             return {str(self._single(entry["key"], "key")).lower(): self._single(entry["value"], field.name)}
         value = self._single(field, field.name)

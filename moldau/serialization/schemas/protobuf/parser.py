@@ -426,6 +426,16 @@ def is_required(field: Any) -> bool:
     return bool(field.is_required if hasattr(field, "is_required") else field.label == FieldDescriptor.LABEL_REQUIRED)
 
 
+def is_map(field: Any) -> bool:
+    """Return whether a field was declared as `map<K, V>`."""
+    return field.message_type is not None and bool(field.message_type.GetOptions().map_entry)
+
+
+def item_field(field: Any) -> Any:
+    """Return the field that describes a map's values. Return any other field unchanged."""
+    return field.message_type.fields_by_name["value"] if is_map(field) else field
+
+
 def entry_name(field: str) -> str:
     """Return the name of the entry message that protoc generates for a map field."""
     return "".join(part[:1].upper() + part[1:] for part in field.split("_")) + "Entry"

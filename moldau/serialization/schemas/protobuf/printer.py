@@ -11,6 +11,8 @@ from google.protobuf import descriptor_pb2 as pb
 
 from moldau.serialization.schemas.protobuf.parser import LABELS, MAX_ENUM, MAX_FIELD, SCALARS, escaped, is_repeated
 
+Field = pb.FieldDescriptorProto
+
 _TYPE_NAMES = {number: name for name, number in SCALARS.items()}
 _LABEL_NAMES = {number: name for name, number in LABELS.items()}
 
@@ -68,11 +70,7 @@ class _ProtoPrinter:
         nested = {
             inner.name: inner for inner in message.nested_type if not (self.with_entries and inner.options.map_entry)
         }
-        groups = {
-            field.type_name.rpartition(".")[2]
-            for field in message.field
-            if field.type == pb.FieldDescriptorProto.TYPE_GROUP
-        }
+        groups = {field.type_name.rpartition(".")[2] for field in message.field if field.type == Field.TYPE_GROUP}
         # A group is a nested message whose index depends on its field's position, so sorting would change it.
         in_order = self.sort and not groups
         members: dict[int, dict[int, list[str]]] = {}
@@ -128,14 +126,14 @@ class _ProtoPrinter:
         entry = nested.get(field.type_name.rpartition(".")[2])
         options = self._field_options(field)
         shown = f" [{', '.join(options)}]" if options else ""
-        if entry is not None and entry.options.map_entry and field.label == pb.FieldDescriptorProto.LABEL_REPEATED:
+        if entry is not None and entry.options.map_entry and field.label == Field.LABEL_REPEATED:
             key, value = map(self._type, entry.field)
             yield f"map<{key}, {value}> {field.name} = {field.number}{shown};"
             return
         label = _LABEL_NAMES[field.label] + " "
         implied = self.file.syntax in ("proto3", "editions") and label == "optional " and not field.proto3_optional
         label = "" if in_oneof or implied else label
-        if field.type == pb.FieldDescriptorProto.TYPE_GROUP and entry is not None:
+        if field.type == Field.TYPE_GROUP and entry is not None:
             yield from self._message(entry, f"{label}group {entry.name} = {field.number}{shown}")
         else:
             yield f"{label}{self._type(field)} {field.name} = {field.number}{shown};"
@@ -146,9 +144,9 @@ class _ProtoPrinter:
     def _field_options(self, field: Any) -> list[str]:
         options = []
         if field.HasField("default_value"):
-            is_text = field.type in (pb.FieldDescriptorProto.TYPE_STRING, pb.FieldDescriptorProto.TYPE_BYTES)
+            is_text = field.type in (Field.TYPE_STRING, Field.TYPE_BYTES)
             value = field.default_value
-            if field.type == pb.FieldDescriptorProto.TYPE_STRING:
+            if field.type == Field.TYPE_STRING:
                 value = escaped(value.encode())
             options.append(f'default = "{value}"' if is_text else f"default = {value}")
         if field.HasField("json_name") and field.json_name != json_name(field.name):

@@ -16,7 +16,7 @@ from moldau.serialization.schemas import values
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.protobuf import codec
 from moldau.serialization.schemas.protobuf.linker import LinkedFile
-from moldau.serialization.schemas.protobuf.parser import is_repeated
+from moldau.serialization.schemas.protobuf.parser import is_map, is_repeated
 
 _SECOND: Final = 1_000_000_000
 _WRAPPED: Final = ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes")
@@ -25,10 +25,6 @@ _JSON_TYPES: Final = frozenset(f"google.protobuf.{name}" for name in ("Struct", 
 _REALS: Final = (FieldDescriptor.CPPTYPE_DOUBLE, FieldDescriptor.CPPTYPE_FLOAT)
 
 Conversion = Callable[[Any], Any]
-
-
-def _is_map(field: Any) -> bool:
-    return field.message_type is not None and bool(field.message_type.GetOptions().map_entry)
 
 
 def _load_time(message: Any) -> time:
@@ -107,7 +103,7 @@ class TypedMessageReader:
             return value
 
         defaults = {
-            field.name: (self._item_loader(field) or _same)(field.default_value)
+            field.name: convert(field.default_value) if (convert := self._item_loader(field)) else field.default_value
             for field in descriptor.fields
             if field.has_default_value
         }
@@ -115,7 +111,7 @@ class TypedMessageReader:
 
     def _field_loader(self, field: Any) -> Conversion | None:
         """Return the converter for a whole field, which may be a map or a list, or None if it needs none."""
-        if _is_map(field):
+        if is_map(field):
             entry = self._item_loader(field.message_type.fields_by_name["value"])
             return dict if entry is None else lambda items: {key: entry(items[key]) for key in items}
         item = self._item_loader(field)
@@ -131,10 +127,6 @@ class TypedMessageReader:
             names = {item.number: item.name for item in reversed(field.enum_type.values)}  # the first alias wins
             return lambda number: names.get(number, number)
         return None
-
-
-def _same(value: Any) -> Any:
-    return value
 
 
 class _FieldMismatch(Exception):
@@ -198,7 +190,7 @@ def _set(message: Any, field: Any, value: Any) -> None:
     oneof = field.containing_oneof
     if oneof is not None and (other := message.WhichOneof(oneof.name)):
         raise ValueError(f"{other} is set too, and {oneof.name} holds only one of them")
-    if _is_map(field):
+    if is_map(field):
         entry, target = field.message_type.fields_by_name["value"], getattr(message, field.name)
         for key, item in _expect(value, Mapping, "a dict").items():
             if entry.message_type is None:
