@@ -25,7 +25,7 @@ from moldau.sql.limits import Limits
 from moldau.sql.report import Progress
 from moldau.sql.result import Result, no_rows
 from moldau.sql.run import QueryRun, Snapshots
-from moldau.sql.statements import Statement, split_statements
+from moldau.sql.statements import Statement, parse_statements
 from moldau.sql.tables import ScannedTable, quoted
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.latest import latest_table
@@ -207,7 +207,7 @@ class Database:
     def _statements(self, text: str) -> Iterator[Statement]:
         """Yield the statements for DuckDB lazily, because a declaration may depend on earlier statements."""
         for part in self.declarations.statements(text):
-            yield from split_statements(self.duckdb, part)
+            yield from parse_statements(self.duckdb, part)
 
     def _allowed_statements(self, text: str) -> Iterable[Statement]:
         """Return the statements to run. In a locked database, reject anything but one read-only query."""

@@ -40,6 +40,7 @@ class Snapshots:
         return is_expected and topic not in self.topics
 
 
+@dataclass(eq=False, repr=False)  # a repr would show the login
 class QueryRun(ScanReport):
     """The state of one running query: its connections, limits, topic snapshots and progress.
 
@@ -47,20 +48,14 @@ class QueryRun(ScanReport):
     is being opened, but not during a scan.
     """
 
-    def __init__(
-        self,
-        text: str,
-        connection: Connection,
-        registry: RegistryClient | None,
-        limits: Limits,
-        engine: duckdb.DuckDBPyConnection,
-    ) -> None:
+    text: str
+    connection: Connection
+    registry: RegistryClient | None
+    limits: Limits
+    engine: duckdb.DuckDBPyConnection
+
+    def __post_init__(self) -> None:
         super().__init__()
-        self.text = text
-        self.connection = connection
-        self.registry = registry
-        self.limits = limits
-        self.engine = engine
         self.snapshots = Snapshots()
         self._logs: dict[str, TopicLog] = {}
 

@@ -40,7 +40,7 @@ class Statement(NamedTuple):
         return bool(_SHOW_TABLES.fullmatch(_COMMENT.sub(" ", self.text)))
 
 
-def split_statements(engine: duckdb.DuckDBPyConnection, text: str) -> list[Statement]:
+def parse_statements(engine: duckdb.DuckDBPyConnection, text: str) -> list[Statement]:
     """Split SQL into statements that keep their line numbers. Raise QueryError for BEGIN or COMMIT."""
     data = text.encode(errors="replace")
     ends = [start for start, _ in duckdb.tokenize(text) if data[start : start + 1] == b";"]

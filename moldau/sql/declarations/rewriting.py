@@ -128,11 +128,8 @@ class Rewriter:
         for node in select.find_all(exp.Column, exp.Anonymous):
             is_row = isinstance(node, exp.Column) and not node.table and node.name.lower() in {alias} - names
             is_pattern = function_name(node) == "columns" and not node.find(exp.Star)
-            if (
-                (is_row or is_pattern)
-                and node.parent_select is select
-                and node.find_ancestor(exp.Table, exp.Select) is select
-            ):
+            is_own = node.parent_select is select and node.find_ancestor(exp.Table, exp.Select) is select
+            if (is_row or is_pattern) and is_own:
                 raise SqlError(f"this would include hidden columns of {table.alias}: use it in an outer query", node)
 
     def _source(self, source: exp.Expr, table: exp.Table) -> tuple[str | None, list[str]]:

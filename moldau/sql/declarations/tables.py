@@ -86,11 +86,9 @@ class StoredTable:
         reader, topic = RowReader(run, table, self._plan, self._schemas), TopicReader(run, table.options["topic"], None)
         for partition, records, values in reader.read([*fields.values()], None if table.primary_key else scan.filter):
             batch = TopicBatch(topic, partition, records)
+            arrays = {name: to_arrow(values[field]) for name, field in fields.items()}
             yield pa.table(
-                {
-                    name: to_arrow(values[fields[name]]) if name in fields else _of_records(batch, name)
-                    for name in scan.columns
-                }
+                {name: arrays[name] if name in fields else _of_records(batch, name) for name in scan.columns}
             )
 
     def _select(self, form: Form) -> str:
@@ -118,10 +116,8 @@ class StoredTable:
             is_kept = (
                 f"is_row OR NOT coalesce({_NEXT_ROW} < {time} AND {_NEXT_ROW} >= coalesce({_NEWEST_ROW}, 0), false)"
             )
-            name, of_deletion = (
-                self._scanned[table.time_column],
-                f"{time} // 1000" if self._has_epoch_time else f"make_timestamptz({time})",
-            )
+            name = self._scanned[table.time_column]
+            of_deletion = f"{time} // 1000" if self._has_epoch_time else f"make_timestamptz({time})"
             replaced.setdefault(name, f"CASE WHEN is_row THEN {name} ELSE {of_deletion} END")
         elif "changes" in table.options:
             is_kept = "coalesce(own_time <= min(own_time) OVER later, true)"

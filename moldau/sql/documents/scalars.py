@@ -142,12 +142,8 @@ def fixed_point_type(scale: int) -> Scalar:
     """Return the type for JSON numbers with at most `scale` digits after the point."""
     arrow = pa.decimal128(DIGITS_MAX, scale)
     texts = _each(lambda number: f"{Decimal(repr(number)):f}" if type(number) is float else str(number))
-    return Scalar(
-        FIXED_POINT,
-        arrow,
-        (int, float, ExactNumber),
-        lambda values: fixed_points(pa.array(texts(values), pa.string()), arrow),
-    )
+    classes = int, float, ExactNumber
+    return Scalar(FIXED_POINT, arrow, classes, lambda values: fixed_points(pa.array(texts(values), pa.string()), arrow))
 
 
 def fixed_points(texts: pa.Array, arrow: pa.DataType) -> pa.Array:

@@ -15,6 +15,7 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 
+from moldau.serialization.retractions import RETRACTION_HEADER
 from moldau.sql.arrow_source import registered
 from moldau.sql.documents.scalars import UNKNOWN
 from moldau.sql.documents.table import DocumentTable
@@ -25,9 +26,8 @@ from moldau.sql.tables import Scan, ScannedTable
 from moldau.sql.topics.captured_deletes import CapturedDeletes
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.log import selected
-from moldau.sql.topics.revisions import RETRACTION_HEADER, REVISION, revisions
+from moldau.sql.topics.revisions import REVISION, revisions
 from moldau.sql.topics.table import KEY, RECORD_COLUMNS, TopicBatch, TopicReader
-from moldau.streams.columnar.records import Numbers
 
 _DECODED_AT_ONCE = 2048
 _KEY_COLUMNS = pa.schema(map(RECORD_COLUMNS.field, (KEY, TIMESTAMP, PARTITION, OFFSET))).append(REVISION)
@@ -80,7 +80,8 @@ class _NewestRecords:
         self._topic = reader.log.name
         self._captured = CapturedDeletes()
         self._retractions: dict[bytes, tuple[_Position, ...]] = {}  # the last in each partition, by `_identities`
-        self._offsets = self._find_offsets()
+        partitions, offsets = map(np.concatenate, zip(*self._newest_positions(), strict=True))
+        self._offsets = {partition: np.sort(offsets[partitions == partition]) for partition in reader.log.ranges}
         self.count = sum(map(len, self._offsets.values()))
 
     def batches(self, scan: Scan) -> Iterator[TopicBatch]:
@@ -98,10 +99,6 @@ class _NewestRecords:
                 f"{self._topic}: compaction or retention removed rows during the query; "
                 "run it again, or set the topic's min.compaction.lag.ms above the query's duration"
             )
-
-    def _find_offsets(self) -> dict[int, Numbers]:
-        partitions, offsets = map(np.concatenate, zip(*self._newest_positions(), strict=True))
-        return {partition: np.sort(offsets[partitions == partition]) for partition in self._reader.log.ranges}
 
     def _newest_positions(self, passes: int = 1) -> list[Iterable[Any]]:
         """Return arrays with the partition and offset of each key's newest record, one pair per pass.

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from moldau.serialization.schemas.protobuf.parser import is_repeated
+from moldau.serialization.schemas.protobuf.parser import is_map, is_repeated, item_field
 from moldau.serialization.schemas.values import decimal_of
 from moldau.sql.documents.scalars import MISFIT
 
@@ -53,7 +53,7 @@ class MessageUpgrade:
         return row
 
     def _conversion(self, old: Any, new: Any) -> _Conversion | None:
-        item = self._item_conversion(_item(old), _item(new))
+        item = self._item_conversion(item_field(old), item_field(new))
         return partial(_converted_items, item) if item and is_repeated(old) else item
 
     def _item_conversion(self, old: Any, new: Any) -> _Conversion | None:
@@ -70,29 +70,21 @@ class MessageUpgrade:
         return self._messages.get((before, after)) or MessageUpgrade(before, after, self._messages)
 
 
-def _is_map(field: Any) -> bool:
-    return field.message_type is not None and bool(field.message_type.GetOptions().map_entry)
-
-
-def _item(field: Any) -> Any:
-    return field.message_type.fields_by_name["value"] if _is_map(field) else field
-
-
 def _kind(field: Any) -> tuple[object, ...]:
     """Return a summary of a field's type, to tell a renamed field from a reused field number.
 
     All integer types count as the same.
     """
-    item = _item(field)
+    item = item_field(field)
     is_integer = item.cpp_type <= item.CPPTYPE_UINT64
     kind = item.message_type.full_name if item.message_type else "integer" if is_integer else item.type
-    return kind, is_repeated(field), _is_map(field)
+    return kind, is_repeated(field), is_map(field)
 
 
 def _default(field: Any) -> Any:
     """Return the JSON value of a Protobuf field that is not set."""
     if is_repeated(field):
-        return {} if _is_map(field) else []
+        return {} if is_map(field) else []
     if field.has_presence and not field.has_default_value:
         return None
     if field.enum_type is not None:

@@ -8,10 +8,10 @@ from __future__ import annotations
 import numpy as np
 import pyarrow as pa
 
+from moldau.serialization.retractions import RETRACTION_HEADER
 from moldau.sql.topics.table import TopicBatch
 
 REVISION = pa.field("revision", pa.int32())
-RETRACTION_HEADER = "moldau.retraction"
 _EARLY_HEADER, _REVISION_HEADER = "moldau.early", "moldau.revision"
 _DIGITS_MAX = 9  # fits the column
 

@@ -16,6 +16,7 @@ import pyarrow.compute as pc
 from moldau.serialization.changes.payloads import UNREADABLE
 from moldau.serialization.changes.wrappers import is_wrapped
 from moldau.serialization.masked_paths import STORE_PREFIXES
+from moldau.serialization.retractions import RETRACTION_HEADER
 from moldau.serialization.schemas import exact_json
 from moldau.sql.documents.batches import Decoded
 from moldau.sql.documents.columns import VALUE
@@ -40,7 +41,7 @@ RECORD_COLUMNS = pa.schema(
     }
 )
 
-_CORRECTION_HEADERS = ("moldau.retraction", "moldau.revision")
+_CORRECTION_HEADERS = (RETRACTION_HEADER, "moldau.revision")
 _NEEDS_DECODING = r'^\x01|\x00|"payload"'
 
 
