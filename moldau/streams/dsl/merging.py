@@ -68,10 +68,7 @@ def _common_type(first: ValueType, second: ValueType) -> ValueType:
         ours, theirs = ({(*field[:2], without_none(field.type)) for field in value.fields} for value in (first, second))
         if ours == theirs:
             types = {field.name: field.type for field in second.fields}
-            fields = [
-                field if field.type == types[field.name] else field._replace(type=field.type | None, default=None)
-                for field in first.fields
-            ]
+            fields = [field if field.type == types[field.name] else field.optional() for field in first.fields]
             return struct_type(first.type.__name__, fields)
     raise TypeError(
         f"merge needs streams of one value type, not {first.type!r} and {second.type!r}: "

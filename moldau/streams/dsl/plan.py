@@ -134,8 +134,7 @@ class ExecutionPlan:
         joined = [what.table for what in self._join_nodes.values()]
         self._copied = {table.topic for table in joined if not (table.partitioned_by_key or table.is_global)}
         for root in roots:
-            assert isinstance(root.what, SourceNode)
-            self.sources.setdefault(root.what.topic, []).append(root)
+            self.sources.setdefault(self.stream_of(root).topic, []).append(root)
         self._add_stages()
 
     def use_stored_names(self, names: Mapping[str, str]) -> None:
@@ -257,9 +256,8 @@ class ExecutionPlan:
         """The topic, format and value type of each joined table, input stream and output."""
         tables = (join.what.table for join in self.joins.values())
         ends = [(step.what, step.value) for step in self.steps if isinstance(step.what, SourceNode | SinkNode)]
-        return [(table.topic, table.format, table.value) for table in tables] + [
-            (node.topic, node.format, value) for node, value in ends
-        ]
+        of_tables = [(table.topic, table.format, table.value) for table in tables]
+        return of_tables + [(node.topic, node.format, value) for node, value in ends]
 
     @property
     def uses_registry(self) -> bool:

@@ -37,6 +37,7 @@ SOURCE_TIMESTAMP = RecordExpr(f"{RECORD_MARK}source timestamp{TYPE_MARK}int", "s
 PACKED_HEADERS = RecordExpr(f"{RECORD_MARK}headers{TYPE_MARK}bytes", "record_headers()")
 
 _STORING = (LatestRowsNode, CapturedRowsNode, KeyedRowsNode, TopicVersionsNode, KeyedVersionsNode)
+_TIMED_BY_CLOCK = (AggregationNode, StoredAggregationNode, TableJoinNode, OverNode, MaterializedNode)
 _PASSING = (AsyncNode, MergeNode)
 
 
@@ -74,9 +75,7 @@ def check_clock_timestamps(table: Step) -> None:
 
     These timestamps are not stored, so that step could not retract a row.
     """
-    if table.is_table and isinstance(
-        table.what, AggregationNode | StoredAggregationNode | TableJoinNode | OverNode | MaterializedNode
-    ):
+    if table.is_table and isinstance(table.what, _TIMED_BY_CLOCK):
         for step in table.next:
             _check_clock_columns(table, step, {TIMESTAMP})
 

@@ -228,9 +228,8 @@ class AggregationNode:
     def columns(self) -> list[str]:
         """The fields that the aggregation reads as columns."""
         grouped = [name for expr in self.group.by.values() for name in fields_of(expr)]
-        return list(
-            dict.fromkeys([*grouped, *(name for call in self.aggregates.values() for name in call.columns(self.of))])
-        )
+        aggregated = [name for call in self.aggregates.values() for name in call.columns(self.of)]
+        return list(dict.fromkeys(grouped + aggregated))
 
     @property
     def fields(self) -> list[str] | None:
@@ -390,8 +389,7 @@ class InputNode:
         return self.wanted() if callable(self.wanted) else self.wanted
 
     def __str__(self) -> str:
-        assert isinstance(self.operator.what, OperatorNode)
-        return f"repartition by {', '.join(map(repr, self.by)) or 'key'} for {self.operator.what.name}"
+        return f"repartition by {', '.join(map(repr, self.by)) or 'key'} for {self.operator.label}"
 
 
 class OperatorInput(NamedTuple):
@@ -511,9 +509,7 @@ def needs_old_values(step: Step) -> bool:
 
     An operator needs the old value to retract it. An output needs it if the update may remove the row from the topic.
     """
-    if needs_retractions(step):
-        return True
-    return any(_may_remove_row(later) and _writes(later) for _, later in steps([step]))
+    return needs_retractions(step) or any(_may_remove_row(later) and _writes(later) for _, later in steps([step]))
 
 
 def _may_remove_row(step: Step) -> bool:

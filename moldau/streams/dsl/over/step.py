@@ -106,12 +106,9 @@ class OverNode(OperatorNode):
         Raise ValueError if the offsets of a range do not fit the sort key.
         """
         frame = function.frame
-        start, end = (
-            None if offset is None else self._number(offset, frame.unit) for offset in (frame.start, frame.end)
-        )
-        return Bounds(
-            start, end, "groups" if frame.unit == "range" and not (start or end) else frame.unit, frame.exclude
-        )
+        start, end = (self._number(offset, frame.unit) for offset in (frame.start, frame.end))
+        unit = "groups" if frame.unit == "range" and not (start or end) else frame.unit
+        return Bounds(start, end, unit, frame.exclude)
 
     def reach(self, direction: int) -> Reach:
         """Return how far back (-1) or ahead (1) the functions read other rows."""
@@ -123,10 +120,10 @@ class OverNode(OperatorNode):
         ]
         return reduce(Reach.including, reaches)
 
-    def _number(self, offset: Offset, unit: str) -> float:
+    def _number(self, offset: Offset | None, unit: str) -> float | None:
         """Convert a frame offset to a number. For a range, the unit is that of the stored sort key."""
         if not offset or (unit != "range" and isinstance(offset, int)):
-            return offset if isinstance(offset, int) else 0
+            return offset if offset is None or isinstance(offset, int) else 0
         if not 1 <= len(self.order) <= 1 + self.is_ordered_by_time:
             raise ValueError("a range needs exactly one key in the order")
         key = self.order[-1].of

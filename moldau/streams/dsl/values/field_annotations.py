@@ -6,8 +6,6 @@ import types
 import typing
 from typing import Any, TypeGuard
 
-import msgspec
-
 from moldau.streams.dsl.values.expressions import Expr, FieldExpr
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.values.tagged_unions import require_one_type
@@ -41,9 +39,6 @@ def has_plain_fields(value: ValueType) -> bool:
     """Return whether values of this type can be rebuilt exactly from their columns."""
     if is_plain(value.type):
         return True
-    is_struct = isinstance(value.type, type) and issubclass(value.type, msgspec.Struct)
-    return (
-        is_struct
-        and not hasattr(value.type, "__post_init__")
-        and all(is_plain(without_none(field.type)) for field in msgspec.structs.fields(value.type))
-    )
+    if not value.is_struct or hasattr(value.type, "__post_init__"):
+        return False
+    return all(is_plain(without_none(field.type)) for field in value.fields)

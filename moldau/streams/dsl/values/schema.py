@@ -221,10 +221,8 @@ def combined_type(
 
     `prefix` is prepended to the field names of `right`. The type is a Struct, or a dict if either side is a plain dict.
     """
-    ours = [field._replace(type=field.type | None, default=None) if left_optional else field for field in left.fields]
-    theirs = [
-        field._replace(type=field.type | None, default=None) if right_optional else field for field in right.fields
-    ]
+    ours = [field.optional() if left_optional else field for field in left.fields]
+    theirs = [field.optional() if right_optional else field for field in right.fields]
     theirs = [field._replace(name=prefix + field.name, encode_name=prefix + field.encode_name) for field in theirs]
     for verb, part in (("have", attrgetter("name")), ("write", attrgetter("encode_name"))):
         if both := set(map(part, ours)) & set(map(part, theirs)):

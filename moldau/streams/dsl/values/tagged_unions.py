@@ -111,6 +111,6 @@ def _merged(fields: Sequence[ValueField], class_count: int) -> ValueField:
     """
     first = fields[0]
     if all(field.type == first.type for field in fields):
-        return first if len(fields) == class_count else first._replace(type=first.type | None, default=None)
+        return first if len(fields) == class_count else first.optional()
     kind, *others = {field_type(field.type).python for field in fields}  # without constraints and None
     return first._replace(type=MixedType if others or kind is Any else kind | None, default=None)

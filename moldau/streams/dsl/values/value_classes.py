@@ -32,6 +32,10 @@ class ValueField(NamedTuple):
     type: Any
     default: Any = msgspec.NODEFAULT
 
+    def optional(self) -> ValueField:
+        """Return this field with a type that allows None, and with None as its default."""
+        return self._replace(type=self.type | None, default=None)
+
 
 def is_model(cls: Any) -> bool:
     pydantic = sys.modules.get("pydantic")

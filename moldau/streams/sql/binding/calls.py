@@ -120,9 +120,8 @@ class AggregateCalls:
             if key in self._fields:
                 return placed(field(self._fields[key]), node)
             if isinstance(node, exp.Column):
-                if (call := node.find_ancestor(exp.Anonymous)) and not self._translation.scalars.has_function(
-                    call.name
-                ):
+                call = node.find_ancestor(exp.Anonymous)
+                if call and not self._translation.scalars.has_function(call.name):
                     raise SqlError(f"there is no function {call.name}: use DuckDB's, such as last or list", call)
                 name = node.meta.get("name", node.name)
                 raise SqlError(f"the column {name} must be in GROUP BY, or in an aggregate such as max({name})", node)

@@ -40,11 +40,9 @@ def filtered(node: Node, condition: exp.Expr) -> Node:
 
 def _precedes(condition: exp.Expr, node: Node) -> bool:
     """Return whether `condition` was pushed down only past stateless steps, which saves no state."""
-    while isinstance(node, Filter | Computation | TimeWindows):
+    while isinstance(node, Filter | Computation):
         if isinstance(node, Filter) and node.condition is condition:
             return not isinstance(node.input, Over) or node.input.limit is None
-        if isinstance(node, TimeWindows):
-            return False
         node = node.input
     return False
 

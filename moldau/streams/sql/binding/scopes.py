@@ -46,11 +46,9 @@ class Scope:
 
     def of_table(self, table: str) -> list[Column]:
         """Return the columns of a table. If `table` is empty, return all columns that need no qualifier."""
-        return [
-            column
-            for column in self.columns
-            if (column.table.lower() == table.lower() if table else not column.is_merged)
-        ]
+        if table:
+            return [column for column in self.columns if column.table.lower() == table.lower()]
+        return [column for column in self.columns if not column.is_merged]
 
 
 @dataclass(frozen=True)

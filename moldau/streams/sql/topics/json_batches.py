@@ -113,23 +113,12 @@ class ColumnProjection:
         self._texts = {rows.attributes[column]: kind for column, kind in rows.columns.items() if kind.id in _FROM_TEXT}
         self._projections: list[JsonProjection] = []
         is_flat = all(is_plain(kind) or kind.id in (*_TIMESTAMPS, *_FROM_TEXT) for kind in rows.columns.values())
-        if (
-            is_flat
-            and rows.text_column is None
-            and _has_batch_names(rows)
-            and len(rows.columns) < MAX_FIELDS
-            and (kernels := load_kernels("json_kernels"))
-        ):
-            self._projections = [
-                JsonProjection(
-                    value_type(_flat_struct(rows, time)),
-                    [*needed, *self._ranges, *self._texts],
-                    kernels,
-                    checks_case=True,
-                    as_text=self._texts,
-                )
-                for time in ([datetime, int] if self._times else [int])
-            ]
+        is_supported = is_flat and rows.text_column is None and _has_batch_names(rows)
+        if is_supported and len(rows.columns) < MAX_FIELDS and (kernels := load_kernels("json_kernels")):
+            names = [*needed, *self._ranges, *self._texts]
+            for time in [datetime, int] if self._times else [int]:
+                value = value_type(_flat_struct(rows, time))
+                self._projections.append(JsonProjection(value, names, kernels, checks_case=True, as_text=self._texts))
 
     def read(self, records: RecordColumns) -> dict[str, pl.Series] | None:
         """Return the needed columns of a batch, or None if the records must be decoded one by one."""

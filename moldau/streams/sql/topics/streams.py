@@ -55,11 +55,8 @@ class StreamSource:
             name: attributes.get(column) or RECORD_COLUMNS[column][1] for name, column in used.items()
         }
         if step.is_table and not key:
-            key = (
-                fields[KEY]
-                if KEY in self.hidden_columns and fields.get(KEY) in used
-                else translation.new_field("key", BLOB),
-            )
+            is_selected = KEY in self.hidden_columns and fields.get(KEY) in used
+            key = (fields[KEY] if is_selected else translation.new_field("key", BLOB),)
             values.setdefault(key[0], record_key(bytes))
         offsets = {} if self._changes is Changes.UPDATES else _time_offsets(step)
         offsets |= dict.fromkeys(self.hidden_columns.keys() & {TIMESTAMP}, 0)

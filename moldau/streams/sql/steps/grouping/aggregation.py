@@ -123,13 +123,9 @@ def _with_bounds(
         return replace(relation, times={name: -1 - offset for name, offset in closing.ends.items()})
     offsets = {**closing.starts, **{name: window.size_ms + offset for name, offset in closing.ends.items()}}
     last_ms, every_ms = window.size_ms - 1, slide_ms(window)
-    return replace(
-        relation,
-        times={name: last_ms - offset for name, offset in offsets.items()},
-        windows={
-            name: WindowBound(every_ms, offset - last_ms // every_ms * every_ms) for name, offset in offsets.items()
-        },
-    )
+    start_ms = last_ms // every_ms * every_ms
+    windows = {name: WindowBound(every_ms, offset - start_ms) for name, offset in offsets.items()}
+    return replace(relation, times={name: last_ms - offset for name, offset in offsets.items()}, windows=windows)
 
 
 def _warn_of_growth(node: Aggregation, source: Relation, columns: AggregateColumns) -> None:

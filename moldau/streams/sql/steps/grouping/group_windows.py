@@ -56,14 +56,13 @@ def grouped_input(node: Aggregation, read: set[str], translation: Translation) -
 
     `read` holds the fields that the aggregate functions read.
     """
-    needed = read | fields_in(*node.groups.values())
     source, steps = node.input, list[RowStep]()
     while isinstance(source, RowStep):
         steps.insert(0, source)
         source = source.input
     if isinstance(source, TimeWindows) and _grouped_bounds(node, source, steps):
         return _windowed_input(node, source, steps, read, translation)
-    relation = translation.build(node.input, needed)
+    relation = translation.build(node.input, read | fields_in(*node.groups.values()))
     return relation, _inherited_window(node, relation)
 
 

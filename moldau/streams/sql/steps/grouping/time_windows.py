@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import timedelta
+from math import gcd
 
 from duckdb.sqltypes import BIGINT, DuckDBPyType
 from sqlglot import exp
@@ -73,11 +74,7 @@ def timestamp_delay_ms(node: TimeWindows, window: Tumbling | Hopping | Session, 
     if not isinstance(time, exp.Column):
         return None
     bound = relation.windows.get(time.name)
-    if (
-        bound
-        and not isinstance(window, Session)
-        and not (window.size_ms % bound.size_ms or slide_ms(window) % bound.size_ms)
-    ):
+    if bound and not isinstance(window, Session) and not gcd(window.size_ms, slide_ms(window)) % bound.size_ms:
         return -(bound.offset_ms // bound.size_ms) * bound.size_ms
     return relation.times.get(time.name)
 

@@ -110,10 +110,8 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
     is_timed = _looks_back(order, translation) and offset is not None
     is_timed = is_timed and offset == right.times.get(uncast(order.right).name)
     on, right_on = join_keys(match.equalities, translation)
-    by, right_by = (
-        translation.compiled(translation.scalars.sort_key(side, translation.types))
-        for side in (order.left, order.right)
-    )
+    by = translation.compiled(translation.scalars.sort_key(order.left, translation.types))
+    right_by = translation.compiled(translation.scalars.sort_key(order.right, translation.types))
     step = add_asof_join(
         (left.stream._step, right.stream._step),
         (match.guarded(on), right_on),
