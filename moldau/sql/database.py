@@ -274,13 +274,13 @@ def _cluster_errors() -> Iterator[None]:
         raise ClusterError(str(error)) from error
 
 
-def _open_events(masks: Callable[[str], RecordMask | None] | None, run: QueryRun, *names: str) -> ScannedTable:
+def _open_events(masks: Callable[[str], RecordMask | None] | None, run: QueryRun, topic: str) -> ScannedTable:
     from moldau.sql.products.events import open_events  # slow to import
 
-    return open_events(run, *names, masks=masks)
+    return open_events(run, topic, masks=masks)
 
 
-def _open_program_table(programs: Sequence[PartAddress], run: QueryRun, *names: str) -> ScannedTable:
+def _open_program_table(programs: Sequence[PartAddress], run: QueryRun, program: str, name: str) -> ScannedTable:
     from moldau.sql.products.programs import find_program_table
 
-    return find_program_table(programs, run, *names)
+    return find_program_table(programs, run, program, name)

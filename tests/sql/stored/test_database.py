@@ -165,3 +165,9 @@ def test_scans_skip_a_bootstrap_server_that_is_not_in_the_cluster(topics, monkey
         port = dead.getsockname()[1]
         assert sql.query(f"FROM {topics.new([{}])}", bootstrap_servers=f"127.0.0.1:{port},{topics.bootstrap}").row_count
     assert port not in ports
+
+
+@pytest.mark.parametrize("call", ["events('a', 'b')", "program_table('a')", "program_table('a', 'b', 'c')"])
+def test_a_table_function_rejects_a_wrong_number_of_arguments(database, call) -> None:
+    with pytest.raises(sql.QueryError, match="does not support the supplied arguments"):
+        database.query(f"FROM {call}")
