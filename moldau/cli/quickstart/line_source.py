@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from urllib.parse import quote, unquote_to_bytes
 
-from moldau.connect.files.following.follow_context import FollowOptions
+from moldau.connect.files.following.follow_context import FollowOptions, Notices
 from moldau.connect.files.positions import HEADER, LineBlock, position_header
 from moldau.connect.files.source import FileSource
 from moldau.connect.records import Positions, SourceBatch, SourceRecord
@@ -74,7 +74,7 @@ class QuickstartSource(FileSource):
             for line, start, end in piece.lines()
         ]
 
-    def _warn_of_files(self) -> None:
+    def _warn_of_files(self, notices: Notices) -> None:
         """Suppress the warnings about skipped files.
 
         They would disturb the live view, and the summary lists the files.

@@ -176,8 +176,9 @@ class Capture:
 
     def _stop_reading(self) -> None:
         """Close the stream and the snapshot, and discard the chunk that waits for the stream."""
-        for reader in filter(None, (self._stream, self._snapshot)):
-            reader.close()
+        for reader in (self._stream, self._snapshot):
+            if reader is not None:
+                reader.close()
         self._incremental.discard_chunk()
 
     def _continue_snapshot(self, progress: Progress) -> None:
