@@ -9,7 +9,7 @@ from tools.manual.docstrings import as_markdown
 from tools.manual.pages import DOCS, PRINTED_PAGES, ROOT, manual_pages
 from tools.manual.reference import regenerated
 from tools.manual.settings import declarations
-from tools.manual.words import word_count
+from tools.manual.words import word_count, words_in
 
 
 def mentions(pattern):
@@ -20,6 +20,10 @@ def mentions(pattern):
 def test_the_manual_has_at_most_60000_words_besides_the_reference():
     guides = [page for page in manual_pages() if not page.is_relative_to(DOCS / "reference")]
     assert 0 < sum(map(word_count, guides)) <= 60_000
+
+
+def test_all_pages_have_at_most_200000_words_including_generated_text():
+    assert 60_000 < sum(words_in(page.read_text()) for page in DOCS.rglob("*.md")) <= 200_000
 
 
 def test_the_manual_names_no_test_files():

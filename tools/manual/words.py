@@ -10,8 +10,12 @@ from tools.manual.pages import ROOT, manual_pages, written_text
 
 
 def word_count(page: Path) -> int:
-    """Count what stands between spaces and has a letter or digit, except in comments and generated text."""
-    text = re.sub(r"<!--.*?-->", "", written_text(page), flags=re.DOTALL)
+    """Count the words of a page, except in comments and generated text."""
+    return words_in(re.sub(r"<!--.*?-->", "", written_text(page), flags=re.DOTALL))
+
+
+def words_in(text: str) -> int:
+    """Count what stands between spaces and has a letter or digit. Markup such as a table's bars is not a word."""
     return sum(any(map(str.isalnum, word)) for word in text.split())
 
 
