@@ -51,7 +51,7 @@ Value = str | int | float | bool
 class UnsyncedFiles(OsFiles):
     """File access without syncs, for a temporary data directory."""
 
-    makes_room = False  # preallocation only speeds up syncs
+    makes_room = False  # do not preallocate files, because that only speeds up syncs
 
     def sync_data(self, handle: int) -> None:
         """Skip the sync, because the data is temporary."""
@@ -72,9 +72,9 @@ class UnsyncedFiles(OsFiles):
 class Broker:
     """A broker on the running loop (asyncio or uvloop), used as an async context manager. It can be restarted.
 
-    `data_dir`: the data directory; None makes the broker ephemeral. `port`: 0 picks a free one. `config`: settings
-    under Kafka's names, as strings, numbers or booleans; they override the defaults, and `listeners` overrides `port`.
-    `clock` and `files`: for tests that control time or inject disk faults.
+    `data_dir` is the data directory; None makes the broker ephemeral. A `port` of 0 picks a free one. `config` has
+    settings under Kafka's names, as strings, numbers or booleans. They override the defaults, and `listeners` overrides
+    `port`. `clock` and `files` are for tests that control time or inject disk faults.
     """
 
     def __init__(

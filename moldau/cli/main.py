@@ -128,7 +128,8 @@ def run(arguments: Sequence[str], command: click.Command = cli) -> int:
         error.show()
         return Exit.USAGE
     except (click.Abort, KeyboardInterrupt) as error:
-        # Click turns every EOFError into Abort. Ctrl-D at a prompt sets no cause, so this is a real error.
+        # Click turns every EOFError into Abort. If the EOFError is the Abort's cause, it came from the command's code
+        # and not from Ctrl-D at a prompt, so report it as an error.
         if isinstance(error.__cause__, EOFError):
             return _report(error.__cause__, to_log=to_log)
         if error.__cause__ is None:  # otherwise click has already ended the line after ^C
@@ -143,7 +144,8 @@ def _report(error: Exception, *, to_log: bool) -> int:
     known = describe_error(error)
     if known is None:
         known = _bug(error, to_log=to_log)
-    elif error.__cause__ is not None and os.environ.get(TRACEBACK):  # such as an exception of a user's function
+    # On request, show the underlying exception, such as one raised by a user's function.
+    elif error.__cause__ is not None and os.environ.get(TRACEBACK):
         import traceback
 
         traceback.print_exception(error.__cause__)
@@ -176,7 +178,8 @@ def main() -> None:
         if getattr(sys, name) is None:
             setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - stays open until the process exits
     if isinstance(raw := getattr(sys.stdout, "buffer", None), io.RawIOBase):
-        # With PYTHONUNBUFFERED, a write that a signal or a full disk cuts short would silently drop the rest.
+        # Add a buffer, which retries partial writes. With PYTHONUNBUFFERED there is none, so output would be lost
+        # silently if a signal or a full disk cut a write short.
         stream = sys.stdout
         sys.stdout = io.TextIOWrapper(io.BufferedWriter(raw), stream.encoding, stream.errors, line_buffering=True)
     sys.exit(run(sys.argv[1:]))

@@ -178,8 +178,8 @@ _Question = tuple[str, str, int, int, str | None, frozenset[str]]
 class Authorizer:
     """Authorizes against one fixed set of ACLs, and caches its decisions. It is replaced when the ACLs change.
 
-    `groups` are further principals of the same client ("Group:devs"). `everyone` is the principal that matches all.
-    `probe` is the name that `allows_any_resource` tries first.
+    In its methods, `groups` are further principals of the same client, such as "Group:devs". `everyone` is the wildcard
+    principal. `probe` is the dummy resource name that `allows_any_resource` checks first.
     """
 
     __slots__ = (
@@ -328,6 +328,7 @@ class Authorizer:
         )
 
     def _applies(self, acl: AclBinding, principal: str, host: str, groups: frozenset[str]) -> bool:
+        """Return whether an ACL's principal and host match this client."""
         return (acl.principal in (principal, self._everyone) or acl.principal in groups) and acl.host in (
             host,
             ANY_HOST,

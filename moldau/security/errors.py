@@ -18,4 +18,4 @@ class InvalidToken(MoldauError):
 
 
 class UnknownSigningKey(InvalidToken):
-    """A token names a key that is not in the key set; a refresh may bring it."""
+    """A token names a key that is not in the key set. The key may appear when the set is refreshed."""

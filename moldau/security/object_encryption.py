@@ -1,6 +1,7 @@
 """Encrypts the objects of tiered storage with AES-256-GCM. Only the broker's child processes import this module.
 
-Each segment has a random data key, which is stored encrypted with a master key. So rotation rewrites no object.
+Each segment has a random data key, which is stored encrypted with a master key. So the master key can be rotated
+without encrypting the segments again.
 
     object         nonce (12 bytes) | ciphertext | tag (16 bytes)        associated data: the object's name
     wrapped key    NAME:base64(nonce | encrypted data key | tag)         associated data: NAME, of the master key

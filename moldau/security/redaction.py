@@ -9,7 +9,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import HIDDEN
 from moldau.security.sasl.jaas import jaas_options
 
-# Redacting shorter values would remove much of the text and protect nothing.
+# The minimum length of a secret that is redacted. Redacting shorter values would garble the text and protect nothing.
 SHORTEST = 4
 
 SECRET_WORDS = (
@@ -68,5 +68,8 @@ class Redactor:
         return text
 
     def without_known(self, text: str) -> str:
-        """Redact only the known secrets. This suits Moldau's own messages, whose examples would match the patterns."""
+        """Redact only the known secret values, without applying the patterns.
+
+        Use this for Moldau's own messages, in which the patterns would also hide harmless examples.
+        """
         return text if self._known is None else self._known.sub(HIDDEN, text)

@@ -37,14 +37,14 @@ EVENT_STORE_SUFFIXES = ("", "-snapshots", "-keys", "-parked", "-processes", "-tu
 
 _TOPIC, _GROUP, _TRANSACTIONAL_ID = AclResourceType.TOPIC, AclResourceType.GROUP, AclResourceType.TRANSACTIONAL_ID
 _READ, _WRITE = (AclOperation.READ,), (AclOperation.WRITE,)
-_PRODUCE = (AclOperation.WRITE, AclOperation.CREATE)  # as `kafka-acls.sh --producer`
+_PRODUCE = (AclOperation.WRITE, AclOperation.CREATE)  # the topic rights of `kafka-acls.sh --producer`
 _OWN = (*_READ, *_PRODUCE, AclOperation.DESCRIBE_CONFIGS)
 
 # Operations on a resource. A name that ends in `*` is a prefix.
 _Right = tuple[Sequence[AclOperation], AclResourceType, str]
 
-# By role and option: a function from the grant's name and one option value to the rights that they need. The option
-# `name` holds the rights that depend only on the name.
+# The rights that each option of each role grants. Each function takes the grant's name and one value of the option. The
+# entry `name` has the rights that depend only on the grant's name.
 _RIGHTS: dict[str, dict[str, Callable[[str, str], list[_Right]]]] = {
     READER: {
         "topics": lambda _, topic: [(_READ, _TOPIC, topic)],
@@ -71,7 +71,7 @@ _RIGHTS: dict[str, dict[str, Callable[[str, str], list[_Right]]]] = {
         "worker_group": lambda name, group: [
             (_OWN, _TOPIC, f"{group}-offsets"),
             (_WRITE, _TRANSACTIONAL_ID, f"{group}-{name}-*"),
-            (_WRITE, _TRANSACTIONAL_ID, f"{group}-{name}@*"),  # with `node`
+            (_WRITE, _TRANSACTIONAL_ID, f"{group}-{name}@*"),  # for a connector with the setting `node`
         ],
     },
     EVENT_STORE: {
@@ -93,7 +93,8 @@ _MARKER = re.compile(r"(?:(?P<tenant>[a-z0-9-]+)\.)?role:([a-z-]+):([^:]*):([a-z
 class RolePart(NamedTuple):
     """One option value of a granted role, such as one topic of a reader.
 
-    `tenant` is set when an operator grants the role from outside that tenant, and prefixes the resource names.
+    If an operator grants a role to a tenant's user, `tenant` is that tenant's name. It is then added as a prefix to the
+    resource names.
     """
 
     principal: str
@@ -224,6 +225,7 @@ def _value(role: str, key: str, value: str) -> str:
 
 
 def _name(role: str, name: str) -> str:
+    """Return the name of a stream program or connector in a grant. Raise ValueError if it is invalid."""
     if not name or "*" in name or ":" in name:
         raise ValueError(f"'{name}' cannot be the name of a {role}: give one without '*' and ':'")
     return name

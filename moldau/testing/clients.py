@@ -73,10 +73,11 @@ class ProducerFactory(ClientFactory):
             try:
                 left = producer.flush(FLUSH_S)
             except RuntimeError:
-                return  # the test closed it
+                return  # the test has already closed the producer
             if left:
                 producer.purge()
-            if hasattr(producer, "close"):  # 2.13 and newer; older ones close when they are collected
+            # Confluent-kafka has `close` since 2.13. An older producer closes when it is garbage collected.
+            if hasattr(producer, "close"):
                 producer.close()
 
         self._keep(close)

@@ -1,4 +1,6 @@
-"""Fault injection for one broker: failed, delayed or disconnected requests, frozen partitions, time, a full disk.
+"""Injects faults into one broker for tests.
+
+It can fail, delay or disconnect requests, freeze partitions, move the clock, and simulate a full disk.
 
 A fault wraps the handler of its API in this broker only, and is removed once it is used up, so other requests cost
 nothing extra. Calls may come from any thread: `run` executes them on the broker's event loop.
@@ -70,7 +72,7 @@ class Fault:
         self.hits = 0
         self._client_id = client_id
         self._met = threading.Condition()
-        self._end: Callable[[Fault], None] = lambda _: None  # until it is set on a broker
+        self._end: Callable[[Fault], None] = lambda _: None  # replaced when the fault is installed on a broker
 
     def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
         """Block until the fault has affected a number of requests. Do not call it on the broker's event loop.
@@ -204,7 +206,7 @@ class Frozen:
         self._partition.log.listen(self)
         self._frozen = True
 
-    # The log's listener interface, in place of the partition.
+    # While the partition is frozen, its log calls these listener methods instead of the partition's.
 
     def on_written(self) -> None:
         """Hold back the log's notice that records were written, until the partition thaws.
@@ -358,7 +360,7 @@ class Faults:
     def freeze(self, topic: str, partition: int = 0) -> Frozen:
         """Stop a partition from acknowledging new records and making them readable. They are still appended.
 
-        While there are such records, a request for the latest offset waits too. Older records can be fetched.
+        While such records are pending, a request for the latest offset waits too. Older records can be fetched.
 
         Args:
             topic: The name of the topic.

@@ -83,7 +83,8 @@ def moldau_topic(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) 
     try:
         moldau_broker.delete_topic(topic)
     except KafkaError:
-        pass  # the test deleted it, or the disk is full: the directory goes with the broker
+        # The test may have deleted the topic or filled the disk. A leftover topic is removed when the broker stops.
+        pass
 
 
 @pytest.fixture
@@ -130,8 +131,8 @@ def moldau_admin(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) 
 def _quick_imports() -> Iterator[None]:
     """Import the broker without pytest's assertion rewriting and without garbage collection.
 
-    pytest rewrites every module of a plugin's distribution, and the collector repeatedly scans all that pytest holds.
-    Together they would take longer than the broker's start.
+    pytest would rewrite every module of Moldau, because Moldau provides a plugin. The garbage collector would
+    repeatedly scan all of pytest's objects. Together they would take longer than the broker's start.
     """
     finders = enumerate(sys.meta_path)
     rewriting = [(at, finder) for at, finder in finders if type(finder).__name__ == "AssertionRewritingHook"]

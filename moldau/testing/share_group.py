@@ -91,9 +91,10 @@ def temporary_share_group(broker: ThreadedBroker, keep: Keep) -> Iterator[ShareG
     finally:
         broker.faults.clear()
         with BrokerPool(connection) as brokers:
-            with suppress(NotFound, KafkaError):  # nobody has joined, or the test has left a consumer running
+            # Ignore a failed deletion: the group may never have been used, or may still have a running consumer.
+            with suppress(NotFound, KafkaError):
                 delete_group(brokers, group.name)
             overrides = [config.name for config in describe_group_configs(brokers, group.name) if config.own]
-            with suppress(KafkaError):  # the test has deleted the topic, or filled the disk
+            with suppress(KafkaError):  # ignore errors: the test may have deleted the topic or filled the disk
                 alter_group_configs(brokers, group.name, {}, overrides)
                 broker.delete_topic(group.dead_letter_topic)

@@ -31,7 +31,8 @@ CALL_S = 30.0
 
 DEFAULTS: dict[str, Value] = {
     "connections.max.idle.ms": -1,  # a jump of the clock must not close every connection as idle
-    # The intervals default to these minimums: a share consumer gets its partitions only with a later heartbeat.
+    # `ThreadedBroker` also uses these minimums as the default intervals. Short intervals speed up tests, because a
+    # share consumer gets its partitions only with a later heartbeat.
     "group.share.min.heartbeat.interval.ms": 100,
     "group.share.min.assignment.interval.ms": 0,
     "group.share.min.record.lock.duration.ms": 1000,

@@ -76,7 +76,7 @@ files_options = option_group(
         metavar="N",
         help="Cap replication factors and min.insync.replicas at N.",
     ),
-    click.option("--prune", is_flag=True, help="Delete what this --set created earlier and no file declares now."),
+    click.option("--prune", is_flag=True, help="Delete items of this --set that the files no longer declare."),
     click.option(
         "--set",
         "own",
@@ -100,8 +100,8 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
     """Create and update tenants, topics, users, ACLs, quotas and connectors from files.
 
     Shows the changes and asks for confirmation. Files are YAML, JSON or TOML, and may contain Strimzi's KafkaTopic,
-    KafkaUser and KafkaConnector resources. A changed replication factor needs `moldau reassign`: the other changes are
-    made, and the exit code is 6. A min.insync.replicas that needs the new replicas is not applied yet.
+    KafkaUser and KafkaConnector resources. This command cannot change a replication factor; use `moldau reassign`. It
+    skips such a change, and any min.insync.replicas that depends on it, makes the other changes, and exits with 6.
 
     Files can also declare the configs of groups, such as the dead-letter topic of a share group.
 
@@ -169,7 +169,8 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
     cluster = Admin(connection)
     visible = visible_tenants(connection, required="tenants" in sections)
-    # A tenant's administrator cannot apply the tenant itself or the topics shared with it, so they are not exported.
+    # When a tenant's administrator exports, leave out the tenant itself and the topics that are shared with it. That
+    # user would not be allowed to apply them.
     own_tenant = visible[0] if len(visible) == 1 and visible[0].id == cluster.id() else None
     if not visible or (own_tenant is not None and "tenants" not in sections):
         kinds = [kind for kind in kinds if kind not in TENANT_KINDS]
@@ -269,14 +270,15 @@ def _is_ours(
 ) -> bool:
     """Return whether the item was created by this set of files, so that --prune may delete it.
 
-    A topic or tenant that was deleted and created again has a new id, so its items no longer count.
+    If a topic or tenant was deleted and created again, it has a new id, and its items must not be pruned.
     """
     if key.kind in TENANT_KINDS:
         tenant = current.get(ItemKey(TENANT, key.name))
         return isinstance(tenant, TenantState) and tenant.id == created[key]
     if key.kind not in (TOPIC, SETTING):
         return owners.still_exist(created[key])
-    id = created[key] or created.get(ItemKey(TOPIC, key.name), "")  # earlier releases stored the id for the topic only
+    # Earlier releases stored no topic id with a topic's settings, so fall back to the topic's own entry.
+    id = created[key] or created.get(ItemKey(TOPIC, key.name), "")
     return ids.get(key.name) == id or (not id and key.kind == SETTING)
 
 

@@ -1,4 +1,4 @@
-"""`moldau group retry`: queues the jobs of a share group's dead letters again."""
+"""`moldau group retry`: reads a share group's dead letters, and queues the failed jobs again."""
 
 from __future__ import annotations
 
@@ -28,16 +28,18 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 @connection_options
 @output_option
 def retry(connection: Connection, output: str, name: str, topic: str | None, overwrite: bool, dry_run: bool) -> None:
-    """Queue the jobs of a share group's dead letters again.
+    """Queue a share group's failed jobs again, from its dead-letter topic.
 
     Each job is appended to the topic and partition that it came from, with the headers that it had. So every
     other group that reads this topic gets the job again too. Dead letters of other groups are skipped.
 
-    If a dead letter has no copy of its job, the original is read, and must match the dead letter's checksum. A job of
-    an aborted transaction is never queued. Jobs that cannot be recovered, and dead letters deleted since the last run,
-    are reported once, with exit code 1. The command stops at a job that cannot be written, even compressed, or whose
-    transaction is still open; the next run continues there. Without --overwrite, it also stops at a job of a compacted
-    topic, which would replace any newer value or tombstone of its key.
+    If a dead letter has no copy of its job, the original record is read, and must match the dead letter's checksum. A
+    job of an aborted transaction is never queued. If a job cannot be recovered, or dead letters were deleted since the
+    last run, the command reports that once and exits with 1.
+
+    The command stops at a job that cannot be written even with compression, or whose transaction is still open. The
+    next run continues there. Without --overwrite, it also stops at a job of a compacted topic, because the job would
+    replace any newer value or tombstone of its key.
 
     The consumer group NAME-moldau-retry stores the progress after the jobs are written. A job can be queued twice after
     a crash, by two runs at once, or if that group's offsets have expired. The command needs READ on that group and on
@@ -70,8 +72,8 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, ove
     if lost:
         raise CliError(
             f"{lost} jobs cannot be recovered",
-            hint=f"`moldau consume {topic} --exit --output ndjson` shows their dead letters; produce again the jobs "
-            "that you still need",
+            hint=f"`moldau consume {topic} --exit --output ndjson` shows their dead letters; if you still need a job, "
+            "produce it again",
         )
     if retrier.missed:
         raise CliError(
@@ -99,7 +101,7 @@ def _tenant_prefix(connection: Connection, group: str) -> str:
     """
     owner, separator, _ = group.partition(NAME_SEPARATOR)
     if separator and not connection.tenant:
-        with suppress(TenantsUnsupported, KafkaError):  # the user is not an operator
+        with suppress(TenantsUnsupported, KafkaError):  # only operators may list tenants; other users need no prefix
             if any(tenant.name == owner for tenant in list_tenants(connection)):
                 return owner + separator
     return ""

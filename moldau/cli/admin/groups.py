@@ -80,15 +80,15 @@ def describe(connection: Connection, output: str, name: str) -> None:
     """Show a group's members, assignments, offsets and lag.
 
     Lag counts records. Unlike Kafka's tool, it leaves out transaction markers, aborted records and compacted offsets.
-    In JSON, lag_is_exact is false if the lag is an upper bound, or if it leaves out offline partitions, whose end is
-    null. A committed offset after the log end counts as 0, with a warning.
+    In JSON, lag_is_exact is false if the lag is an upper bound or leaves out offline partitions. An offline partition's
+    end is null. If a committed offset is after the log end, its lag counts as 0, with a warning.
 
     For a KIP-848 group, it also shows the epochs, and each member's protocol and target assignment.
 
     A share group's lag counts the records that are waiting or in flight, including aborted ones unless the group is
-    read_committed. While some records after the start offset are finished, the lag can include markers and compacted
-    offsets. In JSON, the start offset is named committed. Dead letters that cannot be written cause a warning. Each
-    partition's leader counts accepted, redelivered and rejected records and expired locks. A new leader starts at 0.
+    read_committed. If records were finished out of order, the lag can include markers and compacted offsets. In JSON,
+    the start offset is named committed. Dead letters that cannot be written cause a warning. Each partition's leader
+    counts accepted, redelivered and rejected records and expired locks. These counts restart when the leader changes.
 
     \b
     Example:
@@ -169,9 +169,9 @@ def reset(connection: Connection, output: str, name: str, **options: Any) -> Non
     The file of --from-file has lines of TOPIC,PARTITION,OFFSET, as Kafka's tool writes them. If a partition's leader is
     missing or does not respond, nothing is changed.
 
-    A share group also forgets its acknowledgements and delivery counts: it gets every record from the new offset on.
-    With read_committed, its range ends before the first open transaction.
-    A group that does not exist is created: as a share group with --share, or if it has configs for one.
+    A share group also forgets its acknowledgements and delivery counts: it gets every record from the new offset on. A
+    read_committed share group cannot be reset past the first open transaction. A missing group is created. It becomes a
+    share group if you give --share, or if share group configs exist for its name.
 
     \b
     Examples:
@@ -317,7 +317,7 @@ def alter(connection: Connection, output: str, name: str, **options: Any) -> Non
         if options["dry_run"]:
             message(f"the broker would change {name}")
             return
-        # The responding broker may not have seen the change yet.
+        # Merge the change into the response, because the responding broker may not have seen it yet.
         overrides = {entry.name: entry.value for entry in describe_group_configs(brokers, name) if entry.own} | setting
     rows = [{"name": key, "value": overrides[key]} for key in sorted(overrides) if key not in removing]
     emit_rows(output, ("name", "value"), rows)
@@ -364,7 +364,8 @@ def _is_configured_share_group(cluster: Admin, name: str) -> bool:
     with suppress(NotFound):
         cluster.group(name)
         return False
-    with suppress(KafkaError, UnsupportedApi):  # the user may not describe configs, or groups have none
+    # Assume no share group configs if the user lacks the right to read them, or the cluster has no group configs.
+    with suppress(KafkaError, UnsupportedApi):
         return cluster.reads_share_groups and any(key.startswith(SHARE_PREFIXES) for key in cluster.group_configs(name))
     return False
 
@@ -424,7 +425,7 @@ def _check_no_members(cluster: Admin, name: str) -> None:
     try:
         item = _group(cluster, name)
     except NotFound:
-        return  # the commit creates the group
+        return  # a new group has no members; the reset will create it
     if item.members:
         raise CliError(
             f"group {name} has {len(item.members)} members: offsets can only be reset while it is empty",
@@ -522,8 +523,8 @@ def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
         )
     parts = (PartitionLag(row["topic"], row["partition"], row["committed"], row["end"]) for row in item["offsets"])
     if places := [f"{part.topic}-{part.partition}" for part in parts if part.is_after_end]:
-        # Moldau's leader moves a share group back by itself. After a reset, the leader would not notice the lost
-        # records.
+        # Do not advise resetting a share group on Moldau. The partition leader moves the offset back by itself, and a
+        # manual reset would keep the leader from noticing that records were lost.
         step = "choose an offset with `moldau group reset`"
         if item.get("type") == SHARE:
             step = "on Moldau it moves back by itself, and on Apache Kafka it needs a reset"

@@ -190,7 +190,10 @@ def alter(connection: Connection, output: str, names: tuple[str, ...], **options
 def _config_overrides(
     cluster: Admin, name: str, setting: dict[str, str], removing: tuple[str, ...]
 ) -> dict[str, str | None]:
-    """Return a topic's config overrides with a change applied, which the broker may not have seen yet."""
+    """Return a topic's config overrides after `topic alter`.
+
+    The change is merged into the broker's response, because the broker may not have seen it yet.
+    """
     known = {entry.name: entry.value for entry in cluster.topic_configs(name) if entry.own}
     return {key: value for key, value in {**known, **setting}.items() if key not in removing}
 
@@ -239,8 +242,8 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **options:
     """Delete the oldest records of topics.
 
     The counts leave out transaction markers and compacted offsets; the output says if a count is only an upper bound.
-    `--before -N` reads the records that stay. Without the right to read them, it warns and keeps N offsets. If a
-    partition's leader is missing or does not respond, nothing is changed.
+    `--before -N` reads the last N records to find where they begin. Without the right to read, it warns and keeps the
+    last N offsets. If a partition's leader is missing or does not respond, nothing is changed.
 
     \b
     Example:
@@ -325,7 +328,7 @@ def _last_records(
         except KafkaException as error:
             if error.args[0].code() != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 raise
-    message(f"warning: without the right to read, {count} offsets are kept, which may hold fewer records")
+    message(f"warning: without the right to read, {count} offsets are kept; some of them may have no record")
     return {}
 
 

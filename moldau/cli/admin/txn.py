@@ -139,4 +139,5 @@ def _ms(duration: str) -> int:
 
 
 def _time(ms: int) -> str | None:
+    """Format epoch milliseconds as an ISO-8601 time in UTC. Return None for a negative value."""
     return None if ms < 0 else datetime.fromtimestamp(ms / 1000, UTC).isoformat(timespec="milliseconds")

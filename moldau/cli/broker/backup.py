@@ -51,7 +51,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
 
     TARGET is a directory, an archive (FILE.tar), or - for a tar stream on standard output. A restore is like a restart
     after a crash: it has all records, committed offsets, share groups, transactions, users and ACLs that were
-    acknowledged before the backup began. Of a tiered topic, it has only the local segments.
+    acknowledged before the backup began. The remote segments of tiered topics are not included.
 
     Run it on the node, as the broker's user or as root. It covers log.dirs and metadata.log.dir, also those of a
     stopped Apache Kafka. Backups share closed segments as hard links, but each is complete, so you can delete any of
@@ -150,12 +150,13 @@ def _warn_if_unaligned(manifest: BackupManifest, advice: str) -> None:
     if manifest.unaligned_nodes:
         nodes = ", ".join(map(str, manifest.unaligned_nodes))
         message(
-            f"warning: the backups of these nodes did not start with this one: {nodes}. In a cluster restored from "
-            f"them, a job that failed between the backups may have no dead letter. {advice}"
+            f"warning: the backups of these nodes did not start with this one: {nodes}. If a share group's job failed "
+            f"in the time between the backups, the restored cluster may lack its dead letter. {advice}"
         )
 
 
 def _note_tiered(manifest: BackupManifest, advice: str) -> None:
+    """Tell the user that the backup lacks the remote records of tiered topics, if there are such topics."""
     if manifest.tiered_topics:
         message(f"note: the remote records of {some_of(manifest.tiered_topics)} are not in the backup. {advice}")
 
@@ -187,8 +188,9 @@ def restore(source: str, **options: Any) -> None:
     SOURCE is a directory, a .tar file, or - for standard input. Then start the broker with the settings of the node
     that was backed up. Open transactions are aborted when their producer reconnects or their timeout expires.
 
-    Run as root, it gives the files the owner of their data directory. An incomplete backup is rejected, and a failed
-    restore leaves the directories empty. If a restore is killed, the broker does not start until you repeat it.
+    If you run it as root, the restored files belong to the owner of the data directory. An incomplete backup is
+    rejected, and a failed restore leaves the directories empty. If a restore is killed, the broker does not start until
+    you repeat the restore.
     """
     settings = settings_of(**options)
     paths, metadata_path = directories_of(settings), metadata_directory_of(settings)
@@ -203,12 +205,12 @@ def restore(source: str, **options: Any) -> None:
     _warn_if_unaligned(manifest, "Reset such a share group to the time of the first backup with `moldau group reset`")
     _note_tiered(
         manifest,
-        "The node reads them from the bucket, so those deleted since are lost. It uploads and deletes nothing "
-        "until you take the prefix over: `moldau cluster health` shows the command",
+        "The node reads them from the bucket, so records that were deleted there after the backup are lost. The node "
+        "does not change the bucket until you take the prefix over: `moldau cluster health` shows the command",
     )
     message("in a cluster, restore all nodes before you start any of them, so that all go back to the same state")
     message(
-        "warning: new records will reuse the offsets of the lost ones, so whatever keeps offsets outside the cluster "
-        "would skip or repeat records. Before you start them: delete the state.dir of stream programs, rebuild "
-        "projections, and set the offsets of SQL and S3 sinks back (`moldau connector offsets`)"
+        "warning: new records will reuse the offsets of the lost ones, so programs that store offsets outside the "
+        "cluster would skip or repeat records. Before you start such programs, delete the state.dir of stream "
+        "programs, rebuild projections, and set the offsets of SQL and S3 sinks back (`moldau connector offsets`)"
     )

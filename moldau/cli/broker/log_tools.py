@@ -100,7 +100,10 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool, local_only: bool) 
 
     print_stored_records(topic_records(topic, paths, complain), None if as_new else layout)
     if problems:
-        message(f"error: records of {topic} are missing because of damage; try another backup or another replica's")
+        message(
+            f"error: records of {topic} are missing because of damage; try another backup or another replica's "
+            "directory"
+        )
     return Exit.CHECK_FAILED if problems else Exit.OK
 
 
@@ -113,11 +116,11 @@ def print_stored_records(batches: Iterable[list[OfflineMessage]], layout: TopicL
     for batch in batches:
         lines = []
         for record in map(as_json, batch):
-            # Drop the version checks of events. They refer to the stream versions before the original batch, and the
-            # copy is batched differently.
+            # Drop the event store's expected-version header. It is valid only in the record's original batch, and
+            # `produce` will group the records into different batches.
             record["headers"] = [header for header in record["headers"] if header["key"] != EXPECT_HEADER.decode()]
             lines.append(msgspec.json.encode(record if restore is None else {**record, "restore": restore}) + b"\n")
-            restore = restore and {"partitions": restore["partitions"]}  # the settings are needed only once
+            restore = restore and {"partitions": restore["partitions"]}  # only the first line needs the topic configs
         sys.stdout.buffer.writelines(lines)
         sys.stdout.buffer.flush()
 
@@ -156,8 +159,8 @@ def repair(output: str, paths: tuple[str, ...], dry_run: bool, yes: bool) -> Non
     incomplete tail and indexes by itself at startup.
 
     It also rebuilds a damaged or missing .txnindex without loss; until then, read_committed consumers get
-    CORRUPT_MESSAGE. With another in-sync replica, a damaged replica repairs itself. The consumer that finds the damage
-    can still get the error, and must be started again.
+    CORRUPT_MESSAGE. If the partition has another in-sync replica, a damaged replica repairs itself. Even then, the
+    first consumer to read the damaged data can get the error, and must be restarted.
     """
     files = OsFiles()
     broken = [report for report in _verified(paths, files) if report.problems]

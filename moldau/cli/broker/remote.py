@@ -96,8 +96,8 @@ def verify(connection: Connection, output: str, topic: str | None, **options: An
     offsets before the leader's local log. Exits with 6 if a check fails. The cluster may be running or gone. The store
     may charge for the downloads.
 
-    Without the cluster, RESULT is `unknown` if one uploaded segment is not listed: a leader may be about to list it,
-    or the manifest is outdated.
+    If the cluster does not respond and the manifest lacks one uploaded segment, RESULT is `unknown`. Either a leader is
+    about to add the segment, or the manifest is outdated.
 
     \b
     Example:
@@ -107,7 +107,7 @@ def verify(connection: Connection, output: str, topic: str | None, **options: An
     logs = leader_logs(connection, topic)
     topics = _topics(catalog, topic)
     cluster_id, problems = _owner(catalog)
-    if cluster_id == logs.cluster_id:  # another cluster may use another bucket
+    if cluster_id == logs.cluster_id:  # compare topics only with the cluster that owns this bucket
         problems += missing_topics(catalog, logs)
     code = _report(problems)
     rows, uncompared = [], []
@@ -141,9 +141,9 @@ def records(topic: str, topic_id: str | None, kept: bool, history: str | None, a
     Prints the committed records as `log records` does, so that `produce -i ndjson` keeps their partitions and times.
     Records that are only on a broker's disk are left out. Exits with 6 if records are missing because of damage.
 
-    Each takeover or lost manifest can leave a history outside of the log. If there are several, --kept lists them and
-    prints no records. A history is printed without the records that the log or a later history has too. A warning names
-    the offsets that cannot be compared, because the log has not uploaded them yet.
+    A takeover or a lost manifest can leave a series of segments outside the log. Such a series is called a history. If
+    there are several, --kept lists them and prints no records. Records that are also in the log or in a later history
+    are skipped. A warning names the offsets that could not be checked, because the log has not uploaded them yet.
 
     \b
     Example:
@@ -212,8 +212,9 @@ def restore(
     must use this bucket. Records that were never uploaded and the offsets of consumer groups are not restored. For a
     tenant's topic, create the tenant first, and restore TENANT.TOPIC with an operator's login.
 
-    A new cluster only reads the bucket until it takes the prefix over; this command prints how. After that, retention
-    and the deletion of the topic delete its objects. If the command is interrupted, repeat it.
+    A new cluster only reads the bucket until it becomes the owner of the bucket's prefix; this command prints how to
+    take the prefix over. After that, objects are deleted when they expire or when the topic is deleted. If the command
+    is interrupted, repeat it.
 
     \b
     Example:
@@ -311,6 +312,7 @@ def _owner(catalog: Catalog) -> tuple[str | None, list[str]]:
 
 
 def _row(topic: StoredTopic, partition: int) -> dict[str, Any]:
+    """Return a partition's table row, with its offset range and size in the bucket."""
     row: dict[str, Any] = dict.fromkeys(_COLUMNS) | {"topic": topic.name, "id": topic.id, "partition": partition}
     if (manifest := topic.manifests.get(partition)) is not None:
         row |= {"start": manifest.start_offset, "end": manifest.end_offset, "segments": len(manifest.segments)}

@@ -82,11 +82,15 @@ def restore_topic(
 
 def _confirm_event_store(topic: StoredTopic, *, yes: bool) -> None:
     """Warn about what a restored event store may lack. Ask for confirmation if it has several partitions."""
-    message("warning: the latest deletions of streams may not be in the bucket. Repeat them, and each `forget`")
+    message(
+        "warning: the latest deletions of streams may not be in the bucket. Repeat those deletions, and each "
+        "`forget` command"
+    )
     if topic.partitions > 1:
         message(
             "warning: each partition ends at its last upload, so the latest calls of `atomically` can be stored in "
-            "some streams only, and repeating them with their ids applies those parts again. A backup has them whole"
+            "some streams only. Repeating such a call writes the stored events again, even with the same ids. "
+            "Restoring a backup avoids this"
         )
         confirm("Restore the topic anyway?", yes=yes)
 
@@ -94,14 +98,16 @@ def _confirm_event_store(topic: StoredTopic, *, yes: bool) -> None:
 def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
     """Raise CliError if the user belongs to a tenant, or if the topic's tenant is not known to exist.
 
-    A tenant's user would create the topic under another name. A tenant cannot be created after its topics.
+    For a tenant's user, the broker would add the tenant's prefix to the topic name. The topic's tenant must exist
+    first, because a tenant cannot be created once topics with its prefix exist.
     """
     with BrokerPool(connection) as brokers:
         user_tenant, tenants = own_tenant(brokers), visible_tenants(brokers)
     hint = "use an operator's login with --command-config FILE. Nothing was changed"
     if user_tenant:
         raise CliError(f"a user of tenant {user_tenant} cannot restore a topic", hint=hint, code=Exit.DENIED)
-    owner = max(manifest.tenant for manifest in topic.manifests.values())  # some manifests may name no tenant
+    # Some manifests may have an empty tenant name; `max` prefers a name that is set.
+    owner = max(manifest.tenant for manifest in topic.manifests.values())
     if not owner or owner in (tenants or ()):
         return
     belongs = printable(f"topic {topic.name} belongs to tenant {owner}")
@@ -124,7 +130,7 @@ def _is_restored(cluster: Admin, topic: StoredTopic) -> bool:
         return True
     if existing.id == topic.id:
         raise CliError(
-            f"the cluster already has a topic {topic.name}, the original of the bucket's",
+            f"the cluster already has a topic {topic.name}, the original of the bucket's copy",
             hint="restore it into another cluster. A restored topic keeps its name, and deleting this one also deletes "
             "its remote records",
         )
@@ -244,9 +250,9 @@ def _print_limits(takeover: str) -> None:
         "consumer groups are not included either: set them with `moldau group reset`"
     )
     message(
-        "warning: the topic has a new id, so SQL and S3 sinks stop, and other sinks write every record again. "
-        "Before you start them: set the offsets of sinks (`moldau connector offsets`), rebuild projections, and delete "
-        "the state.dir of stream programs. Subscriptions handle all events again"
+        "warning: the topic has a new id, so SQL and S3 sinks stop, and other sinks write every record again. Before "
+        "you start the topic's readers, set the offsets of sinks (`moldau connector offsets`), rebuild projections, "
+        "and delete the state.dir of stream programs. Subscriptions handle all events again"
     )
     message("note: each partition ends at its last upload, so transactions near those times may be incomplete")
     if takeover:

@@ -1,4 +1,7 @@
-"""`moldau remote verify`: checks each partition's objects, and that its manifest reaches the leader's local log."""
+"""`moldau remote verify`: checks each partition's objects in the bucket.
+
+It also checks that no offsets are missing between the manifest and the start of the leader's local log.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +57,8 @@ def leader_logs(connection: Connection, name: str | None) -> LeaderLogs:
         with BrokerPool(connection) as brokers:
             cluster = cluster_state(brokers)
             ids = {topic.name: topic.id for topic in cluster.topics if name in (None, topic.name)}
-            # A restored topic continues in the folder of the original.
+            # A topic's folder in the bucket is named after its id. A restored topic uses the original topic's id, which
+            # is stored in ID_CONFIG.
             folder_ids = {
                 result.resource_name: "".join(entry.value or "" for entry in result.configs).strip()
                 or ids[result.resource_name]

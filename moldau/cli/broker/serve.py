@@ -82,9 +82,10 @@ def serve(
     its prefix, as with "max.connections.per.ip" beside max.connections.
 
     --join takes a free node id, the cluster id, the controllers and the security settings from a running cluster. Your
-    own settings win; give them at each start. What it takes is stored in the data directory, so the same command
-    restarts the node while others are down. Give each listener of the other brokers; a --listener without a name is the
-    one between brokers. With the controllers' listener at its first start, the node becomes a voter.
+    own settings override these; give yours at each start. The cluster's settings are stored in the data directory, so
+    the same command restarts the node while others are down. The node needs every listener that the other brokers have;
+    a --listener without a name is the inter-broker listener. If the node has the controller listener at its first
+    start, it becomes a voter.
 
     Brokers do not reveal secrets, and --join stores none. Give them as settings at each start. Without a JAAS setting,
     the node logs in to the others with the login of --profile or --command-config. Key and trust stores are expected
@@ -137,16 +138,18 @@ def _serve_joined(bootstrap: str, profile: str | None, command_config: str | Non
                 raise
             _warn(settings, f"{error}: choosing another one")
             node.give_up_id(int(settings.values["node.id"]))
-            os.environ.update(environment)  # starting the node has removed systemd's variables
+            os.environ.update(environment)  # restore systemd's variables, which the failed start removed
 
 
 def _warn(settings: LoadedSettings, *warnings: str) -> None:
+    """Print warnings in the log format that the settings select."""
     as_json = settings.values.get("moldau.log.format") == "json"
     for warning in warnings:
         message(json_line("WARN", warning) if as_json else f"warning: {warning}")
 
 
 def _inform(settings: LoadedSettings, notice: str) -> None:
+    """Print a notice in the log format that the settings select."""
     message(json_line("INFO", notice) if settings.values.get("moldau.log.format") == "json" else notice)
 
 
@@ -194,7 +197,7 @@ def _merge_sources(
     if listeners:
         name = inter_broker_name(derived)
         flags["listeners"] = RawSetting(",".join(_endpoint(text, name) for text in listeners), "--listener")
-    # -X takes precedence, because this value may come from MOLDAU_DATA_DIR.
+    # -X log.dirs takes precedence over `data_dir`, because `data_dir` may come from MOLDAU_DATA_DIR.
     if data_dir is not None and "log.dirs" not in flags:
         check_data_dir(data_dir)
         flags["log.dirs"] = RawSetting(data_dir, "--data-dir")

@@ -48,7 +48,9 @@ from moldau.core.server.config.shared_settings import (
 Address = tuple[str, int]
 
 MARKER_DIRECTORY = "moldau.auto.format.marker.dir"
-RESTART_PROBE_S = 2.0  # short, because a node must restart even if the broker named by --join is down
+# The timeout for contacting the --join broker at a restart. It is short, because the node must restart even if that
+# broker is down.
+RESTART_PROBE_S = 2.0
 
 
 def join_connection(bootstrap: str, profile: str | None, command_config: str | None) -> Connection:
@@ -70,8 +72,8 @@ def join_connection(bootstrap: str, profile: str | None, command_config: str | N
 def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connection) -> dict[str, str]:
     """Return the settings taken from the cluster, with secrets filled in from the login of `connection`.
 
-    Raise CliError if a secret is missing. A cluster-wide setting is omitted if the user sets it in `own`, in any unit.
-    Otherwise the cluster's log.retention.ms would override the user's log.retention.hours.
+    Raise CliError if a secret is missing. A cluster-wide setting is omitted if the user sets it in `own`, even under a
+    name with another time unit. Otherwise the cluster's log.retention.ms would override the user's log.retention.hours.
     """
     merged = {**state.settings, **own}
     logins = join_security.logins_from_client(merged, connection.settings)
@@ -105,7 +107,7 @@ class JoiningNode:
         self._directory = os.path.abspath(own.get("metadata.log.dir") or self._log_dirs[0])
         self._taken: set[int] = set()
         self._proposal: JoinState | None = None
-        self._cluster_listeners: list[str] = []  # known only before the node has joined
+        self._cluster_listeners: list[str] = []  # the other brokers' listener names; empty at a restart
 
     def settings(self) -> dict[str, str]:
         """Return the settings derived from the cluster, including the login.
@@ -127,8 +129,8 @@ class JoiningNode:
         """Raise CliError if a new node with these effective settings lacks a listener of the other brokers."""
         if missing := [name for name in self._cluster_listeners if name not in broker_listeners(settings)]:
             raise CliError(
-                f"this node lacks the cluster's listener {', '.join(missing)}, whose clients could not use the "
-                "partitions that it leads",
+                f"this node lacks the cluster's listener {', '.join(missing)}, so clients of that listener could not "
+                "use the partitions that this node leads",
                 hint=f"add {' '.join(f'--listener {name}://HOST:PORT' for name in missing)}",
             )
 
@@ -192,7 +194,8 @@ class JoiningNode:
     def _check_cluster(self, state: JoinState) -> None:
         """Raise CliError if --join names a different cluster than at the node's first start.
 
-        The stored settings always lead to the first cluster. The check is skipped if the broker does not respond.
+        The node would otherwise connect to its original cluster, whose addresses it has stored. The check is skipped if
+        the broker does not respond.
         """
         try:
             with BrokerPool(self._connection.with_timeout_at_most(RESTART_PROBE_S)) as brokers:
@@ -224,9 +227,10 @@ class JoiningNode:
         raise CliError(f"this node joined as a broker only, but now has the listener {listener}", hint=hint)
 
     def _check_removed_settings(self, state: JoinState) -> None:
-        """Raise CliError if a stored setting that the user also gave at the first start is no longer given.
+        """Raise CliError if the user has removed a setting that is also stored from the cluster.
 
-        The user may want the default now, or may rely on the stored value. A wrong guess could do harm.
+        This concerns settings that the user gave at the first start with the same value as the cluster. Removing one is
+        ambiguous: the user may want the default now, or may rely on the stored value. A wrong guess could do harm.
         """
         removed = [name for name in state.repeated if name in state.settings and not is_set(name, self._own)]
         if removed:
@@ -239,7 +243,8 @@ class JoiningNode:
     def _check_format_markers(self) -> None:
         """Raise CliError if the data directory is empty although a marker file shows that the node had data.
 
-        A joined node's id is stored on its disk, which may not be mounted. So without node.id, any marker counts.
+        Each marker is named after a node id. If node.id is not set, the id is stored only on the disk that may be
+        missing, so the marker of any node raises the error.
         """
         folder = self._own.get(MARKER_DIRECTORY)
         if not folder or not self._files.exists(folder) or join_state.is_formatted(self._files, self._directory):

@@ -127,7 +127,7 @@ def format_command(
     metavar="DIR",
     help="Use the longer metadata log of a stopped broker. DIR has its meta.properties and __cluster_metadata-0.",
 )
-@click.option("--rejoin", is_flag=True, help="On a node that stopped because it has metadata that a recovery dropped.")
+@click.option("--rejoin", is_flag=True, help="Drop this node's conflicting metadata, to rejoin a recovered quorum.")
 @repeated_option("--listener", "listeners", metavar="ADDRESS", help="As for `moldau serve`.")
 @click.option("--profile", metavar="NAME", help="As for `moldau serve --join`.")
 @click.option("--command-config", metavar="FILE", help="As for `moldau serve --join`.")
@@ -152,8 +152,9 @@ def recover_quorum(
     shows what may be lost and the next steps, and asks for confirmation. It keeps a copy of the metadata log, and is
     safe to interrupt. A static quorum becomes dynamic.
 
-    A lost node that returns follows the new quorum. If it has metadata that the recovery dropped, it stops instead.
-    --rejoin lets it drop that metadata too. Partitions that it then no longer has are renamed to *-stray.
+    A lost node that returns follows the new quorum. If it has metadata that the recovery dropped, it stops instead. Run
+    this command with --rejoin on that node to drop the metadata there too. Partitions that are then no longer assigned
+    to the node are renamed to *-stray.
 
     \b
     Examples:
@@ -188,7 +189,7 @@ def _recover(node: StoppedNode, configs: NodeConfig, metadata_from: str | None, 
         return
     confirm(f"Make node {node.key.id} the only voter? This cannot be undone once it has started.", yes=yes)
     if not yes:
-        checked_report()  # nodes may have returned while the question was open
+        checked_report()  # check again: nodes may have returned while the prompt was waiting
     copy = node.recover(source, os.urandom(16))
     message(f"node {node.key.id} is now the only voter: start it. Its former metadata log is in {copy}")
 

@@ -25,9 +25,10 @@ from moldau.core.base.properties import parse_properties
 
 HIDDEN = "[hidden]"
 OWN, CLUSTER_WIDE = "DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG"
-# Valid settings that brokers describe only once they are set.
+# Do not warn that these settings are unknown. They are valid, but brokers list them only once they are set.
 _UNLISTED = ("listener.name.", *RATES, "replica.alter.log.dirs.io.max.bytes.per.second")
-# The wait is short, because a value that the broker normalizes never matches the value that was set.
+# How long to wait for a broker to report a new value. The wait is short, because it always times out if the broker
+# normalizes the value.
 _PROPAGATION_S = 2.0
 
 
@@ -105,7 +106,7 @@ def _changes(
 
 
 def _broker_configs(brokers: BrokerPool, ids: Collection[int]) -> dict[int, dict[str, ConfigDescription]]:
-    """Return the configs of each broker that responds, so that defaults can be changed while one is down."""
+    """Return the configs of each broker. Unreachable brokers are skipped, so they do not block a change."""
     configs = {}
     for id in sorted(ids):
         with suppress(Unreachable):

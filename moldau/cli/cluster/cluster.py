@@ -217,7 +217,7 @@ def _health(connection: Connection) -> dict[str, Any]:
     silent = [] if quorum is None else quorum.silent_voters
     alive = {broker.id for broker in description.brokers}
     leaderless, under_replicated, partitions = [], [], 0
-    not_eligible: list[dict[str, Any]] = []  # leaderless although a replica is running
+    not_eligible: list[dict[str, Any]] = []  # partitions that have no leader although a replica is running
     damaged = replica_health.damaged_replicas(connection)
     remote = remote_health.remote_problems(connection)
     rejected = rejected_logins(connection)

@@ -23,7 +23,9 @@ from moldau.core.base.errors import MoldauError
 
 CORDONED = "cordoned.log.dirs"
 LOOK_S = 0.5
-IDLE_LOOKS = 10  # a broker learns slightly later than the controller that a reassignment has finished
+# Give up after this many polls without a running move. One poll is not enough, because brokers learn of a finished move
+# later than the controller.
+IDLE_LOOKS = 10
 
 
 def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: int | None = None) -> None:
@@ -41,10 +43,10 @@ def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: i
         confirm(f"Reassign the {len(targets)} partitions of node {node} to other brokers?", yes=yes)
     if any(broker.id == node for broker in admin.description().brokers):
         _cordon(connection, node)
-    # The node may have received new partitions before the cordon took effect.
+    # List the replicas again: the node may have received new partitions before the cordon took effect.
     held = replicas_on(admin, node)
     if rate is not None:
-        throttle_moves_off(connection, node, rate)  # an interrupted run may have left moves running
+        throttle_moves_off(connection, node, rate)  # also throttle moves that an interrupted run has started
     if held and (targets := _targets(connection, node)):
         if rate is not None:
             throttle_plan(connection, targets, rate)
@@ -55,9 +57,10 @@ def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: i
         if rate is not None:
             message(f"the throttle stays set; {HINT_WAIT}")
         raise
-    _check_no_hidden_topics(connection, admin, node)  # a hidden topic may have been created before the cordon
+    # Check again, because a hidden topic may have been created before the cordon.
+    _check_no_hidden_topics(connection, admin, node)
     if rate is not None:
-        release_idle(connection, lambda _: True)  # this includes the throttle of an interrupted run
+        release_idle(connection, lambda _: True)  # remove all unused throttles, even from an interrupted run
 
 
 def _check_no_hidden_topics(connection: Connection, admin: Admin, node: int) -> None:
@@ -65,7 +68,8 @@ def _check_no_hidden_topics(connection: Connection, admin: Admin, node: int) -> 
     unlisted = _stored_topics(connection, node).difference(topic.name for topic in admin.topics())
     for name in sorted(unlisted):
         try:
-            admin.has_topic(name)  # only an error matters: the topic may just have been created or deleted
+            # This raises if ACLs hide the topic. Ignore the result: the topic may just have been created or deleted.
+            admin.has_topic(name)
         except KafkaException as error:
             raise CliError(
                 f"topic {name} may have replicas on node {node}, but cannot be described: {error_text(error)}",
@@ -86,15 +90,16 @@ def _stored_topics(connection: Connection, node: int) -> set[str]:
 
 
 def _check_no_election_pending(admin: Admin, node: int, held: Mapping[PartitionKey, PartitionInfo]) -> None:
-    """Raise CliError if a partition has no leader, but a replica on a running broker that may still be elected."""
+    """Raise CliError if a leaderless partition may still get a leader on another running broker."""
     others = {broker.id for broker in admin.description().brokers} - {node}
     waiting = [key for key, part in held.items() if part.leader < 0 and not others.isdisjoint(part.replicas)]
     if waiting:
         names = ", ".join(f"{topic}-{index}" for topic, index in sorted(waiting)[:5])
         raise CliError(
             f"no leader has been elected for {names}",
-            hint="after a crash or a recovery, that takes moldau.leader.recovery.wait.ms (30 seconds by default). "
-            f"Wait and run this command again. If there is still none, restart node {node}, or see `moldau doctor`",
+            hint="after a crash or a recovery, an election takes moldau.leader.recovery.wait.ms (30 seconds by "
+            f"default). Wait and run this command again. If there is still no leader, restart node {node}, or see "
+            "`moldau doctor`",
         )
 
 
@@ -118,8 +123,8 @@ def _cordon(connection: Connection, node: int) -> None:
             f"warning: node {node} can still get new partitions, because it cannot be cordoned: {error_text(error)}"
         )
         return
-    message(f"node {node} gets no new partitions; to keep it, run: moldau cluster alter {node} --reset {CORDONED}")
-    time.sleep(LOOK_S)  # the broker tells the controller in a heartbeat
+    message(f"node {node} gets no new partitions; to undo this, run: moldau cluster alter {node} --reset {CORDONED}")
+    time.sleep(LOOK_S)  # give the broker time to report the cordon in its next heartbeat
 
 
 def _wait_until_empty(connection: Connection, admin: Admin, node: int) -> None:

@@ -97,7 +97,7 @@ def _update(
         before = current()
         for name, level in levels.items():
             _check(name, before.get(name), level, kind)
-        # A feature that this broker does not know is disabled already.
+        # An unknown feature counts as level 0, so disabling it needs no request.
         changes = {name: level for name, level in levels.items() if level != before.get(name, 0)}
         if changes:
             if kind == UNSAFE_DOWNGRADE and not dry_run:

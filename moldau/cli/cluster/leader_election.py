@@ -94,6 +94,7 @@ def _partitions(brokers: BrokerPool, topic: str | None, index: int | None) -> di
 
 
 def _result(error: KafkaError | None) -> str:
+    """Return the text of the `result` column for one partition's election."""
     return ELECTED if error is None else _REASONS.get(error.code, error.message or error.code.name)
 
 

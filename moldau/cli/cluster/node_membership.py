@@ -73,9 +73,9 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
 
     `moldau serve --join` does this and starts the node, in one step.
 
-    They include the running brokers' settings, except secrets and settings that are specific to one machine. If the
-    node cannot join, the error says why. An id counts as free until its node runs, so use --id when you prepare several
-    nodes.
+    The output includes the running brokers' settings, except secrets and settings that are specific to one machine. If
+    the node cannot join, the error says why. An id counts as free until its node runs, so use --id when you prepare
+    several nodes.
 
     \b
     Example: add a broker
@@ -178,8 +178,9 @@ def shared_settings_of_cluster(connection: Connection, members: ClusterNodes) ->
             # because they cannot become cluster-wide defaults.
             if name in per_broker and inherited.get(name) != value and not name.startswith(LISTENER_PREFIX):
                 raise ConfigError(
-                    f"all brokers use {name}={value}, but a new one would not get a value from `moldau cluster alter "
-                    f"ID`: reset it, or run `moldau cluster alter --default --set {name}={value}`"
+                    f"all brokers use {name}={value}, but it was set for each broker with `moldau cluster alter ID`, "
+                    "so a new broker would not get it: reset it, or run `moldau cluster alter --default --set "
+                    f"{name}={value}`"
                 )
     different = {name: values for name, values in effective.items() if len(values) > 1}
     return compare({node: configs.static for node, configs in sources.items()}, hiding_nodes(sources)) | different
@@ -249,8 +250,8 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     with code 0, and does so at every start until you delete the file `left-cluster` in its data directory.
 
     It is safe to interrupt and repeat, also after a running node has left. If one of the node's partitions has no
-    leader, the command reports that and changes nothing. A broker that is down is removed too. It exits in the same way
-    when it is started, and to return it also needs `moldau.rejoin.enable=true`.
+    leader, the command reports that and changes nothing. You can also remove a broker that is down. That broker exits
+    at its next start. To let it rejoin, delete `left-cluster` and set `moldau.rejoin.enable=true`.
 
     Nodes of Apache Kafka, of earlier releases and of `serve --brokers` cannot shut down by themselves. Stop such a node
     when it has been drained, and run the command again. Stop a controller-only node first.
@@ -268,7 +269,7 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
         return
     running = members.brokers.keys() - members.away
     settings = _settings_of(admin, node) if node in running else {}
-    others = running - {node}  # the last steps need another running broker
+    others = running - {node}  # once the node shuts down, the remaining requests must go to these brokers
     ends_itself = LEAVE_REQUESTED in settings and not settings.get("moldau.shared.listeners") and bool(others)
     stays_voter = not ends_itself and settings.get(AUTO_JOIN) == "true"
     if node in voters:
@@ -285,7 +286,7 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     if node in running and node in nodes(connection).away:
         message(f"node {node} has stopped in the meantime")
         running, ends_itself = others, False
-    if ends_itself and node in voters:  # before the node is listed as departed
+    if ends_itself and node in voters:  # check the quorum again before the node is told to leave
         _check_voter_removal(_confirmed_quorum(connection, node), node)
     if ends_itself and not _request_departure(connection, node):
         message(f"node {node} cannot shut down by itself, because the active controller does not support that")
@@ -445,7 +446,7 @@ def _check_stays_out(connection: Connection, node: int) -> None:
     for _ in range(ELECTION_LOOKS):
         time.sleep(LOOK_S)
         voters = []
-        with suppress(MoldauError, OSError):  # no active controller at the moment
+        with suppress(MoldauError, OSError):  # keep polling while no controller is active
             voters = quorum(connection).voters
         if any(voter.id == node for voter in voters):
             raise CliError(
@@ -494,7 +495,7 @@ def _wait_until_observer(connection: Connection, node: int) -> None:
     a controlled shutdown, and would count as running for a while.
     """
     for _ in range(ELECTION_LOOKS):
-        with suppress(MoldauError, OSError):  # no active controller at the moment
+        with suppress(MoldauError, OSError):  # keep polling while no controller is active
             if any(replica.id == node and replica.role == "observer" for replica in quorum(connection).replicas):
                 return
         time.sleep(LOOK_S)

@@ -127,7 +127,7 @@ def apply(
         reassign(connection, targets)
     except MoldauError:
         if rate is not None:
-            with suppress(MoldauError):  # the first error is the one to report
+            with suppress(MoldauError):  # a failed cleanup must not hide the original error
                 release_idle(connection, targets.__contains__)
         raise
     message(f"{len(targets)} partitions are being reassigned; `moldau reassign status` shows them")

@@ -161,7 +161,7 @@ def wait_and_release(connection: Connection, keys: Collection[PartitionKey] | No
             try:
                 left = sum(map(selected, _moving(connection)))
                 state = f"{left} partitions are still being moved"
-            except (Unreachable, KafkaError) as error:  # a long move outlasts restarts and controller elections
+            except (Unreachable, KafkaError) as error:  # keep waiting during broker restarts and elections
                 if isinstance(error, KafkaError) and error.code not in _RETRIABLE:
                     raise
                 state = f"{error}: trying again"
@@ -193,4 +193,5 @@ def report_throttle(connection: Connection, moves: Sequence[PartitionReassignmen
 
 
 def _moving(connection: Connection) -> set[PartitionKey]:
+    """Return the partitions that are being reassigned."""
     return {(move.topic, move.partition) for move in list_reassignments(connection)}

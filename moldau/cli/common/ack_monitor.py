@@ -40,8 +40,8 @@ class AckMonitor:
     def check(self, sent: int, missing: int, *, waiting: bool) -> None:
         """Raise an error if the producer has stalled. Call this a few times a second.
 
-        `missing` is the number of sent records that are not acknowledged. If the caller is blocked (`waiting`),
-        `timeout_s` without an acknowledgement raises KafkaException.
+        `missing` is the number of sent records that are not acknowledged. `waiting` means that the caller is blocked.
+        In that case, raise KafkaException after `timeout_s` without an acknowledgement.
         """
         self._trouble.check()
         now_s = self._now_s()

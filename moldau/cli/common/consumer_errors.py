@@ -14,7 +14,8 @@ _ABOUT_GROUPS = COORDINATOR_NOT_READY | {ErrorCode.GROUP_AUTHORIZATION_FAILED}
 def affects_groupless_consumer(error: Any) -> bool:
     """Return whether a consumer that joins no group must handle this error.
 
-    librdkafka still looks up the coordinator of its group.id, which may be unavailable or not authorized.
+    Errors about groups can be ignored. They occur because librdkafka looks up the coordinator of group.id even if the
+    consumer never joins the group.
     """
     return error.code() not in _ABOUT_GROUPS
 
@@ -24,5 +25,5 @@ def stalled_read(key: tuple[str, int], timeout_s: float) -> CliError:
     return CliError(
         f"timed out: {key[0]}-{key[1]} has more records, but none arrived for {timeout_s:g} s",
         code=Exit.TIMEOUT,
-        hint="its leader may be down or wait for remote storage: see `moldau cluster health`, or raise --timeout",
+        hint="its leader may be down or waiting for remote storage: see `moldau cluster health`, or raise --timeout",
     )

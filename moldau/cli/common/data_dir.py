@@ -16,9 +16,10 @@ def default_data_dir() -> str:
 
 
 def check_data_dir(path: str) -> None:
-    """Raise ConfigError if a directory's path has a comma, at which the list `log.dirs` would split it.
+    """Raise ConfigError if a directory's path contains a comma, because `log.dirs` is split at commas.
 
-    The path is accepted as an intended list if each entry is absolute or exists, or if an entry has a broker's data.
+    A value that looks like a deliberate list is accepted: either each entry is absolute or exists, or one entry already
+    has a broker's data.
     """
     if "," not in path:
         return

@@ -182,10 +182,13 @@ def needs_diagnosis(error: BaseException) -> bool:
 def _from_kafka(code: int, text: str) -> CliError:
     """Convert an error code and text from Kafka or librdkafka to a CliError with a hint."""
     exit_code, hint = _BY_CODE.get(code, (Exit.ERROR, None))
-    if "No provider for SASL mechanism GSSAPI" in text:  # GSSAPI is the default; librdkafka advises recompiling
+    # Replace librdkafka's advice to recompile. GSSAPI is its default, so usually sasl.mechanism is just missing.
+    if "No provider for SASL mechanism GSSAPI" in text:
         text = "sasl.mechanism is not set, or is GSSAPI, which this build of confluent-kafka lacks"
         hint = _HINT_CREDENTIALS
     elif setting := re.search(r"(ssl\.\w+\.location) failed: .*(BIO|system) lib", text):
         text = f"the file of {setting[1]} cannot be read"
-        hint = "a relative path starts in the current folder, also in a file of settings; use an absolute path"
+        hint = (
+            "a relative path starts in the current folder, not in the folder of the settings file; use an absolute path"
+        )
     return CliError(text, code=exit_code, hint=hint)

@@ -21,7 +21,7 @@ def command_prefix(*, anywhere: bool = False) -> str:
     """
     typed = Path(sys.argv[0])
     if typed.name not in (NAME, "__main__.py"):
-        return NAME  # run by another program
+        return NAME  # another program has imported Moldau, so argv is of no use
     if _is_ours(shutil.which(NAME)):
         return NAME
     if typed.name == NAME:
@@ -37,6 +37,7 @@ def python_command(*, anywhere: bool = False) -> str:
 
 
 def _interpreter(anywhere: bool) -> str:
+    """Return the shell-quoted path of this interpreter. With `anywhere`, it works from any directory."""
     return _from_home(Path(sys.executable)) if anywhere else shlex.quote(_from_here(sys.executable))
 
 

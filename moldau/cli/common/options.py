@@ -109,7 +109,8 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def deferred_connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the connection options to a command, without defaulting to the platform in the current folder.
 
-    This is for commands whose program or files may name a cluster. They look for the platform themselves.
+    This is for commands that may find a cluster's address in the user's program or files. Such a command looks for the
+    platform itself if it finds no address there.
     """
     return client_overrides(connection_options_without_x(command, finds_platform=False))
 
@@ -181,13 +182,14 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
 def warn_of_overridden_profile(option: str, variable: str, in_profile: str) -> None:
     """Warn if an environment variable overrides the address of the named profile.
 
-    A forgotten variable would otherwise send the command to another cluster unnoticed.
+    Without the warning, a forgotten variable would silently send the command to another cluster.
     """
     context = click.get_current_context()
     is_from_variable = context.get_parameter_source(option) is ParameterSource.ENVIRONMENT
     if is_from_variable and in_profile and in_profile != context.params[option]:
         message(
-            f"warning: {variable} overrides the address of profile {context.params['profile']}; unset it to use that"
+            f"warning: {variable} overrides the address of profile {context.params['profile']}; unset the variable to "
+            "use the profile's address"
         )
 
 

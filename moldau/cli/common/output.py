@@ -1,7 +1,7 @@
 """Writes data to standard output in the requested format, and messages to standard error.
 
-Tables are plain aligned text, the same on a terminal and in a pipe, so they need no imports. `json` is one document,
-`ndjson` one object per line, and `name` only the first column.
+Tables are plain aligned text, the same on a terminal and in a pipe, so no table library has to be imported. The format
+`json` prints one document, `ndjson` one object per line, and `name` only the first column.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ def message(text: str) -> None:
 
 
 def read_if_reachable(read: Callable[[], T]) -> T | None:
-    """Return the result of `read`, for --watch. During a restart or an election, print the error and return None."""
+    """Call `read` for one round of --watch, and return its result.
+
+    If the cluster is temporarily unavailable, print the error and return None.
+    """
     try:
         return read()
     except Exception as error:
@@ -110,7 +113,8 @@ def emit_object(form: str, item: OutputRow, text: Callable[[], Iterable[str]]) -
         emit_rows(form, list(item), [item])
     else:
         for line in text():
-            click.echo("\t".join(map(printable, line.split("\t"))))  # tabs indent schemas and Java's stack traces
+            # Do not escape tabs, because schemas and Java stack traces are indented with them.
+            click.echo("\t".join(map(printable, line.split("\t"))))
 
 
 def table(columns: Sequence[str], rows: Iterable[OutputRow]) -> list[str]:

@@ -4,7 +4,7 @@ The defaults apply only if the user has not chosen a cluster. Two rules protect 
 
 - It is never mixed with the user's security settings. If the user gives any, the platform supplies only its address,
   protocol and certificate authority.
-- A command does not get the login if it could send it to an address outside the platform.
+- It is withheld from a command that might send it to an address outside the platform.
 
 Commands that only read a broker's files, such as `backup`, also default to the platform's data directory.
 """
@@ -42,9 +42,9 @@ class PlatformUse:
     """Records whether the running command uses this folder's platform, and which notes it has printed."""
 
     is_overridden: bool = False  # the user has chosen a cluster
-    platform: RunningPlatform | None = None  # set once the command uses it
-    connection: Connection | None = None  # to that platform's broker
-    hint: str = ""  # for a failed connection
+    platform: RunningPlatform | None = None  # None until the command uses a platform
+    connection: Connection | None = None  # the connection to that platform's broker
+    hint: str = ""  # the hint to print if the connection fails
     notes: set[str] = field(default_factory=set)
 
     def note(self, subject: str, text: str) -> None:
@@ -84,7 +84,7 @@ def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatfo
         use.note("stopped", f"note: {os.path.relpath(platform)} is not running, so this command uses {fallback}")
         return None
     if platform is not None and section not in platform.addresses:
-        if section != "broker":  # without that section, the platform uses an existing cluster
+        if section != "broker":  # do not advise adding [broker]: the platform uses an external cluster
             use.hint = f"add [{section}] to {platform.name}, and start `moldau up` again"
         use.note(section, f"note: {platform.name} runs without [{section}], so this command uses {fallback}")
         return None
@@ -164,8 +164,8 @@ def platform_connection(own: Connection, *, lends_login: bool = True) -> Connect
 def connect_to(platform: RunningPlatform, own: Connection, *, lends_login: bool = True) -> Connection:
     """Return the command's `own` connection, changed to the platform's address and client settings.
 
-    The platform's schema registry becomes the command's default. The platform's login is left out if the user has given
-    a login, if `lends_login` is false, or if it could be sent to an address outside the platform.
+    The platform's schema registry becomes the command's default. The platform's login is left out in three cases: the
+    user has given a login, `lends_login` is false, or the command might send the login outside the platform.
     """
     from moldau.client.config import follow_inherited_settings
 
@@ -182,7 +182,8 @@ def connect_to(platform: RunningPlatform, own: Connection, *, lends_login: bool 
     use.adopt(platform, f"broker {servers}{remark}")
     use.connection = replace(own, bootstrap=servers, settings={**client, **own.settings, "bootstrap.servers": servers})
     if "registry" in platform.addresses and not os.environ.get(REGISTRY_VARIABLE):
-        os.environ[REGISTRY_VARIABLE] = platform.addresses["registry"]  # for serializers, also in child processes
+        # Serializers read this variable, and child processes inherit it.
+        os.environ[REGISTRY_VARIABLE] = platform.addresses["registry"]
         click.get_current_context().call_on_close(lambda: os.environ.pop(REGISTRY_VARIABLE, None))
     return use.connection
 
@@ -223,7 +224,7 @@ def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
     settings = {key: ",".join(map(os.path.relpath, paths)) for key, paths in platform.data_dirs.items() if paths}
     platform_use().adopt(platform, f"data directory {settings['log.dirs']}")
     if platform.brokers > 1:
-        others = f"repeat the command for the others, as with --data-dir {settings['log.dirs']}-2"
+        others = f"repeat the command for the others, for example with --data-dir {settings['log.dirs']}-2"
         platform_use().note("brokers", f"warning: this is only the first of {platform.brokers} brokers; {others}")
     return settings | ({"moldau.metrics.listener": platform.metrics} if platform.metrics else {})
 

@@ -1,9 +1,10 @@
 """Finds the `moldau up` that runs in a folder, and asks it for its addresses or its status.
 
-Each `up` listens on the Unix socket /tmp/moldau-up-UID/DEVICE-INODE-RANDOM, which is named after its file's folder.
-A request is one word on a line, and the response is JSON. The project's folder has no pointer to the socket, so:
+Each `up` listens on the Unix socket /tmp/moldau-up-UID/DEVICE-INODE-RANDOM. DEVICE and INODE identify the folder of the
+platform file. A request is one word on a line, and the response is JSON. Nothing is stored in the project's folder.
+This design has these properties:
 
-- a copy of the folder has another inode, and finds nothing;
+- commands in a copy of the folder do not find the original's platform, because the copy has another inode;
 - a socket that is left after kill -9 refuses connections, and is ignored;
 - no other user can plant a socket or read the login, because the directory is used only if it is private;
 - no secret is written to a disk.
@@ -33,14 +34,16 @@ class RunningPlatform:
 
     socket_path: str
     file: str = ""  # empty for the default platform
-    addresses: Mapping[str, str] = field(default_factory=dict)  # by section, and `bootstrap`
+    addresses: Mapping[str, str] = field(default_factory=dict)  # by section name; the key "bootstrap" has the brokers
     client: Mapping[str, str] = field(default_factory=dict, repr=False)
     pem_files: Mapping[str, str] = field(default_factory=dict)  # the source files of the certificates in `client`
-    programs: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)  # settings, by MODULE:NAME
-    data_dirs: Mapping[str, list[str]] = field(default_factory=dict)  # by the broker's setting
+    # The settings of each stream program, by MODULE:NAME.
+    programs: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)
+    data_dirs: Mapping[str, list[str]] = field(default_factory=dict)  # by setting name, such as log.dirs
     metrics: str = ""  # the broker's moldau.metrics.listener
-    brokers: int = 0  # their number; `data_dirs` belong to the first broker
-    remote_settings: Mapping[str, str] = field(default_factory=dict, repr=False)  # the broker's tiered storage
+    brokers: int = 0  # the number of brokers; `data_dirs` describes only the first one
+    # The broker's settings for tiered storage.
+    remote_settings: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     @property
     def name(self) -> str:
@@ -99,7 +102,7 @@ def ask(socket_path: str, request: str, timeout_s: float = TIMEOUT_S) -> Any:
 
 def platforms_in(folder: Path, timeout_s: float = TIMEOUT_S) -> list[RunningPlatform]:
     """Return the platforms that run from a file in exactly this folder."""
-    known = {entry.name for entry in fields(RunningPlatform)}  # a later version may add fields
+    known = {entry.name for entry in fields(RunningPlatform)}  # ignore fields that a later version has added
     responses = (ask(str(path), DESCRIBE, timeout_s) for path in sockets_of(folder))
     return [RunningPlatform(**{key: facts[key] for key in known & facts.keys()}) for facts in responses if facts]
 

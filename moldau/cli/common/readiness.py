@@ -12,9 +12,11 @@ from typing import Any, NamedTuple
 from moldau.core.server.process.systemd_notify import READY, SystemdNotifier, notifier
 
 SOURCES_STOPPED = "STATUS=sources stopped"
-INTERRUPTED = "STATUS=stopped by a signal"  # the exit code is 0, as at the end of the input
-WAITING = "X_MOLDAU_WAITING"  # why a part that has started does not answer yet; empty once it does
-PROBLEM = "X_MOLDAU_PROBLEM"  # why a part that answers cannot work yet
+# Sent because the exit code, 0, does not tell an interrupted run from a finished one.
+INTERRUPTED = "STATUS=stopped by a signal"
+# The notification field that says why a started part does not respond yet. It is empty once the part responds.
+WAITING = "X_MOLDAU_WAITING"
+PROBLEM = "X_MOLDAU_PROBLEM"  # The notification field that says why a responding part cannot do its work yet.
 STARTING = "it is starting"
 
 _POLL_S = 0.02
@@ -29,7 +31,7 @@ class StartProgress(NamedTuple):
     before it creates a missing topic or starts a database.
     """
 
-    waiting: str = ""  # work that the part finishes by itself
+    waiting: str = ""  # startup work that needs no outside help, such as restoring state
     problem: str = ""
 
 
@@ -52,6 +54,7 @@ def notify_problem(problem: str) -> None:
 
 
 def _notify_reason(name: str, text: str) -> None:
+    """Send `name=text` to the service manager, with the text shortened to one line."""
     line = " ".join(text.split())[:_REASON_MAX].encode(errors="replace").decode()
     service_manager().send(f"{name}={line}")
 
@@ -67,7 +70,8 @@ def notify_waiting(progress: Callable[[], StartProgress]) -> None:
         reported = StartProgress(STARTING)
         while any(reported):
             time.sleep(_WAITING_POLL_S)
-            with suppress(RuntimeError):  # another thread has changed a collection that `progress` was reading
+            # If another thread changes a collection while `progress` reads it, try again in the next round.
+            with suppress(RuntimeError):
                 if reported != (reported := progress()):
                     notify_problem(reported.problem)
                     _notify_reason(WAITING, reported.waiting)

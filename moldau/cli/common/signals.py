@@ -24,7 +24,7 @@ _INTERRUPTED = 130
 # The time for cleanup, so that Ctrl-C ends a command within one second.
 _GRACE_S = 0.7
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-_BEGIN = b"\0"  # no signal has this number
+_BEGIN = b"\0"  # written to the wakeup pipe by `begin`; 0 is not a signal number
 _STANDARD_ERROR = 2
 
 
@@ -46,14 +46,14 @@ def run_until_signal(work: Coroutine[Any, Any, T]) -> T:
     The signal handler itself must not raise: an exception inside the event loop's own code can drop a task's wakeup,
     and the loop then waits for that task for ever. A second Ctrl-C ends the process at once.
     """
-    import asyncio  # commands without an event loop start faster without it
+    import asyncio  # imported here, so that other commands start faster
 
     signalled = False
 
     def cancel(number: int, _frame: object) -> None:
         nonlocal signalled
         if signalled and number == signal.SIGINT:
-            os._exit(_INTERRUPTED)  # a user's handler that blocks cannot be cancelled
+            os._exit(_INTERRUPTED)  # exit directly, because blocking user code cannot be cancelled
         signalled = True
         loop.call_soon_threadsafe(task.cancel)
 
@@ -79,7 +79,8 @@ def deferred_interrupts() -> Iterator[Callable[[], None]]:
     """Defer KeyboardInterrupt until the yielded function is called or the block ends.
 
     A KeyboardInterrupt at an arbitrary point can leave a lock held, for example in `subprocess.Popen.poll`, and the
-    next user of that lock hangs. A second signal raises immediately, in case the next call never comes.
+    next user of that lock hangs. A second signal raises immediately, so that the user can still interrupt a block that
+    hangs.
     """
     signalled = held = False
 

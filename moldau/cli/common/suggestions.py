@@ -8,7 +8,7 @@ import re
 import click
 
 _UNKNOWN = re.compile(r"No such command '(.*)'\.")
-# Words that other tools use, which no spelling rule would find.
+# Maps the command names of other tools to ours. A search by similar spelling would not find these.
 _SYNONYMS = {
     "ls": ("list",),
     "rm": ("delete",),

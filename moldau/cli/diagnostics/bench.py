@@ -117,7 +117,8 @@ def _consume(connection: Connection, topic: str, count: int, check: Callable[[],
             "group.id": f"moldau-bench-{uuid.uuid4().hex[:8]}",
             "enable.auto.commit": False,
             "auto.offset.reset": "earliest",
-            "enable.partition.eof": True,  # transaction markers and compaction leave offsets without a record
+            # Detect the end by EOF events. Counting records is not enough, because some offsets have no record.
+            "enable.partition.eof": True,
             "queued.min.messages": 1_000_000,
             "fetch.queue.backoff.ms": 10,
         }

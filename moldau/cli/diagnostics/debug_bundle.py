@@ -183,6 +183,7 @@ def _settings(connection: Connection) -> Any:
 
 
 def _metrics(address: str) -> str:
+    """Download the broker's metrics from HOST:PORT, and return them as text."""
     import urllib.request
 
     if not address:

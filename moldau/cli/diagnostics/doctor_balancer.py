@@ -42,5 +42,5 @@ def balancer_results(status: BalancerStatus) -> Iterator[CheckResult]:
     running = {broker.id for broker in status.brokers if broker.state in ("active", "cordoned")}
     for node in status.maintenance_nodes:
         summary = f"node {node} is marked for maintenance{', although it is running' if node in running else ''}"
-        hint = f"the balancer replaces no lost replica until `moldau cluster maintenance {node} --end`"
+        hint = f"the balancer does not replace lost replicas until you run `moldau cluster maintenance {node} --end`"
         yield CheckResult("maintenance", CheckStatus.WARN, summary, hint)

@@ -49,7 +49,8 @@ from moldau.worker.listener import is_loopback
 
 SKEW_WARN_MS, SKEW_FAIL_MS = 1_000, 60_000
 REPLICAS_WANTED = 3
-VOTER_SILENT_MS = 10_000  # a healthy voter fetches at least twice a second
+# A voter that is silent for this long is reported. A healthy one fetches at least twice a second.
+VOTER_SILENT_MS = 10_000
 GROUP_TOPICS = {"__consumer_offsets": "consumer groups", "__share_group_state": "share groups"}
 PREFIX = "moldau-doctor-"
 
@@ -251,7 +252,8 @@ def compaction(lagging: Mapping[str, set[int]], compacted: Set[str]) -> Iterator
     if compacted:
         ids = ", ".join(map(str, sorted({id for name in compacted for id in lagging[name]})))
         summary = (
-            f"delayed in {some_of(sorted(compacted))}: tombstones and transaction markers stay until all are in sync"
+            f"delayed in {some_of(sorted(compacted))}: tombstones and transaction markers stay until all replicas are "
+            "in sync"
         )
         hint = f"bring back broker {ids}, or move its replicas away with `moldau reassign plan --without ID`"
         yield CheckResult("compaction", CheckStatus.WARN, summary, hint)
@@ -272,7 +274,8 @@ def log_dirs(connection: Connection) -> CheckResult:
         hint = "free disk space, delete topics, shorten retention, or move replicas away with `moldau reassign plan`"
         return CheckResult(check, CheckStatus.FAIL, str(trouble), hint)
     if fenced:
-        # A broker may need more free space than this check does, so warn even if a fenced broker reports some space.
+        # Warn about every fenced broker, even one with free space: its own threshold for a full disk may be higher than
+        # the threshold of this check.
         states = [f"broker {id} is fenced, {_free_space(of_broker)}" for id, of_broker in sorted(fenced.items())]
         hint = "it is stopped, starting, or short of disk space: see its log, or remove it with `moldau cluster leave`"
         return CheckResult(check, CheckStatus.WARN, "; ".join(states), hint)
@@ -297,7 +300,7 @@ def controllers(connection: Connection) -> Iterator[CheckResult]:
 
 
 def voters(replicas: Sequence[QuorumNodeInfo]) -> Iterator[CheckResult]:
-    """Check how many controller failures the quorum tolerates. A single controller is taken as intended."""
+    """Check how many controller failures the quorum tolerates. Skip a cluster with a single controller."""
     members = [replica for replica in replicas if replica.role != "observer"]
     if len(members) < 2:
         return
@@ -386,7 +389,8 @@ def _produce_and_consume(connection: Connection, topic: str) -> Iterator[CheckRe
 def skew(after_ms: float, took_ms: float) -> CheckResult:
     """Check the difference between the broker's clock and this machine's.
 
-    The estimate comes from a send that took `took_ms`, and that the broker timestamped `after_ms` after it began.
+    The estimate comes from one produce request, which took `took_ms`. `after_ms` is the broker's timestamp for the
+    record minus the local time at which the request began.
     """
     off_ms = after_ms if after_ms < 0 else max(0.0, after_ms - took_ms)
     size_ms = abs(off_ms)

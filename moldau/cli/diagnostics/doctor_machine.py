@@ -72,7 +72,7 @@ def versions() -> CheckResult:
 def python(base: str, arguments: str, system: str) -> CheckResult:
     """Check that the interpreter was built with optimisations: without them it is about 1.5 times slower.
 
-    Distributions optimise their builds without recording that in the `configure` arguments.
+    A distribution's own Python is assumed to be optimised, although its `configure` arguments may not show that.
     """
     of_distribution = base == "/usr" or system != "linux"
     optimised = "--enable-optimizations" in arguments or of_distribution
@@ -80,7 +80,7 @@ def python(base: str, arguments: str, system: str) -> CheckResult:
         "python",
         f"{sys.executable}, {'built with' if optimised else 'built without'} optimisations",
         None if optimised else CheckStatus.WARN,
-        "a broker is about 1.5 times slower on it: use the distribution's Python, or build with "
+        "a broker is about 1.5 times slower on this build: use the distribution's Python, or build with "
         "--enable-optimizations --with-lto (pyenv: PYTHON_CONFIGURE_OPTS)",
     )
 
@@ -112,7 +112,7 @@ def descriptors(soft: int, hard: int) -> CheckResult:
         "descriptors",
         f"at most {'unlimited' if endless else hard} ({soft} by default)",
         None if endless or hard >= FILES_WANTED else CheckStatus.WARN,
-        f"each connection and segment needs one: allow {FILES_WANTED} or more (LimitNOFILE=, ulimit -n)",
+        f"each connection and segment needs a descriptor: allow {FILES_WANTED} or more (LimitNOFILE=, ulimit -n)",
     )
 
 
@@ -146,7 +146,7 @@ def clock(state: int | None) -> CheckResult:
         "clock",
         "not synchronised" if state == NOT_SYNCHRONISED else "synchronised",
         CheckStatus.WARN if state == NOT_SYNCHRONISED else None,
-        "timestamps and retention depend on it: run chrony, ntpd or systemd-timesyncd",
+        "timestamps and retention depend on the clock: run chrony, ntpd or systemd-timesyncd",
     )
 
 
@@ -177,7 +177,9 @@ def writable(place: Path, data_dir: Path) -> CheckResult:
     """Check that this user can write to `place`, which is the data directory or its nearest existing parent."""
     what = str(data_dir) if place == data_dir.absolute() else f"{data_dir} (does not exist yet)"
     problem = None if os.access(place, os.W_OK | os.X_OK) else CheckStatus.WARN
-    return check_result("data directory", what, problem, f"this user cannot write to {place}; the broker's user must")
+    return check_result(
+        "data directory", what, problem, f"this user cannot write to {place}; the broker's user needs write access"
+    )
 
 
 def disk_space(place: Path, free: int) -> CheckResult:
@@ -222,7 +224,10 @@ def syncs(place: Path, took_ms: float) -> CheckResult:
             "sync", CheckStatus.WARN, summary, "too fast for a disk: it may be in memory or ignore fsync"
         )
     problem = CheckStatus.FAIL if took_ms > SYNC_BAD_MS else CheckStatus.WARN if took_ms > SYNC_SLOW_MS else None
-    hint = "acks=all waits for it: use a better disk, or moldau.durability=page-cache, which is Kafka's own behaviour"
+    hint = (
+        "acks=all waits for each sync: use a better disk, or moldau.durability=page-cache, which is Kafka's own "
+        "behaviour"
+    )
     return check_result("sync", summary, problem, hint)
 
 

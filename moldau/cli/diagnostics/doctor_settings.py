@@ -36,7 +36,7 @@ def static_settings(connection: Connection, node_ids: Collection[int]) -> Iterat
         return
     static = comparable_configs(sources)
     yield from settings_results(static, hiding_nodes(sources))
-    with suppress(MoldauError, OSError):  # the quorum check already reports this error
+    with suppress(MoldauError, OSError):  # ignore errors, because the quorum check reports them
         yield from controllers_without_vote(static, voting_nodes(quorum(quick)))
 
 

@@ -69,6 +69,7 @@ class ControlServer:
         self._path = ""
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Answer one request on the control socket, and close the connection."""
         try:
             request = (await asyncio.wait_for(reader.readline(), TIMEOUT_S)).decode().strip()
             if request == DESCRIBE:
@@ -77,7 +78,7 @@ class ControlServer:
                 writer.write(json.dumps(await status_report(self._supervisor)).encode())
             await writer.drain()
         except (OSError, ValueError, asyncio.CancelledError):
-            pass  # the client has gone or has sent no request, or the platform is stopping
+            pass  # no response is needed: the client left or sent nothing, or `up` is stopping
         finally:
             writer.close()
 

@@ -25,5 +25,5 @@ def pending_nodes(before: PipelineGraph, now: PipelineGraph, own: Collection[str
 
 
 def _is_behind(node: PipelineNode) -> bool:
-    """Return whether a node may still have input to process. An unreachable node may just be busy, so it counts."""
+    """Return whether a node may still have input to process. This is assumed for an unreachable node."""
     return node.state is NodeState.UNREACHABLE or (node.state in _CONSUMING and bool(node.lag))

@@ -22,7 +22,7 @@ PROBLEM = gauge(
 DEAD_LETTERS = gauge("moldau_part_dead_letters", "Its dead letters that no group has read.", ("kind", "part"))
 
 _INTERVAL_S = 5.0
-_IDLE_FACTOR = 5  # on a large cluster, pause this many times as long as a sample took
+_IDLE_FACTOR = 5  # the pause is this multiple of a slow sample's duration, to limit the load
 
 
 def pause_s(timeout_ms: int, sample_s: float) -> float:
@@ -66,7 +66,8 @@ class HealthExporter:
         metrics.add(DEAD_LETTERS, lambda: (_sample(node, node.dead_letters) for node, _ in self._parts))
         try:
             host, port = split_address(listener if ":" in listener else f"127.0.0.1:{listener}")
-            # Prometheus may use any name of this machine. On loopback, other names are an attempt at DNS rebinding.
+            # On a public address, accept any Host header, because Prometheus may use any name of this machine. On
+            # loopback, reject unknown names, to prevent DNS rebinding.
             server = RestServer(host, port, [metrics_route(metrics)], names=() if is_loopback(host) else ["*"])
         except (OSError, InvalidAddress) as error:
             problem = f"{option}: cannot listen on {listener}: {error}"

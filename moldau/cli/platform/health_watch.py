@@ -44,7 +44,8 @@ async def _service_node(part: SupervisedPart, is_cluster_down: bool) -> Pipeline
     spec, group = part.spec, part.spec.values.get("group")
     state = _NODE_STATES.get(part.state, NodeState.STARTING if part.waits_for else NodeState.RUNNING)
     if spec.kind is PartKind.CONNECT and part.state is PartState.RUNNING:
-        state = NodeState.RUNNING  # a worker waits for its connectors, which have nodes of their own
+        # Ignore that the worker is waiting for its connectors, because each connector has its own node.
+        state = NodeState.RUNNING
     if state is NodeState.RUNNING and spec.url:
         # Do not probe a broker, which would count the probe as a failed login.
         is_down = is_cluster_down if spec.kind is PartKind.BROKER else await asyncio.to_thread(_hangs, spec.url)

@@ -45,7 +45,7 @@ def init(kind: str, directory: Path | None) -> None:
     """
     directory = directory or Path()
     files = _project_files(kind)
-    # A repository may have these two already, and the project works without them.
+    # Keep the user's versions of these two files. The project works without the template's versions.
     kept = [name for name in (".gitignore", "README.md") if os.path.lexists(directory / name)]
     files = {name: content for name, content in files.items() if name not in kept}
     write_project(directory, files, f"name a new directory: `moldau init {kind} my-{kind}`")
@@ -65,6 +65,7 @@ def _project_files(kind: str) -> dict[str, bytes]:
 
 
 def _print_next_steps(kind: str, directory: Path) -> None:
+    """Print the commands that install missing extras, and that run and test the new project."""
     moves = directory.resolve() != Path.cwd()
     moldau, python = command_prefix(anywhere=moves), python_command(anywhere=moves)
     missing = not_installed(PROJECT_EXTRAS[kind])

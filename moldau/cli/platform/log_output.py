@@ -11,7 +11,8 @@ from contextlib import suppress
 
 LINES_MAX = 10_000  # the most lines that are buffered for a slow reader
 
-# The startup lines of the parts' commands. They are hidden, because scripts wait for the `ready` of `up` itself.
+# Matches the startup lines of the parts' commands. They are hidden, so that a script does not mistake them for the line
+# `ready` that `moldau up` prints.
 _GREETING = re.compile(r"moldau is ready: |Ctrl-C stops (it|them)\)?$")
 _ROUTINE = re.compile(r"\S+ +(\S+ +)?(INFO|DEBUG) ")
 _STANDARD_OUTPUT = 1
@@ -31,7 +32,7 @@ def is_routine(part: str, line: str) -> bool:
 class LogOutput:
     """Writes the parts' lines to standard output from a separate thread.
 
-    A reader that stalls or has gone therefore cannot keep `up` from restarting a part.
+    So `moldau up` keeps supervising its parts even if the program that reads its output stalls or exits.
     """
 
     def __init__(self, names: Sequence[str], *, is_brief: bool = False) -> None:
@@ -74,11 +75,14 @@ class LogOutput:
                 self._changed.wait_for(lambda: self._lines or self._is_closed)
                 lines, self._lines = self._lines, deque()
                 if self._skipped:
-                    lines.append(f"{self._skipped} lines were skipped here, for a slow reader; the log files have them")
+                    lines.append(
+                        f"{self._skipped} lines were skipped here, because the output was read too slowly; the log "
+                        "files have them"
+                    )
                     self._skipped = 0
             if not lines:
                 return
             data = memoryview(("\n".join(lines) + "\n").encode(errors="replace"))
-            with suppress(OSError):  # the reader has gone; the log files have the lines
+            with suppress(OSError):  # ignore a closed pipe; the lines are still in the log files
                 while data:
                     data = data[os.write(_STANDARD_OUTPUT, data) :]

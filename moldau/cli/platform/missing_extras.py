@@ -1,4 +1,7 @@
-"""Finds all extras that a platform lacks, because the check of a part stops at the first missing package."""
+"""Finds all package extras that a platform needs but that are not installed.
+
+A part's own check stops at the first missing package, so the user would otherwise discover them one at a time.
+"""
 
 from __future__ import annotations
 

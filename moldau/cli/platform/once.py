@@ -16,7 +16,7 @@ from moldau.cli.platform.parts.supervised_part import SupervisedPart
 from moldau.cli.platform.supervisor import PlatformSupervisor
 from moldau.core.base.errors import MoldauError
 
-_ATTEMPTS = 5  # the most runs of a stage that is interrupted by a signal or by a broker failure
+_ATTEMPTS = 5  # how often a stage is tried if signals or broker failures interrupt it
 
 
 async def run_once(supervisor: PlatformSupervisor) -> None:
@@ -77,7 +77,8 @@ async def _run_programs(supervisor: PlatformSupervisor) -> None:
         if runs[name] > supervisor.platform.file.config.once_runs_max:
             raise CliError(
                 f"{name} still has new input after {runs[name] - 1} runs",
-                hint="a cycle of programs, or another producer, keeps writing it; once.runs.max in [up] allows more",
+                hint="a cycle of programs, or another producer, keeps writing to its input; once.runs.max in [up] "
+                "allows more",
             )
         done = [program for program in order if program not in due]
         loops = {topic for program in done for topic in programs[program].inputs} & set(programs[name].outputs)
@@ -102,7 +103,9 @@ async def _run_subscriptions(supervisor: PlatformSupervisor) -> None:
         before = dict(began_at)
         for part in parts:
             size: dict[str, int] = {}
-            with suppress(MoldauError):  # the stage itself reports an outage, and may have rights that `up` lacks
+            # If the size cannot be read, run the subscription anyway. It may have rights that `up` lacks, and it
+            # reports an outage itself.
+            with suppress(MoldauError):
                 size = await asyncio.to_thread(topic_sizes, supervisor.platform.connection, [part.checked.store])
             if began_at.get(part.spec.name) != size:
                 began_at[part.spec.name] = size
@@ -139,7 +142,7 @@ async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, reque
 async def _wait_for_input(supervisor: PlatformSupervisor, part: SupervisedPart, request: StartRequest) -> None:
     """Wait for the open transactions in a part's input topics, and warn if some remain open.
 
-    A stage reads up to the last stable offset, which must include what the previous stage has committed.
+    A stage reads only up to the last stable offset, so an open transaction could hide the previous stage's output.
     """
     if not part.checked.inputs or request.connectors == part.checked.sources:
         return
@@ -147,7 +150,7 @@ async def _wait_for_input(supervisor: PlatformSupervisor, part: SupervisedPart, 
 
     from moldau.cli.platform.resources import wait_for_transactions
 
-    # The stage itself reports an outage or a missing right, with the user that it runs as.
+    # Ignore errors here. The part may run as another user, and it reports an outage or a missing right itself.
     with suppress(MoldauError, KafkaException):
         for topic in await asyncio.to_thread(
             wait_for_transactions, supervisor.platform.connection, part.checked.inputs

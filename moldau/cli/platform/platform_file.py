@@ -37,7 +37,7 @@ _REQUIRED = {
     PartKind.SUBSCRIPTIONS: {"subscription": "mail:emails", "store": "events:store"},
 }
 _SERVICE_KEYS = ("command", "env", "listener", "group", "once")
-_PART_NAME = re.compile(r"\w[\w.-]{0,99}")  # it becomes a file name and a part of URLs
+_PART_NAME = re.compile(r"\w[\w.-]{0,99}")  # restricted, because the name is used in file names and URLs
 _WITH_DEFAULT = re.compile(r"\$\{env:(\w+):-([^}]*)\}")
 _QUOTED = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|\\.""")
 _SHELL_WORD = re.compile(r"&&?|\|\|?|\d?[<>]\S*|.*;|\$[A-Za-z_{(].*")
@@ -59,7 +59,7 @@ class SupervisorConfig:
         "start.timeout.ms", 600_000, at_least=1, doc="How long a part may take to start, including log recovery."
     )
     drain_timeout_ms: int = option(
-        "drain.timeout.ms", 10_000, at_least=0, doc="How long a shutdown waits for records that are under way."
+        "drain.timeout.ms", 10_000, at_least=0, doc="How long a shutdown waits for records in flight."
     )
     stop_timeout_ms: int = option(
         "stop.timeout.ms", 30_000, at_least=1, doc="How long a part may take to stop before it is killed."
@@ -69,13 +69,14 @@ class SupervisorConfig:
         "restart.delay.max.ms", 30_000, at_least=1, doc="The longest wait between restarts."
     )
     once_runs_max: int = option(
-        "once.runs.max", 20, at_least=1, doc="How often --once runs a program whose input other programs keep writing."
+        "once.runs.max", 20, at_least=1, doc="The most times that --once runs a program that keeps getting new input."
     )
     health_timeout_ms: int = option(
         "health.timeout.ms",
         HEALTH_TIMEOUT_MS,
         at_least=1000,
-        doc="How long input may wait without progress before a part is blocked, and how long it stays degraded.",
+        doc="A part counts as blocked if it has input but makes no progress for this long. A degraded part keeps "
+        "that state for the same time.",
     )
     metrics_listener: str = option("metrics.listener", "", doc="HOST:PORT for `/metrics`, with each part's health.")
     metrics_errors: bool = option(
@@ -116,7 +117,7 @@ class PlatformFile:
     connectors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     resources: DeclaredState = field(default_factory=DeclaredState)
     config: SupervisorConfig = SupervisorConfig()
-    client_file: str = ""  # from which `client` was read
+    client_file: str = ""  # the path of the properties file that `client` was read from
     omitted: Sequence[PartSection] = ()  # the stream programs that --without leaves out
 
 
@@ -194,7 +195,8 @@ def _expanded(name: str, key: str, value: Any, environment: Mapping[str, str]) -
         return value
     value = _WITH_DEFAULT.sub(lambda match: f"${{env:{match[1]}}}" if environment.get(match[1]) else match[2], value)
     if key.startswith("connectors."):
-        return value  # the worker resolves them, so that its REST API shows references instead of secrets
+        # Leave a connector's references for the worker to resolve, so that its REST API does not show secrets.
+        return value
     declared = {
         f"config.providers.{alias}.class": config_providers.PACKAGE + kind for alias, kind in _PROVIDERS.items()
     }
@@ -234,11 +236,13 @@ def _override(name: str, tables: dict[str, Any], key: str, text: str) -> None:
     first, _, inner = rest.partition(".")
     if section == "topics" and first == "config" and isinstance(target.setdefault(first, {}), dict):
         target, rest = target[first], inner
-    target.pop(rest, None)  # the last entry wins over an unquoted dotted key of the same name
+    # Move the key to the end, so that it overrides the same setting written as nested TOML tables.
+    target.pop(rest, None)
     target[rest] = text
 
 
 def _table(name: str, key: str, value: Any) -> dict[str, Any]:
+    """Return `value` if it is a TOML table. Otherwise raise InvalidPlatform."""
     if not isinstance(value, dict):
         raise InvalidPlatform(name, key, f"must be a section: write [{key}]")
     return value
@@ -286,6 +290,7 @@ def _registry_url(name: str, tables: dict[str, Any]) -> str:
 
 
 def _sections(name: str, tables: Mapping[str, Any]) -> Iterator[PartSection]:
+    """Yield the section of each part in the platform file."""
     for kind in PartKind:
         if kind in tables and kind not in _NAMED:
             yield PartSection(kind, kind.value, texts(_table(name, kind, tables[kind]), f"{name}: {kind}"))

@@ -32,8 +32,9 @@ if TYPE_CHECKING:
 _REFRESH_S = 0.25
 _SAMPLE_S = 1.0
 _READY_POLL_S = 0.05
-_WAITING_NOTE_S = 5.0  # before the first line that names the late parts, and between two such lines
-_SAME_SIGNAL_S = 0.2  # `timeout` and `make` signal both the process and its group
+_WAITING_NOTE_S = 5.0  # the delay before each "waiting for ..." line
+# Signals within this time count as one, because `timeout` and `make` signal both the process and its group.
+_SAME_SIGNAL_S = 0.2
 
 
 class PlatformRun:
@@ -73,7 +74,8 @@ class PlatformRun:
         loop = asyncio.get_running_loop()
         work = asyncio.create_task(self._work())
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            if number != signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:  # as `nohup` requires
+            # Leave SIGHUP alone if it is ignored, so that `nohup` works.
+            if number != signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:
                 loop.add_signal_handler(number, self._on_signal, work)
         service_manager().keep_alive(loop)
         display = [asyncio.create_task(job()) for job in (self._draw, self._sample) if self._view is not None]
@@ -95,6 +97,7 @@ class PlatformRun:
         return Exit.OK if is_orderly and self._signals < 3 else Exit.ERROR
 
     def _on_signal(self, work: asyncio.Task[None]) -> None:
+        """Begin the shutdown at the first signal, and kill all parts at the third."""
         if self._signals and time.monotonic() - self._signalled_s < _SAME_SIGNAL_S:
             return
         self._signals += 1
@@ -120,7 +123,8 @@ class PlatformRun:
         """Start the parts, and monitor them until cancelled. With --once, run them to the end of their input."""
         supervisor = self._supervisor
         await supervisor.start(STAGES[:2] if self._once else STAGES)
-        notify_ready()  # also if a program keeps failing: a restart of the whole platform would not help
+        # Report readiness even if a program keeps failing, because restarting the whole platform would not help.
+        notify_ready()
         self._is_up.set()
         jobs = [watcher.run()] if watcher else []
         if self._once:
@@ -144,9 +148,9 @@ class PlatformRun:
             if problem := part.waits_for or part.process.problem:
                 self._supervisor.note(f"warning: {name}: {problem}")
         if self._view is not None:
-            self._graph = await self._supervisor.sample()  # the last sample may still show parts as starting
+            self._graph = await self._supervisor.sample()  # sample again, so that no part is still shown as starting
         while True:
-            if announced != (announced := f"ready: {self._addresses()}"):  # --watch may change the addresses
+            if announced != (announced := f"ready: {self._addresses()}"):  # print again if --watch changes an address
                 self._output.announce(announced)
             await asyncio.sleep(_SAMPLE_S)
 
@@ -161,6 +165,7 @@ class PlatformRun:
             await asyncio.sleep(_REFRESH_S)
 
     async def _sample(self) -> None:
+        """Keep the pipeline graph of the terminal view up to date. With --once, do nothing."""
         await self._is_up.wait()
         while not self._once:
             self._graph = await self._supervisor.sample()

@@ -13,7 +13,7 @@ from moldau.core.base.unix_sockets import has_abstract_addresses
 
 LOOPBACK = "127.0.0.1"
 
-_ATTEMPTS = 100  # to find free ports in a row
+_ATTEMPTS = 100  # how often to search for a range of consecutive free ports
 _CONNECT_TIMEOUT_S = 0.2
 _PORT_MAX = 65535
 
@@ -38,7 +38,8 @@ class PortReservations:
         key = (owner, host, port)
         if key not in self._ports:
             owned = {reserved for (name, _, _), reserved in self._ports.items() if name == owner}
-            # A running part listens on its own port, which would look taken.
+            # Do not probe a port that this owner has already reserved. Its running process would make the port look
+            # taken.
             self._ports[key] = port if port and port in owned else self._choose(host, port, default, following)
         return self._ports[key]
 
@@ -92,8 +93,9 @@ class PortReservations:
             probe.close()
             raise
         bound_port: int = probe.getsockname()[1]
-        # On Linux, the probe stays open without listening. The part can still bind the port, but the kernel does not
-        # give the port to an outgoing connection while the part restarts.
+        # On Linux, keep the probe bound but not listening. The part can still bind the port, but the kernel does not
+        # give the port to an outgoing connection while the part restarts. On other systems, close the probe and use a
+        # lock file.
         if not has_abstract_addresses():
             with probe:
                 address = probe.getsockname()[0]
@@ -119,7 +121,7 @@ def _check_no_listener(host: str, port: int) -> None:
     """
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as client:
         client.settimeout(_CONNECT_TIMEOUT_S)
-        # A client that happens to get `port` as its own connects to itself.
+        # Ignore a TCP self-connection, which happens if the kernel picks `port` as the client's source port.
         if client.connect_ex((reachable_host(host), port)) == 0 and client.getsockname()[1] != port:
             raise OSError(errno.EADDRINUSE, "another program listens there")
 

@@ -25,7 +25,8 @@ from moldau.core.base.errors import ErrorCode
 
 _RETRY_S = 0.25
 _DEFAULT = -1
-# The part that needs the topic reports what is missing, with the user that it runs as.
+# These errors are ignored when a linking topic is created. The part that needs the topic may run as another user, and
+# reports a missing right itself.
 _TOLERATED = (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
 
 
@@ -52,7 +53,8 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     planned = plan(wanted.items, current, ())
     if planned.problems:
         raise PlanRejected("\n  ".join(["no topic, user, ACL or quota was changed:", *planned.problems]))
-    # No ledger records these changes, so `moldau apply --prune` with other files cannot delete what the platform needs.
+    # Pass no ledger. Unrecorded resources are never pruned, so `moldau apply --prune` cannot delete the platform's
+    # resources.
     applier = Applier(connection, cluster, None, None)
     applier.check(planned.changes)
     done = [f"skipped: {difference}" for difference in planned.skipped]

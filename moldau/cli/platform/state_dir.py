@@ -25,7 +25,7 @@ from moldau.cli.common.errors import CliError
 
 STATUS = "status"
 
-_LOCK_WAIT_S = 3.0  # for the parts of a killed `up` to end
+_LOCK_WAIT_S = 3.0  # how long to wait for the lock, which the parts of a killed `up` may still hold
 _HINT = 'the key state = "DIRECTORY" at the top of the file selects another directory'
 
 
@@ -44,7 +44,7 @@ class StateDirectory:
     def __init__(self, path: Path, log_file_bytes: int) -> None:
         self.path = path
         self.logs = path / "logs"
-        self.locks: tuple[int, ...] = ()  # the descriptors that each part inherits
+        self.locks: tuple[int, ...] = ()  # the lock's descriptor, which each part inherits
         self.on_error: Callable[[str], None] = lambda _: None
         self._log_file_bytes = log_file_bytes
         self._is_failing = False
@@ -88,10 +88,11 @@ class StateDirectory:
             self._failed(error)
 
     def _create(self) -> None:
-        self.path.mkdir(0o700, parents=True, exist_ok=True)  # logs may quote records
+        self.path.mkdir(0o700, parents=True, exist_ok=True)  # private, because logs may quote records
         self.logs.mkdir(exist_ok=True)
 
     def _failed(self, error: OSError) -> None:
+        """Report a write error, unless the previous write has failed too."""
         if not self._is_failing:
             self._is_failing = True
             self.on_error(f"warning: cannot write to {self.path}: {error.strerror}")

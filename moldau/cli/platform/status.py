@@ -19,7 +19,7 @@ from moldau.cli.common.platform_socket import STATUS, RunningPlatform, ask, find
 _COLUMNS = ("part", "state", "address", "records", "lag", "errors", "restarts")
 _PROBLEMS = ("blocked", "degraded")
 _QUIET_GROUPS_SHOWN = 10
-_REPLACED_STATES = {  # for each health, the states that the table replaces with that health
+_REPLACED_STATES = {  # the table shows a health (key) instead of these less informative states
     "blocked": ("running", "empty", "starting", "rebalancing"),
     "degraded": ("running",),
     "idle": ("running", "empty"),
@@ -38,8 +38,8 @@ def status(file: Path | None, strict: bool, timeout_s: float, output: str) -> in
     its process started. LAG is the number that it has yet to process. ERRORS includes skipped and dropped records. The
     last error of each part follows the table. A lag with ≤ is an upper bound, as during an open transaction.
 
-    A part is blocked if input waits and it makes no progress, and degraded while it rejects or repeats records. The
-    cluster's other consumer and share groups follow the parts.
+    A part is blocked if it has unprocessed input but makes no progress. It is degraded while it rejects or repeats
+    records. The cluster's other consumer and share groups are listed after the parts.
 
     Exits with 0 if all parts run, 6 if a part is starting or has failed, and 5 if the platform is not running.
 
@@ -61,14 +61,17 @@ def status(file: Path | None, strict: bool, timeout_s: float, output: str) -> in
         emit_object(output, {"file": platform.file or None, **report}, lambda: _lines(report))
     for problem in report["problems"]:
         message(f"warning: {printable(problem)}")
-    is_healthy = report["ready"] and report.get("healthy", True)  # the platform may still run Moldau 0.4
+    is_healthy = report["ready"] and report.get("healthy", True)  # a platform of Moldau 0.4 does not report "healthy"
     if not is_healthy:
         message(f"not all parts are working; their logs are in {report['logs']}")
     return Exit.OK if is_healthy or (report["ready"] and not strict) else Exit.CHECK_FAILED
 
 
 def _select(path: Path, timeout_s: float) -> RunningPlatform | None:
-    """Return the running platform of a platform file, or the nearest one to a folder, or None."""
+    """Return the running platform for a platform file or a folder, or None.
+
+    For a folder, its parents are searched too.
+    """
     if path.is_dir():
         nearest = find_platform(path.resolve(), timeout_s)
         return nearest if isinstance(nearest, RunningPlatform) else None
@@ -101,9 +104,9 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _shown(row: Mapping[str, Any]) -> dict[str, Any]:
-    """Prepare a part's row for the table, showing its health in place of its state where that says more."""
+    """Prepare a part's row for the table. A health such as "blocked" replaces a state such as "running"."""
     shows_health = row["state"] in _REPLACED_STATES.get(row.get("health") or "", ())
-    # A group has no process whose state could be shown.
+    # For a group, also show the health "unknown", because a group has no process state to show instead.
     shows_health |= row.get("health") == "unknown" and row["part"].startswith("groups.")
     lag = row["lag"] if row["lag_is_exact"] else f"≤{row['lag']}"
     return {**row, "state": row["health"] if shows_health else row["state"], "lag": lag}

@@ -14,7 +14,8 @@ from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph, Pip
 
 # Paused and stopped count as healthy, because a connector enters these states only on request.
 _HEALTHY = (NodeState.RUNNING, NodeState.PAUSED, NodeState.STOPPED, PartState.FINISHED)
-# The state of these parts, and so the exit code, depends only on their process. A probe affects only their health.
+# For these parts, the reported state and the exit code of `moldau status` depend only on the process. A failed probe
+# changes only the part's health.
 _PROCESS_STATE_ONLY = (PartKind.BROKER, PartKind.CONNECT, PartKind.SERVICES)
 
 
@@ -77,7 +78,7 @@ async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
 
 def _process_summary(part: SupervisedPart) -> PartSummary:
     """Return a part's status row, based only on the state of its process."""
-    # A worker waits for its connectors, which have rows of their own.
+    # Do not show a worker as starting while it waits for its connectors, because each connector has its own row.
     is_starting = part.state is PartState.RUNNING and part.waits_for and part.spec.kind is not PartKind.CONNECT
     state = PartState.STARTING if is_starting else part.state
     error = part.waits_for if is_starting and part.waits_for != STARTING else part.error

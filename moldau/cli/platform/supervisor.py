@@ -46,7 +46,8 @@ STAGES = ((PartKind.BROKER,), (PartKind.REGISTRY,), PROCESSORS, (PartKind.SERVIC
 SERVERS = (PartKind.BROKER, PartKind.REGISTRY, PartKind.CONNECT, PartKind.CONSOLE, PartKind.SERVICES)
 NODE_KINDS = {PartKind.STREAMS: NodeKind.PROGRAM, PartKind.PROJECTIONS: NodeKind.PROJECTION}
 
-# These run the user's code on the user's data. If one fails, the rest keeps running, so that the console can show why.
+# If one of these parts fails at its first start, the platform keeps running, so that the console can show why. These
+# parts run the user's code on the user's data.
 _MAY_FAIL = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.SERVICES)
 _POLL_S = 0.05
 _DRAIN_POLL_S = 0.15
@@ -79,8 +80,8 @@ def name_conflicts(parts: Iterable[tuple[PartSpec, CheckResult]]) -> Iterator[st
             )
         else:
             yield (
-                f"{spec.name}.app: {owner.name} also has App({checked.application!r}); "
-                "the name is a program's consumer group, so give each program its own"
+                f"{spec.name}.app: {owner.name} also has App({checked.application!r}); the name is a program's "
+                "consumer group, so give each program its own name"
             )
 
 
@@ -99,8 +100,8 @@ class PlatformSupervisor:
         self.parts: dict[str, SupervisedPart] = {}
         self.state = state
         self.rejected_change = ""  # why --watch has not applied the last edit
-        self.services: Sequence[PipelineNode] = ()  # the last probe of the `SERVERS`
-        self.is_cluster_down = False  # in the last sample
+        self.services: Sequence[PipelineNode] = ()  # the latest probe results for the parts in `SERVERS`
+        self.is_cluster_down = False  # whether the last sample failed to read the cluster
         self._output = output
         self._processes: set[PartProcess] = set()
         self._has_started = False
@@ -271,7 +272,7 @@ class PlatformSupervisor:
         if file.bootstrap:
             await asyncio.to_thread(resources.wait_for_cluster, connection)
         elif brokers := self.parts[PartKind.BROKER].checked.brokers:
-            file.resources.limit_replicas(brokers)  # the same file may serve for a larger cluster
+            file.resources.limit_replicas(brokers)  # cap replication factors that were written for a larger cluster
         for line in await asyncio.to_thread(resources.apply_resources, connection, file.resources, links):
             self.note(line)
 

@@ -23,10 +23,11 @@ LINES_PER_REFRESH_MAX = 200
 
 _ERRORS_SHOWN = 3
 _NOT_WORKING = ("starting", "restarting", "failed", "unreachable", "blocked")
-_OTHER_LINES = 6 + _ERRORS_SHOWN  # of the view, besides the table's rows
+_OTHER_LINES = 6 + _ERRORS_SHOWN  # the lines of the view that are not table rows
 _ADDRESS_WIDTH = 92  # a narrower terminal omits the addresses
 _COLORS = {"running": "green", "finished": "green", **dict.fromkeys(_NOT_WORKING[1:], "red")}
-_CONTROL = re.compile(r"\x1b\[[0-9;]*m|[\x00-\x08\x0a-\x1f\x7f-\x9f]")  # records must not control the terminal
+# Matches color codes and control characters. They are removed, so that a quoted record cannot control the terminal.
+_CONTROL = re.compile(r"\x1b\[[0-9;]*m|[\x00-\x08\x0a-\x1f\x7f-\x9f]")
 
 
 class StatusRow(NamedTuple):
@@ -50,7 +51,7 @@ class TerminalView:
 
     def write(self, part: str, lines: Sequence[str]) -> None:
         for line in without_greetings(lines):
-            # The table shows what these lines say, and the log files keep them.
+            # Hide routine lines. The table has the same information, and the log files keep the lines.
             if is_routine(part, line) or (part == OWN_NAME and " is running" in line):
                 continue
             self._skipped += len(self._lines) == LINES_PER_REFRESH_MAX
@@ -60,10 +61,11 @@ class TerminalView:
         self._headline = _printable(text)
 
     def refresh(self, supervisor: PlatformSupervisor, graph: PipelineGraph) -> None:
-        with suppress(OSError):  # the terminal has gone
+        with suppress(OSError):  # ignore a closed terminal
             self._live.start()
             self._print_lines()
-            self._live.transient = not supervisor.parts  # a failed check leaves only its error
+            # If the check fails, erase the "checking" line, so that only the error remains.
+            self._live.transient = not supervisor.parts
             if not supervisor.parts:
                 self._live.update(Text(_printable(f"checking {supervisor.platform.file.name}"), "dim"), refresh=True)
                 return
@@ -91,7 +93,7 @@ def status_rows(supervisor: PlatformSupervisor, graph: PipelineGraph) -> Iterato
     own_ids = set()
     for part in supervisor.parts.values():
         if part.spec.once and not part.spec.url and part.state in (PartState.WAITING, PartState.STOPPED):
-            continue  # --once does not run it
+            continue  # hide a part that --once is not running
         if part.spec.kind is PartKind.CONNECT:
             yield _part_row(part, None)
             for node in (node for node in graph.nodes if node.kind in (NodeKind.SOURCE, NodeKind.SINK)):
@@ -102,7 +104,8 @@ def status_rows(supervisor: PlatformSupervisor, graph: PipelineGraph) -> Iterato
         else:
             own_ids.update(supervisor.own_nodes(part))
             own_node = supervisor.node_of(part, graph)
-            # The probe of a server is older than the state of its process, so it counts only if it shows a problem.
+            # Use a server's probe result only if it shows a problem. Otherwise show the state of its process, which is
+            # more recent.
             is_quiet_server = own_node is not None and own_node.kind is NodeKind.SERVICE and not own_node.problem
             yield _part_row(part, None if is_quiet_server else own_node)
     yield from _topic_rows(graph, nodes, own_ids)

@@ -51,7 +51,7 @@ def up(
     named = named / DEFAULT_FILE if named.is_dir() else named
     path = named if file is not None or os.path.lexists(named) else None
     if path is None and (once or watch):
-        hint = "`moldau init logs` writes a project with one"
+        hint = "`moldau init logs` writes a project with such a file"
         raise CliError(f"there is no {DEFAULT_FILE} in this directory", hint=hint, code=Exit.USAGE)
     if path is None:
         message(f"note: this folder has no {DEFAULT_FILE}, so the default platform starts")
@@ -78,7 +78,7 @@ def _run(
     from moldau.cli.platform.state_dir import StateDirectory
     from moldau.cli.platform.wiring import wire
 
-    service_manager()  # takes systemd's variables, so that the parts do not inherit them
+    service_manager()  # removes systemd's variables from the environment, so that no part inherits them
 
     def read() -> PlatformFile:
         """Read the platform file, with --set and --without applied."""
@@ -86,7 +86,9 @@ def _run(
         document = _default_document() if path is None else read_document(path)
         file = parse_platform(name, without_sections(name, document, without), overrides, os.environ)
         others = [section for section in without if not section.startswith("streams")]
-        if len(others) < len(without):  # `moldau streams reset` needs the section of a program that does not run
+        # Remember the sections of stream programs that --without leaves out, because `moldau streams reset` needs their
+        # settings.
+        if len(others) < len(without):
             with suppress(ConfigError):
                 whole = parse_platform(name, without_sections(name, document, others), overrides, os.environ)
                 file = replace(file, omitted=[section for section in whole.sections if section not in file.sections])

@@ -1,8 +1,8 @@
 """`moldau up --watch`: restarts the parts whose section or code has changed.
 
 It polls the platform file and the source files that each part has reported. A new process checks its section and
-imports its code before the old process stops, so a mistake stops nothing. A service's code is not checked before the
-restart.
+imports its code before the old process is stopped. If the check fails, the old process keeps running. A service's code
+is not checked before the restart.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class PlatformWatcher:
         while True:
             await asyncio.sleep(_POLL_S)
             changed = self._changed()
-            # Editors save in several steps, and a checkout changes several files.
+            # Wait until the changes stop, because editors save in several steps and a checkout changes several files.
             while changed and (more := await self._changed_later()):
                 changed |= more
             if changed:

@@ -21,7 +21,7 @@ async def watchdog(supervisor: PlatformSupervisor, *, once: bool) -> None:
     while True:
         _check_data(supervisor)
         for part in supervisor.of_kind(PartKind.BROKER, PartKind.REGISTRY) if once else ():
-            if part.failures >= _ONCE_FAILURES_MAX:  # the stages would wait for it forever
+            if part.failures >= _ONCE_FAILURES_MAX:  # give up, because --once would wait for this part forever
                 log = supervisor.state.logs / f"{part.spec.name}.log"
                 raise CliError(f"{part.spec.name} keeps failing: {part.error}", hint=f"its output is in {log}")
         await asyncio.sleep(_POLL_S)
@@ -34,7 +34,7 @@ def _check_data(supervisor: PlatformSupervisor) -> None:
     """
     for part in supervisor.of_kind(PartKind.BROKER):
         directories = part.checked.data_dirs
-        # With several directories, the broker survives the loss of one.
+        # Stop only if all directories are gone, because the broker survives the loss of some of them.
         if part.was_ready.is_set() and directories and all(map(_is_deleted, directories)):
             raise CliError(
                 f"the broker's data in {', '.join(directories)} was deleted or moved while it was running",
@@ -43,6 +43,7 @@ def _check_data(supervisor: PlatformSupervisor) -> None:
 
 
 def _is_deleted(directory: str) -> bool:
+    """Return whether a data directory is gone, judging by its file meta.properties."""
     try:
         os.stat(os.path.join(directory, "meta.properties"))
     except OSError as error:

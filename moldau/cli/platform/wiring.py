@@ -79,7 +79,8 @@ class _Wiring:
         """Build the spec of each part, and pass it the other parts' addresses as variables or flags."""
         follow_settings_file(self._file.client_file)
         sections = [section for section in self._file.sections if self._once or section.values.get("once") != "last"]
-        specs = {section.name: self._spec(section) for section in sections}  # the broker is the first
+        # The broker's section comes first. Building its spec sets the address that the other specs use.
+        specs = {section.name: self._spec(section) for section in sections}
         registry = specs[PartKind.REGISTRY].url if PartKind.REGISTRY in specs else self._file.registry_url
         shared = {"MOLDAU_BOOTSTRAP": self._bootstrap, **({"MOLDAU_REGISTRY": registry} if registry else {})}
         worker = os.environ.get("MOLDAU_CONNECT") or (specs[PartKind.CONNECT].url if PartKind.CONNECT in specs else "")
@@ -139,14 +140,16 @@ class _Wiring:
     def _broker_listeners(self, values: dict[str, str]) -> str:
         """Reserve the broker's ports, and return its setting `listeners`.
 
-        This also sets the address and the protocol that the parts use: those of the first non-controller listener.
+        This also sets the bootstrap address and the security protocol for the other parts, from the first listener that
+        is not a controller listener.
         """
         settings = {**self._broker_config_file(values), **values}
         key = "listener" if "listener" in values else "listeners"
         configured = settings.get(key, "")
         for name in ("listener", "listeners"):
             values.pop(name, None)
-        # Several brokers also need the ports after each listener's port. The broker's check reports an invalid count.
+        # With several brokers, also reserve the ports after each listener's port. An invalid count is ignored here,
+        # because the broker's check reports it.
         count = values.get("brokers", "")
         following = int(count) + 1 if count.isdecimal() and 1 < int(count) <= _BROKERS_RESERVED_MAX else 0
         listeners = [
@@ -186,7 +189,8 @@ class _Wiring:
         """Reserve the port of a part's HTTP server, and return its HOST:PORT and its URL."""
         setting = "listeners" if section.kind is PartKind.CONNECT and "listeners" in values else "listener"
         key, text = f"{section.name}.{setting}", values.pop(setting, "")
-        if self._once and section.kind is PartKind.CONSOLE:  # it does not start, so its port need not be free
+        # Reserve no port, because --once does not start the console.
+        if self._once and section.kind is PartKind.CONSOLE:
             return join_address(*self._parse(key, text or "0")[1:]), ""
         scheme, host, port = self._reserve(key, section.name, text, _DEFAULT_PORTS.get(section.kind, 0))
         if scheme not in ("", "http", "https"):
@@ -194,7 +198,7 @@ class _Wiring:
         if scheme == "https" and "certificate" not in values:
             raise InvalidPlatform(self._file.name, key, "https needs the key certificate, a PEM file")
         is_tls = "certificate" in values
-        # A certificate is issued for a name, and `name` is the one under which clients know this listener.
+        # With TLS, the URL must have a host name from the certificate, so prefer the section's key `name`.
         name = next(iter(split_list(values.get("name", ""))), "") if is_tls else ""
         url = f"{'https' if is_tls else 'http'}://{join_address(name or reachable_host(host), port)}"
         return join_address(host, port), url

@@ -28,7 +28,8 @@ PORT = 9092
 LOG_NAME = "broker.log"
 
 _CONFIG = SupervisorConfig()
-# How long a broker that is shutting down may keep its directory locked, and keep listening.
+# How long to wait if another process has locked the directory. The shorter time applies if that process is still
+# listening, because then it is probably not shutting down.
 _LOCKED_S = 15.0
 _STOPS_LISTENING_S = 2.0
 _RETRY_S = 0.2
@@ -71,11 +72,11 @@ class QuickstartBroker:
         try:
             result.result()
         finally:
-            result.cancel()  # after Ctrl-C
+            result.cancel()  # stop the coroutine if Ctrl-C has interrupted the wait
 
     async def _start(self) -> None:
         """Start the broker, retrying for a few seconds while its directory is locked or its port is taken."""
-        self._log_path.touch()  # the pipeline may look for it before its first line
+        self._log_path.touch()  # create the log now, because the pipeline may look for it before the broker writes
         began_s, has_announced = time.monotonic(), False
         while not (process := await self._try_start()).is_ready:
             waited_s = time.monotonic() - began_s
@@ -87,14 +88,15 @@ class QuickstartBroker:
                     has_announced = True
                     waiting = f"Waiting up to {_LOCKED_S:.0f} s for it to exit."
                     message(f"{self._data_dir} is in use by another process. {waiting}")
-            # Another program may take the reserved port before the broker listens.
+            # Retry after EADDRINUSE, because another program may take the reserved port before the broker listens.
             elif process.errno != errno.EADDRINUSE or waited_s > _LOCKED_S:
                 raise CliError(f"the broker did not start:{_tail(process)}", hint=f"the full log is {self._log_path}")
             await asyncio.sleep(_RETRY_S)
 
     async def _try_start(self) -> PartProcess:
         """Start a broker process, and return it once it is ready or has failed."""
-        # The quickstart also follows the broker's log: on an idle machine it is the only one that grows.
+        # Make the broker log its status every five seconds. The quickstart reads that log too, so the demo shows new
+        # lines even on an idle machine.
         section = {"data": str(self._data_dir), "moldau.log.status.interval.ms": "5000"}
         timeout_s = _CONFIG.start_timeout_ms / 1000
         with closing(PortReservations()) as ports:
@@ -117,7 +119,7 @@ class QuickstartBroker:
             await self._process.stop(_CONFIG.stop_timeout_ms / 1000)
 
     def _log(self, lines: Sequence[str]) -> None:
-        with suppress(OSError):  # the pipeline reports a full disk
+        with suppress(OSError):  # ignore write errors, because the pipeline reports a full disk
             append_log(self._log_path, lines, _CONFIG.log_file_bytes)
 
 
@@ -131,4 +133,5 @@ def _in_use(data_dir: Path, listeners: Sequence[str]) -> CliError:
 
 
 def _tail(process: PartProcess) -> str:
+    """Return the last ten lines of the process's output, indented for an error message."""
     return "".join(f"\n  {line}" for line in list(process.last_lines)[-10:])

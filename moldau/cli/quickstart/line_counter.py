@@ -34,7 +34,7 @@ _SETTINGS = {
     "fetch.queue.backoff.ms": 10,
 }
 
-# Committed offsets are only informational, so the last commit is not worth a long wait.
+# How long to wait for the members to commit and leave. It is short, because committed offsets are only informational.
 _LEAVE_S = 5.0
 
 

@@ -19,7 +19,7 @@ from moldau.connect.files.positions import FilePosition
 from moldau.connect.parsing.severity import severity_of
 from moldau.connect.parsing.timestamps import TimestampParser
 
-# Minutes kept for each source. Older ones stay in the totals.
+# How many per-minute counts are kept for each source. The lines of older minutes still count in the totals.
 MOST_MINUTES = 240
 # Only this many bytes of a line are searched for a timestamp.
 _TIME_WITHIN = 160
@@ -48,13 +48,14 @@ class LineCounts:
     nexts: dict[int, int] = field(default_factory=dict)
     totals: dict[str, Severities] = field(default_factory=dict)
     minutes: dict[str, dict[int, Severities]] = field(default_factory=dict)
-    positions: dict[str, FilePosition] = field(default_factory=dict)  # as an earlier release saved them
+    # File positions from a state file that an earlier release saved.
+    positions: dict[str, FilePosition] = field(default_factory=dict)
     run: dict[str, Severities] = field(default_factory=dict)
     counted: int = 0
     caught_up: int = 0
     repeated: int = 0
     _began: dict[int, int] = field(default_factory=dict)
-    _arrival_ms: int = 0  # of the current record; it gives the year to a timestamp without one
+    _arrival_ms: int = 0  # the current record's time, which supplies the year if a line's timestamp has none
     _times: TimestampParser = field(init=False)
 
     def __post_init__(self) -> None:

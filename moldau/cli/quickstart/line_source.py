@@ -1,7 +1,7 @@
 """The quickstart's connector: FileStreamSource, with each line's bytes unchanged and its byte range in a header.
 
-The header also tells the quickstart's records from others in the same topic. It has the file's identity
-(device, inode, length and CRC of its first bytes), the line's first byte, and the byte after its newline:
+The header also distinguishes the quickstart's records from others in the same topic. It has the file's identity
+(device, inode, length and CRC of its first bytes), followed by the byte offsets of the line's start and end:
 
     moldau.file.position: 801-3c2a1-1024-9f8e7d6c 52110 52187
 
@@ -22,7 +22,7 @@ from moldau.connect.files.source import FileSource
 from moldau.connect.records import Positions, SourceBatch, SourceRecord
 from moldau.connect.settings import Setting
 
-_LINE_MAX_BYTES = 1 << 19  # a line is not split again, so it must fit into a record
+_LINE_MAX_BYTES = 1 << 19  # longer lines are split while reading, so that each piece fits into a record
 
 
 class QuickstartSource(FileSource):

@@ -20,7 +20,7 @@ def listening_holder(data_dir: Path, proc: Path = Path("/proc")) -> list[str]:
     lock = data_dir / LOCK_NAME
     if not os.path.exists(proc):
         return _listeners_from_lsof(lock)
-    with suppress(OSError):  # no lock file, or another user's process
+    with suppress(OSError):  # the lock file may be missing, or another user may own the process
         pids = _lock_holders(lock.stat().st_ino, proc / "locks")
         for pid in pids:
             links = [_link(descriptor) for descriptor in (proc / pid / "fd").iterdir()]
@@ -59,7 +59,7 @@ def _link(descriptor: Path) -> str:
     try:
         return str(descriptor.readlink())
     except OSError:
-        return ""  # closed meanwhile
+        return ""  # the descriptor has just been closed
 
 
 def _listeners(links: set[str], net: Path) -> Iterator[str]:

@@ -74,8 +74,8 @@ class LogPipeline:
         self.lock = self._counter.lock
         self._worker = ConnectWorker(WorkerSettings(_WORKER), connection, once=once)
         settings = {
-            # Source offsets are stored by connector name. With the topic's id in it, a recreated topic gets all lines
-            # again.
+            # Source offsets are stored by connector name. The name includes the topic's id, so that a recreated topic
+            # gets all lines again.
             "name": f"{topic}-{self._ids[1]}",
             "connector.class": f"{QuickstartSource.__module__}:{QuickstartSource.__name__}",
             "file": path_list(paths),
@@ -102,7 +102,7 @@ class LogPipeline:
     @property
     def read(self) -> dict[str, int]:
         """The number of lines of each file that this run has committed."""
-        return dict.copy(self._task.counts)  # in one step, because the task's thread adds to it
+        return dict.copy(self._task.counts)  # copy atomically, because the task's thread adds entries
 
     @property
     def left_out(self) -> Mapping[str, str]:
@@ -175,13 +175,14 @@ class LogPipeline:
         if task.state is TaskState.FAILED and task.failure is not None and is_final:
             raise task.failure
         pending = source.uncommitted_lines if isinstance(source, QuickstartSource) else 0
-        if task.state is not TaskState.RUNNING:  # starting a transaction needs the cluster, too
+        # Count a task that is not running as a pending commit, so that a start that hangs on the cluster times out too.
+        if task.state is not TaskState.RUNNING:
             pending += 1
         try:
             self._commits.check(task.records + pending, pending, waiting=self._once or task.stopping.is_requested)
         except KafkaException:
             raise CliError(
-                f"{self._connection.bootstrap} commits no more lines; the next run reads them again",
+                f"{self._connection.bootstrap} commits no more lines; the next run reads the uncommitted lines again",
                 hint="the cluster must be available and support transactions",
                 code=Exit.TIMEOUT,
             ) from None
@@ -197,10 +198,10 @@ class LogPipeline:
             self._worker.change_offsets(config.name, list(offsets))
 
     def _positions(self) -> dict[str, FilePosition]:
-        """Return the last position that was read in each generation of each log file.
+        """Return the last position that was read in each log file, including rotated files.
 
-        Releases up to 0.2 stored no source offsets. They saved positions in `quickstart.json`, and the positions after
-        that save are in the records' headers.
+        Releases up to 0.2 stored no source offsets. They saved positions in `quickstart.json` from time to time. Newer
+        positions are taken from the records' headers.
         """
         positions = dict(self.counts.positions)
         starts = self.counts.nexts if positions else {}
@@ -221,6 +222,7 @@ class LogPipeline:
         self._saved_at = time.monotonic()
 
     def _left(self, ends: Mapping[int, int]) -> int:
+        """Return the number of offsets before `ends` that are not counted yet."""
         with self.lock:
             return self.counts.offsets_before(ends)
 

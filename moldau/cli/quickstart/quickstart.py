@@ -57,13 +57,14 @@ def quickstart(
 
     Lines are committed together with their source offsets, which are in the topic quickstart-offsets. Your own
     consumers therefore need isolation.level=read_committed. Renamed and rotated files are recognized, and a truncated
-    file counts as new. Binary and compressed files are skipped. Lines that were deleted, or rotated into anything but
-    gzip, before they were read are missing.
+    file counts as new. Binary and compressed files are skipped. Unread lines are lost if their file is deleted, or if
+    rotation compresses it in a format other than gzip.
 
-    A last line without a newline counts with --once, or when the file has not changed for a minute. CR LF and byte
-    order marks are removed, and UTF-16 becomes UTF-8. A line over 512 KB becomes several records. A line counts in the
-    minute of its timestamp (ISO 8601, syslog, access logs, Apache, nginx, dpkg, apt or audit), or else of its arrival.
-    Its severity comes from the syslog priority, the HTTP status, or a word such as ERROR.
+    A last line without a newline is read with --once, or when the file has not changed for a minute. CR LF and byte
+    order marks are removed, and UTF-16 becomes UTF-8. A line over 512 KB becomes several records. A line is counted
+    under the minute of its timestamp (ISO 8601, syslog, access logs, Apache, nginx, dpkg, apt or audit). Without a
+    timestamp, its arrival time is used. Its severity comes from the syslog priority, the HTTP status, or a word such as
+    ERROR.
 
     In the JSON summary, lines_read and lines_counted cover this run. caught_up counts the lines that a killed run had
     not counted, repeated counts redelivered records, and left_out lists skipped files with the reason.

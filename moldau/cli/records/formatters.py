@@ -1,4 +1,6 @@
-r"""The output of `consume`: the format strings of -f, and JSON. Each batch is flushed, so that a tail is live.
+r"""Formats the output of `consume`, as JSON or by the format string of -f.
+
+Each batch is flushed, so that new records appear immediately. A format string has these fields:
 
     %t topic      %p partition   %o offset      %T timestamp in ms   %h headers as k=v,k=v
     %k key        %v value       %K key length  %V value length      %% a percent sign
@@ -102,7 +104,7 @@ def _piece(token: str) -> bytes | RecordFormatter:
 def _joined(parts: list[bytes | RecordFormatter]) -> RecordFormatter:
     """Combine literal bytes and field formatters into one function that formats a record."""
     if len(parts) == 2 and parts[0] is _FIELDS["v"] and isinstance(parts[1], bytes):
-        # The common %v\n: one call less for each record.
+        # A fast path for the default format %v\n, which saves one call for each record.
         end = parts[1]
         return lambda message: (message.value() or b"") + end
     return lambda message: b"".join([part if isinstance(part, bytes) else part(message) for part in parts])

@@ -99,7 +99,7 @@ class OutputDecoder:
                 put(UndecodedBytes(data) if form else data)
 
     def forget(self, topic: str) -> None:
-        """Drop the schemas of a topic that was replaced."""
+        """Drop the cached schemas of a topic that was deleted and created again."""
         for schemas in (self._detector, self._cache):
             if schemas is not None:
                 schemas.forget(topic)
@@ -118,7 +118,8 @@ class OutputDecoder:
         if form.name == "bytes":
             return UndecodedBytes(data)
         value = form.to_json(data)
-        if form.name == "json":  # one line, but with the data's own digits and repeated keys
+        # Reformat the original bytes as one line. Encoding `value` again could change digits and drop duplicate keys.
+        if form.name == "json":
             return JsonText(msgspec.json.format(data, indent=-1))
         return (
             value.encode() if isinstance(value, str) and not form.is_structured else JsonText(exact_json.dumps(value))
@@ -135,7 +136,8 @@ class OutputDecoder:
         try:
             schema = self._cache.schema(frame.schema, topics)
         except RegistryUnavailable as first:
-            # The re-check of an unknown id must not be mistaken for an outage, however short the timeout is.
+            # The cache waits `retry_after_s` before it looks up an unknown id again. Add that time, so that a short
+            # timeout does not report this wait as an outage.
             timeout_s = self._timeout_s + first.retry_after_s
             lookup = partial(self._cache.schema, frame.schema, topics)
             try:

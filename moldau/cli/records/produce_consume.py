@@ -202,14 +202,14 @@ def consume(
     partition moves to another member just as a record is printed, that member prints the record again. The command
     needs READ on the topic, and with -g also on the group.
 
-    With --share-group, printed records are finished for the whole group: its workers do not get them. -n then also
-    prints the rest of the producer's last batch, because returning those records would count as a failed delivery.
-    -o, -p, --exit and filters do not apply.
+    With --share-group, printed records are finished for the whole group: its workers do not get them. -n may print more
+    records than requested, because the broker delivers whole batches, and returning the extra records would count as a
+    failed delivery. -o, -p, --exit and filters do not apply.
 
-    Unless the output is a regular file, a share group takes one producer's batch at a time, and the next only after a
-    pipe's reader has read it. If that reader exits early, as `head` does, the last batch and whatever the reader had
-    read ahead stay accepted. If printing a batch outlasts its lock, the command stops. For jobs that must not be lost,
-    write a worker.
+    When writing to a pipe or a terminal, a share consumer takes one batch at a time, and waits until the pipe is empty
+    before it takes the next. If the pipe's reader exits early, as `head` does, the records already written to the pipe
+    stay accepted. If a batch's lock expires while the batch is printed, the command stops. For jobs that must not be
+    lost, write a worker.
 
     By default, only the value is printed. A null key or value prints as nothing, and its length is -1. Headers print as
     k=v,k=v. JSON output has the fields topic, partition, offset, timestamp, key, value and headers. Data that is not
@@ -270,10 +270,10 @@ def consume(
                 sink.write(batch)
                 finish_batch()  # a record is committed or accepted only after it was printed
         except BrokenPipeError:
-            ending.begin()  # `| head` is done: do not let a slow broker delay the exit
+            ending.begin()  # the reader, such as `head`, has exited, so limit the time for closing the consumer
             raise
         except KeyboardInterrupt:
-            sink.close()  # the usual way to stop: leave complete output, such as a closed JSON array
+            sink.close()  # Ctrl-C is the usual way to stop, so complete the output, such as a JSON array
             raise
         sink.close()
 

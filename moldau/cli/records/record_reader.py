@@ -39,7 +39,8 @@ from moldau.core.base.errors import MoldauError
 _BATCH = 10_000
 _POLL_S = 0.2
 _LOOKUP_S = 2.0
-_TOPIC_IDS_S = 0.2  # shorter than librdkafka's pause before it fetches from a recreated topic
+# How often topic ids are checked. It is shorter than librdkafka's pause before it fetches from a recreated topic.
+_TOPIC_IDS_S = 0.2
 # Errors that the client recovers from. max.poll.interval.ms is exceeded when a pager blocks the output.
 _RECOVERABLE = COORDINATOR_NOT_READY | {KafkaError._MAX_POLL_EXCEEDED}
 
@@ -71,7 +72,8 @@ class CliConsumer:
         self.keep: RecordFilter | None = None  # the record filter; offsets of dropped records are committed too
         self.on_replaced: Callable[[str], None] = lambda _: None  # called with a topic that was recreated
         self._topic_ids: TopicIdWatch | None = None
-        self._nexts: dict[Key, int] = {}  # where a new consumer continues; with a group, only in its first assignment
+        # The offsets at which a replacement consumer starts. With a group, they apply only to its first assignment.
+        self._nexts: dict[Key, int] = {}
         self._warnings = ClientErrorPrinter()
         self._trouble = FailureWatch(connection)
         self._stop = stop
@@ -147,7 +149,7 @@ class CliConsumer:
         try:
             self._consumer.store_offsets(offsets=offsets)
         except KafkaException as error:
-            # The partitions were revoked meanwhile: their next owner reads these records again.
+            # Ignore _STATE, which means that the partitions were revoked. Their next owner reads these records again.
             if error.args[0].code() != KafkaError._STATE:
                 raise
 
@@ -155,7 +157,7 @@ class CliConsumer:
         """Raise CliError if --group names a share group."""
         if self._group is None or not can_log_in(self._connection.settings):
             return
-        # The consumer reports an outage or a denial, with a better explanation.
+        # Ignore errors here, because the consumer explains an outage or a missing right better.
         with suppress(MoldauError), BrokerPool(self._connection.with_timeout_at_most(_LOOKUP_S)) as brokers:
             if find_share_group(brokers, self._group):
                 raise CliError(f"{self._group} is a share group", hint="use --share-group, or choose another name")
@@ -166,13 +168,17 @@ class CliConsumer:
         This needs a second client, so it is skipped for a short read: --exit without decoding.
         """
         if not self._stop or self.prepare is not None:
-            with suppress(MoldauError, KafkaException):  # such as a limit of connections, which need not stop us
+            # Read without the watch if the second client fails, for example at a connection limit.
+            with suppress(MoldauError, KafkaException):
                 topic_ids = TopicIdWatch(Admin(self._connection), interval_s=_TOPIC_IDS_S)
                 topic_ids.assign(self._topics)
                 self._topic_ids = topic_ids
 
     def _note_positions(self, unprocessed: Sequence[Message] = ()) -> None:
-        """Remember the offsets at which a replacement consumer continues. With a group, its commits do that."""
+        """Remember the offsets at which a replacement consumer continues.
+
+        With a group, do nothing: the replacement continues at the committed offsets.
+        """
         if self._group is None:
             positions = self._consumer.position([TopicPartition(*key) for key in self._nexts])
             self._nexts |= {(at.topic, at.partition): at.offset for at in positions if at.offset >= 0}
@@ -184,7 +190,7 @@ class CliConsumer:
         try:
             consumer = self._make_consumer()
         except (MoldauError, KafkaException):
-            return  # an outage, which the present consumer reports; the next turn tries again
+            return  # keep the old consumer, which reports the outage, and try again at the next poll
         self._certificates = certificates
         self._note_positions()
         self._continue_with(consumer)
@@ -213,7 +219,7 @@ class CliConsumer:
 
     def _check_cluster(self, silent_s: float) -> None:
         """Raise if the cluster has a permanent problem, or if expected records have not arrived in time."""
-        with suppress(LogDirUnwritable):  # a full disk can be read
+        with suppress(LogDirUnwritable):  # a full disk does not prevent reading
             self._trouble.check()
         if self._stop and self._open and silent_s > self._connection.timeout_s:
             raise stalled_read(min(self._open), self._connection.timeout_s)
@@ -235,7 +241,7 @@ class CliConsumer:
             "fetch.queue.backoff.ms": 10,
         }
         if self._stop:
-            # Closing waits for the fetch in flight.
+            # Use short fetches, because closing the consumer waits for the fetch in flight.
             settings["fetch.wait.max.ms"] = 50
         return self._connection.consumer(settings)
 
@@ -325,9 +331,9 @@ class CliConsumer:
         return {key: offsets[key] if offsets[key] >= 0 else bounds[key][1] for key in bounds}
 
     def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
-        """Track newly assigned partitions, and start those of a recreated topic at their beginning."""
+        """Track newly assigned partitions. The partitions of a recreated topic are read from their beginning."""
         if self._nexts and partitions:
-            # The former consumer may have committed offsets of a replaced topic under the new one's name.
+            # Override the committed offsets, which may still refer to the deleted topic of the same name.
             for at in partitions:
                 at.offset = self._nexts.get((at.topic, at.partition), at.offset)
             self._nexts = {}
@@ -339,7 +345,7 @@ class CliConsumer:
     def _on_revoke(self, _consumer: Consumer, partitions: list[TopicPartition]) -> None:
         revoked = {(at.topic, at.partition) for at in partitions}
         self._revoked |= revoked
-        # An eager rebalance revokes everything, and the new assignment follows.
+        # After an eager rebalance, set None. An empty set would make --exit stop before the new assignment arrives.
         self._open = (self._open or set()) - revoked if self._keeps_partitions else None
 
     def _records(self, messages: Sequence[Message]) -> list[Message]:
@@ -373,7 +379,8 @@ class CliConsumer:
             return
         if error.code() != KafkaError._PARTITION_EOF:
             raise consumer_error(event)
-        # Ignore the EOF of a finished partition: it lies after newer records that were not printed.
+        # With --exit, do not store the EOF offset of a finished partition. Committing it would skip newer records that
+        # were not printed.
         if not self._stop or (self._open is not None and key in self._open):
             self._ended[key] = event.offset() or 0
         self._close(key)

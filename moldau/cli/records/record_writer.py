@@ -32,7 +32,7 @@ _TOPIC_NOT_READY = UNKNOWN_TOPIC | {ErrorCode.LEADER_NOT_AVAILABLE}
 _CREATION_S = 5.0
 _WAIT_S = 0.1
 _MAX_RECORD_BYTES = 1_000_000_000  # the highest message.max.bytes of librdkafka
-_FRAMING_BYTES = 128  # of a batch with one record
+_FRAMING_BYTES = 128  # the overhead of a batch with one record
 _RECORD = 'a record is like {"key": "k", "value": "v", "headers": [{"key": "h", "value": "x"}]}'
 # The fields that `consume` writes besides the value.
 _OTHER_FIELDS = frozenset({"topic", "partition", "offset", "timestamp", "key", "key_base64", "headers"})
@@ -52,10 +52,10 @@ ParsedRecord = tuple[bytes | None, bytes | None, Any, RecordOrigin | None]
 class InputEncoder(NamedTuple):
     """Converts the text of a key or value to its format."""
 
-    encode: Callable[[bytes], bytes]  # raises ValueError
-    takes_json: bool  # a string in ndjson keeps its quotes
+    encode: Callable[[bytes], bytes]  # raises ValueError for invalid input
+    takes_json: bool  # whether `encode` expects JSON, so that an ndjson string is passed with its quotes
     has_schema: bool
-    transcodes: bool = False  # the result is not the copied record's own bytes
+    transcodes: bool = False  # whether the data is encoded anew, which invalidates a copied schema id header
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +145,8 @@ class InputLineParser:
         if self._separator is not None:
             key, separator, value = line.partition(self._separator)
             if not separator:
-                hint = _ESCAPED if self._separator.startswith(b"\\") else None  # kcat does interpret escapes
+                # Users of kcat may expect escapes such as \t to work.
+                hint = _ESCAPED if self._separator.startswith(b"\\") else None
                 raise InvalidLine(f"has no {self._separator.decode()!r} in it", hint)
         return key, value if value or not self._tombstones else None, self._headers, None
 
@@ -154,7 +155,8 @@ class InputLineParser:
         try:
             item = exact_json.loads(line)
             if "value" not in item and "value_base64" not in item and not item.keys() <= _OTHER_FIELDS:
-                # Another format, such as kcat's or a bare value. Sending null would delete its key if compacted.
+                # Reject JSON in another format, such as kcat's. Sending it with a null value would delete its key in a
+                # compacted topic.
                 raise InvalidLine('has no "value" in it', f"{_RECORD}; to send each line as a value, omit -i ndjson")
             headers = [_header(header) for header in item.get("headers") or ()]
             if self._stale_headers:
@@ -222,7 +224,9 @@ class CliProducer:
         # A metadata request for one topic may auto-create it; a request for all topics does not.
         self._is_missing = topic not in self._producer.list_topics(timeout=connection.timeout_s).topics
         self._existed = not self._is_missing
-        if not self._is_missing or shape.form != "ndjson":  # otherwise the first record may say how to create the topic
+        # With ndjson, delay the creation of a missing topic: the first record may have the topic's settings from a
+        # backup.
+        if not self._is_missing or shape.form != "ndjson":
             self._check_topic()
 
     def write(self, lines: Sequence[bytes]) -> None:
@@ -238,7 +242,8 @@ class CliProducer:
             if (first := records[0][3]) is not None and create_as_backed_up(self._connection, self._topic, first):
                 self._is_missing = False
             self._check_topic()
-        if self.records <= 1 < self.records + len(lines):  # skip this lookup until there is a second record
+        # Look up the size limit when the second record arrives. A single record needs no batching.
+        if self.records <= 1 < self.records + len(lines):
             self._fit_batches()
         self._renew_certificates()
         produce = self._producer.produce
@@ -249,7 +254,7 @@ class CliProducer:
                         produce(self._topic, value, key, self._partition, headers=headers)
                     else:
                         self._produce_restored(key, value, headers, origin)
-                        produce = self._producer.produce  # it may have been replaced
+                        produce = self._producer.produce  # the call above may have replaced the producer
                     break
                 except BufferError:
                     self._producer.poll(_WAIT_S)
@@ -286,8 +291,8 @@ class CliProducer:
             message(left)
         if self._restore is not None and self.records:
             message(
-                f"warning: the restore is incomplete, and topic {self._topic} may have some of its records. Repeat "
-                "it only into a new or empty topic, or they are written twice"
+                f"warning: the restore is incomplete, and topic {self._topic} may have some of its records. To avoid "
+                "duplicates, repeat the restore only into a new or empty topic"
             )
 
     def unacknowledged_warning(self) -> str:
@@ -299,7 +304,7 @@ class CliProducer:
         """Adjust the producer's batch size to the topic's size limit, if that limit can be read."""
         try:
             settings = batch_settings(Admin(self._connection), [self._topic])
-        except MoldauError:  # such as a limit of connections
+        except MoldauError:  # keep the default size, for example if a connection limit is reached
             return
         if settings:
             self._reconfigure(settings)
@@ -318,7 +323,7 @@ class CliProducer:
         try:
             producer = self._connection.producer(self._settings)
         except (MoldauError, KafkaException):
-            return  # an outage, which the present producer reports; the next call tries again
+            return  # keep the old producer, which reports the outage, and try again at the next call
         self.flush()
         self._certificates, self._producer = certificates, producer
 
@@ -336,7 +341,8 @@ class CliProducer:
             self._await_partitions(self._restore.partitions)
         size = len(key or b"") + len(value or b"") + sum(len(name) + len(data or b"") for name, data in headers or ())
         if size + _FRAMING_BYTES > self._restore.max_batch_bytes and self._settings["compression.type"] == "none":
-            self._reconfigure({"compression.type": "zstd"})  # its first producer must have compressed it too
+            # The record is too large uncompressed, so its original producer must have compressed it.
+            self._reconfigure({"compression.type": "zstd"})
         partition, timestamp = self._restore.place(origin)
         if self._partition != ANY_PARTITION:
             partition = self._partition

@@ -28,12 +28,12 @@ from moldau.core.base.errors import MoldauError
 
 ANY_PARTITION = -1
 _NOW = 0  # librdkafka's timestamp for the current time
-# These settings refer to the ids or the number of the original cluster's brokers.
+# These settings are not restored, because they depend on the original cluster's broker ids or broker count.
 _NOT_RESTORED = ("leader.replication.throttled.", "follower.replication.throttled.", "min.insync.replicas")
 _MAX_AGE = "message.timestamp.before.max.ms"
 # These limits would reject the restored records, so they are set after the last record.
 _SET_LAST = (_MAX_AGE, "message.timestamp.after.max.ms")
-_DELIVERY_MS = 60_000  # a record ages until the broker checks its timestamp
+_DELIVERY_MS = 60_000  # a margin for the time between sending a record and the broker's check of its age
 
 
 class RecordOrigin(NamedTuple):
@@ -71,13 +71,15 @@ def create_as_backed_up(connection: Connection, topic: str, first: RecordOrigin)
     """
     try:
         cluster = Admin(connection)
-        replicas = first.replicas if first.replicas > 1 else -1  # the cluster's default is no worse than one
+        # For a backup with one replica or an unknown number, use the cluster's default replication factor.
+        replicas = first.replicas if first.replicas > 1 else -1
         try:
             cluster.create_topic(topic, first.partitions, replicas, _restored_configs(first))
         except KafkaException as error:
             if replicas < 0 or error.args[0].code() not in FACTOR_REJECTED:
                 raise
-            cluster.create_topic(topic, first.partitions, -1, _restored_configs(first))  # `RestoreTarget` warns
+            # Fall back to the default replication factor. `RestoreTarget` warns about the difference.
+            cluster.create_topic(topic, first.partitions, -1, _restored_configs(first))
         cluster.new_topics([topic])
     except (KafkaException, MoldauError) as error:
         reason = error_text(error)
@@ -116,8 +118,8 @@ class RestoreTarget:
             )
         if existed and self._has_records():
             message(
-                f"warning: topic {topic} is not empty. The restored records are appended, also those that it already "
-                "has. To avoid duplicates, restore into a new or empty topic"
+                f"warning: topic {topic} is not empty. The restored records are appended, even if the topic already "
+                "has them. To avoid duplicates, restore into a new or empty topic"
             )
         if "moldau.append.condition" in first.configs:
             message(
@@ -128,7 +130,7 @@ class RestoreTarget:
         self._keeps_partitions = self.partitions >= first.partitions
         if self.partitions != first.partitions:
             effect = (
-                "records keep their partitions, but new records of a key may go to another one"
+                "records keep their partitions, but new records of a key may go to another partition"
                 if self._keeps_partitions
                 else "records are partitioned by key, not as they were"
             )

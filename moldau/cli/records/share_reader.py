@@ -37,9 +37,11 @@ from moldau.core.base.errors import ErrorCode, MoldauError
 if TYPE_CHECKING:
     from confluent_kafka import ShareConsumer
 
-_POLL_S = 0.2  # also delays Ctrl-C
-_FETCH_WAIT_MS = 100  # closing waits for the fetch in flight
-_SINGLE_FETCH_WAIT_MS = 10  # brokers are asked in turn, so one without records delays every batch
+_POLL_S = 0.2  # how long a poll blocks, which also delays the response to Ctrl-C
+_FETCH_WAIT_MS = 100  # short, because closing the consumer waits for the fetch in flight
+# The fetch wait when taking one batch at a time. Brokers are asked in turn, so an idle broker delays each batch this
+# long.
+_SINGLE_FETCH_WAIT_MS = 10
 _PIPE_WAIT_S = 0.002
 # Settings of ordinary consumers, which librdkafka rejects for a share consumer. A client's config file may have them.
 _CONSUMER_ONLY = frozenset(
@@ -63,7 +65,9 @@ class CliShareConsumer:
         self.prepare: Callable[[Message], None] | None = None  # called with each record before it is yielded
         self.on_replaced: Callable[[str], None] = lambda _: None  # called with a topic that was recreated
         if ignored := sorted(_CONSUMER_ONLY & connection.settings.keys()):
-            message(f"note: a share group ignores {', '.join(ignored)}; `moldau group alter` changes its own configs")
+            message(
+                f"note: a share group ignores {', '.join(ignored)}; `moldau group alter` changes the group's configs"
+            )
         settings = {key: value for key, value in connection.settings.items() if key not in _CONSUMER_ONLY}
         self._connection = replace(connection, settings=settings)
         self._topics = list(dict.fromkeys(topics))
@@ -123,7 +127,7 @@ class CliShareConsumer:
                     f"warning: printed records of {place.topic}-{place.partition} may be delivered again, because "
                     f"their acceptance was not confirmed: {error_text(error)}"
                 )
-        if expired:  # going on would use up the deliveries of these records
+        if expired:  # stop, because more expired locks would use up the records' delivery attempts
             raise CliError(
                 f"the lock on printed records of {', '.join(expired)} expired before they were accepted, so they "
                 "count as failed deliveries and may be delivered again",
@@ -153,7 +157,7 @@ class CliShareConsumer:
             if cluster.group_configs(self._group).get(OFFSET_RESET, "latest").strip().lower() != "latest":
                 return
             reason = f"because its config {OFFSET_RESET} is latest"
-        except MoldauError:  # the user may not describe configs
+        except MoldauError:  # the user may lack the right to describe configs
             reason = f"unless its config {OFFSET_RESET} says otherwise"
         message(
             f"note: {self._group} has not read {', '.join(topics)} before. It starts at the end, {reason}; "
@@ -173,7 +177,7 @@ class CliShareConsumer:
     def _poll(self) -> list[Message]:
         if self._certificates.is_outdated():
             self._renew_certificates()
-        with suppress(LogDirUnwritable):  # the acknowledgements report it
+        with suppress(LogDirUnwritable):  # ignore a full disk here; failed acknowledgements report it
             self._trouble.check()
         try:
             return list(self._consumer.poll(_POLL_S))
@@ -199,7 +203,7 @@ class CliShareConsumer:
         try:
             consumer = self._subscribed_consumer()
         except (MoldauError, KafkaException):
-            return  # an outage, which the present consumer reports; the next poll tries again
+            return  # keep the old consumer, which reports the outage, and try again at the next poll
         self._consumer.close()
         self._consumer, self._certificates = consumer, certificates
 

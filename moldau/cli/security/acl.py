@@ -59,6 +59,7 @@ filter_options = option_group(
 
 
 def _filter(options: dict[str, Any]) -> AclFilter:
+    """Build an ACL filter from the options --resource, --name, --principal and so on."""
     with usage_errors(caught=AclSyntaxError):
         resource = options["resource"]
         kind = AclResourceType.ANY if resource is None else value_of(resource, RESOURCE_TYPES, "resource type")
@@ -97,7 +98,7 @@ def create(connection: Connection, words: tuple[str, ...]) -> None:
       moldau acl create deny User:bob write on topic '*' from 10.0.0.7
     """
     with usage_errors(caught=AclSyntaxError):
-        # One argument is a quoted rule, as in the files of `apply`.
+        # A single argument is a whole rule in quotes, as in the files of `apply`.
         wanted = (acl_text.parse(words[0]) if len(words) == 1 else []) or acl_text.entries(words)
     for entry in wanted:
         check_own_name(connection.tenant, entry.principal)

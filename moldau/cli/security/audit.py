@@ -50,9 +50,9 @@ class AuditHeadParam(click.ParamType):
 def verify_log(paths: tuple[str, ...], expect: KnownAuditLine | None, output: str) -> int:
     """Verify the hash chain of an audit log.
 
-    Exits with 6 if the log was modified. A truncated log only looks like one that was not closed: to detect truncation,
-    store the last hash elsewhere and pass it to --expect. Use - to read the output of `moldau consume` on the audit
-    topic from standard input.
+    Exits with 6 if the log was modified. The chain alone cannot show that lines were removed from the end. To detect
+    that, store the last hash elsewhere and pass it to --expect. Use - to read the output of `moldau consume` on the
+    audit topic from standard input.
 
     \b
     Example:

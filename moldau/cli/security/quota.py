@@ -20,8 +20,8 @@ _ENTITY_OPTIONS = (("user", "user"), ("client_id", "client-id"), ("ip", "ip"))
 def quota() -> None:
     """List, set and delete client quotas.
 
-    A quota applies to a user, a client id, both, or an address. The name `<default>` stands for all that have no quota
-    of their own.
+    A quota applies to a user, a client id, both, or an address. The name `<default>` stands for every user, client id
+    or address that has no quota of its own.
     """
 
 

@@ -18,7 +18,7 @@ from moldau.security.acl_text import format_acl
 from moldau.security.roles import READER, ROLES, granted, role_acls
 
 GRANT_HINT = "moldau role grant --help"
-# Flag, key of a grant, help.
+# For each option of a role: its flag, its key in a grant, and its help.
 _OPTIONS = (
     ("--topic", "topics", "reader, writer, event-store: a topic. PREFIX* matches several."),
     ("--group", "groups", "reader: a consumer group, or PREFIX*."),
@@ -36,7 +36,7 @@ def role() -> None:
     """Grant, list and revoke roles: named sets of ACLs."""
 
 
-# What a role applies to. `grant_from` reads these options.
+# The options that select the resources of a role. `grant_from` reads their values.
 role_options = option_group(*(repeated_option(flag, key, metavar="NAME", help=text) for flag, key, text in _OPTIONS))
 
 
@@ -113,7 +113,7 @@ def revoke(connection: Connection, kind: str, who: str, **options: Any) -> None:
 @connection_options
 @output_option
 def list_granted(connection: Connection, output: str, who: str | None) -> None:
-    """List roles. One is incomplete if some of its ACLs were deleted; grant it again to restore them."""
+    """List roles. A role is incomplete if some of its ACLs were deleted; grant it again to restore them."""
     rows = [
         {
             "principal": entry.principal,

@@ -186,7 +186,10 @@ def list_all(connection: Connection, output: str) -> None:
 @connection_options
 @output_option
 def describe(connection: Connection, output: str, name: str) -> None:
-    """Show a tenant's limits, usage, administrators and shares. A tenant's administrator can describe its own."""
+    """Show a tenant's limits, usage, administrators and shares.
+
+    A tenant's administrator can run this for their own tenant.
+    """
     description = tenants.describe_tenant(connection, name)
     _warn_of_unapplied_limits([description])
     row = {**_row(description), "shared_with": _readers(connection, description)}
@@ -216,7 +219,7 @@ def share(connection: Connection, owner: str, topic: str, reader: str, alias: st
 @click.option("--with", "reader", required=True, metavar="TENANT", help="The tenant that reads the topic.")
 @connection_options
 def unshare(connection: Connection, owner: str, topic: str, reader: str) -> None:
-    """End a share."""
+    """Stop sharing a topic with another tenant."""
     alias = tenants.unshare_topic(connection, owner, topic, reader)
     message(f"{reader} can no longer read {topic} of {owner} as {alias}")
 
@@ -237,7 +240,7 @@ def resume(connection: Connection, name: str) -> None:
     """Let a suspended tenant log in again."""
     was_deleting = tenants.describe_tenant(connection, name).tenant.deleting
     tenants.resume_tenant(connection, name)
-    message(f"tenant {name} resumed" + ("; what its deletion has removed is lost" if was_deleting else ""))
+    message(f"tenant {name} resumed" + ("; whatever the interrupted deletion removed is lost" if was_deleting else ""))
 
 
 @tenant.command()
@@ -288,6 +291,7 @@ def _settings(flags: Mapping[str, Any]) -> dict[str, str | None]:
 
 
 def _check_admins(name: str, admins: Sequence[str], flags: Mapping[str, Any]) -> None:
+    """Raise CliError if an administrator's name includes the tenant's prefix."""
     for admin in (*admins, flags["user"] or DEFAULT_ADMIN):
         check_own_name(name, admin)
 
@@ -349,11 +353,13 @@ def _row(description: TenantDescription) -> dict[str, Any]:
         "topic_bounds": {
             key: {"min": low, "max": high} for key, (low, high) in sorted(record.limits.topic_bounds.items())
         },
-        "shares": {alias: topic or None for alias, topic in record.shares.items()},  # a tenant is not told the owner
+        # The source topic is None for a tenant's own users, who may not learn who owns it.
+        "shares": {alias: topic or None for alias, topic in record.shares.items()},
     }
 
 
 def _key(limit: Limit) -> str:
+    """Return a limit's key in the JSON output."""
     return limit.setting.removeprefix("max.").replace(".", "_")
 
 
@@ -362,6 +368,7 @@ def _limit(description: TenantDescription, limit: Limit) -> int | None:
 
 
 def _used(description: TenantDescription, limit: Limit) -> int | None:
+    """Return how much of a limited resource the tenant uses, or None if that is unknown."""
     text = description.usage.get(limit.setting.removeprefix("max."))
     return round(float(text)) if text else None
 

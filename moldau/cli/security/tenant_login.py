@@ -4,7 +4,7 @@ The file has mode 600. It contains the login, the cluster's addresses and the tr
 names of Java clients.
 
 The file is written before the user is created, so a password is never lost. An existing file is replaced only if an
-interrupted run has left it, which means that its user does not exist.
+interrupted run wrote it but did not create its user.
 """
 
 from __future__ import annotations
@@ -95,6 +95,7 @@ class LoginFile:
             return file.read(len(header)) == header
 
     def _text(self, tenant: Tenant, password: str) -> str:
+        """Return the content of the login file, in properties format."""
         login = f'username="{tenant.stored_user(self.user)}" password="{password}"'
         settings = {
             "bootstrap.servers": self.bootstrap,
@@ -239,7 +240,8 @@ def _write_private(path: Path, text: str, *, replace: bool) -> None:
             file.flush()
             sync_file(handle)
         if not replace:
-            os.close(os.open(path, os.O_CREAT | os.O_EXCL, 0o600))  # fails if it has appeared meanwhile
+            # Claim the name first. This fails if another process has created the file since the check.
+            os.close(os.open(path, os.O_CREAT | os.O_EXCL, 0o600))
         os.replace(temporary, path)
     except BaseException:
         os.unlink(temporary)

@@ -97,7 +97,7 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], role:
     grant = grant_from(role, source)
     if role is not None:
         with usage_errors(hint=GRANT_HINT):
-            role_acls(f"User:{name}", grant)  # checked before anything is created
+            role_acls(f"User:{name}", grant)  # validate the role before the user is created
     elif len(grant) > 1:
         raise CliError("the options of a role need --role", code=Exit.USAGE)
     if has_user(connection, name):

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from moldau.worker.listener import ListenerSecurity
     from moldau.worker.rest_server import RestServer
 
-_CONNECTOR_START_S = 30.0  # a start that takes longer probably waits for another system
+_CONNECTOR_START_S = 30.0  # after this time, a connector that is still starting is reported as a problem
 
 
 @click.group(commands=[new, preview, verify])
@@ -62,7 +62,7 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     Example:
       moldau connect run logs.json -b localhost:9092
     """
-    sys.path.insert(0, os.getcwd())  # for the user's own connector classes
+    sys.path.insert(0, os.getcwd())  # make the user's own connector classes importable
     from moldau.cli.common.readiness import notify_interrupted, notify_ready, notify_waiting
     from moldau.connect.runtime import config_files
     from moldau.connect.runtime.api.rest import RestApi
@@ -104,7 +104,8 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
         try:
             if cluster is not None:
                 cluster.join([config["name"] for config in configs.connectors], stopping.wait)
-            # Create the connectors before the REST API starts, so that no request misses one or takes its name.
+            # Create the connectors before the REST API starts. An early request could otherwise fail to find a
+            # connector, or create another one with the same name.
             for config in configs.connectors:
                 worker.create(config)
             worker.restore()
@@ -182,7 +183,8 @@ def _first_failure(failures: list[tuple[str, BaseException]], redactors: Mapping
         message(f"{name} failed: {redactors[name].without_known(summary(other))}")
     name, error = failures[0]
     redact = redactors[name].without_known
-    if (known := describe_error(error)) is None:  # a connector may raise anything: that is not a bug in Moldau
+    # Blame the connector for an unknown exception, instead of reporting a bug in Moldau.
+    if (known := describe_error(error)) is None:
         return CliError(f"{name} failed: {redact(describe_user_error(error))}")
     text = redact(known.message)
     return error if text == known.message else CliError(text, hint=known.hint, code=known.code)
@@ -209,7 +211,8 @@ def _connector_file(
         "group.id": settings.group,
         "bootstrap.servers": ",".join(sorted(server.strip() for server in connection.bootstrap.split(","))),
     }
-    # Keep using a file from a release without tenants: a user name with a slash need not belong to a tenant.
+    # Add the tenant to the worker's identity, unless a file for the identity without it exists. Such a file may come
+    # from a release without tenants, in which any user name could contain a slash.
     if connection.tenant and not os.path.exists(default_path(worker, os.environ)):
         worker["tenant"] = connection.tenant
     chosen = os.path.expanduser(settings.connectors_file)
@@ -223,7 +226,9 @@ def _connector_file(
         message(f"warning: {error}")
     if not chosen and not os.path.exists(file.path):
         for path, difference in file.similar_files():
-            message(f"not starting the connectors of the worker with {difference}; {SETTING}={path} adopts them")
+            message(
+                f"not starting the connectors of the worker with {difference}; the setting {SETTING}={path} adopts them"
+            )
     return file
 
 

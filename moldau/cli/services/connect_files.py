@@ -20,7 +20,8 @@ from moldau.core.base.errors import ConfigError
 if TYPE_CHECKING:
     from moldau.connect.runtime.config_files import ConfigFiles
 
-# A converter needs a registry URL to be valid, even if it never runs. The default URL could reach another registry.
+# A placeholder URL for a platform's stopped registry. A converter's settings are valid only with a URL, and the default
+# URL could reach an unrelated registry.
 _STOPPED_REGISTRY = "http://the-registry-is-not-running.invalid"
 
 files_argument = click.argument("files", nargs=-1, type=click.Path(exists=True, dir_okay=False), metavar="[FILE]...")
@@ -44,7 +45,7 @@ def read_connectors(files: Sequence[str], names: Sequence[str]) -> ConfigFiles:
         configs = _enter_platform(Path(files[0]))
     else:
         configs = config_files.read({name: Path(name).read_bytes() for name in files})
-    sys.path.insert(0, os.getcwd())  # for the user's own connectors and transforms
+    sys.path.insert(0, os.getcwd())  # make the user's own connectors and transforms importable
     by_name = {connector["name"]: connector for connector in configs.connectors}
     if unknown := [name for name in names if name not in by_name]:
         hint = f"the connectors are: {', '.join(by_name) or 'none'}"
@@ -60,7 +61,8 @@ def _is_platform(path: Path) -> bool:
         section = read_document(path).get("connect")
     except ConfigError:
         return False
-    return isinstance(section, dict) and "protocol" not in section  # a worker's file may have connect.protocol
+    # A worker's TOML file with the setting connect.protocol also has a table `connect`.
+    return isinstance(section, dict) and "protocol" not in section
 
 
 def _enter_platform(path: Path) -> ConfigFiles:
@@ -79,6 +81,7 @@ def _enter_platform(path: Path) -> ConfigFiles:
         context.call_on_close(lambda: os.environ.pop(REGISTRY_VARIABLE, None))
     shared = ("key.converter", "value.converter", "config.providers", "consumer.")
     worker = {key: value for key, value in sections.get("connect", {}).items() if key.startswith(shared)}
-    if platform.bootstrap and not addresses:  # a running platform is found as by any other command
+    # Use the file's external cluster if the platform is stopped. A running platform is found later, through its socket.
+    if platform.bootstrap and not addresses:
         worker["bootstrap.servers"] = platform.bootstrap
     return ConfigFiles(worker, [dict(settings) for settings in platform.connectors.values()])

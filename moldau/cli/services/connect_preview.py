@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 @files_argument
 @connector_option
 @click.option("-n", "--count", type=click.IntRange(1), default=5, show_default=True, help="Records per connector.")
-@limit_option("--wait", click.FloatRange(0.1), 10.0, "Seconds to wait for them, at most.")
+@limit_option("--wait", click.FloatRange(0.1), 10.0, "The most seconds to wait for records.")
 @click.option("-o", "--output", type=click.Choice(["text", "json", "ndjson"]), default="text", help="Output format.")
 @deferred_connection_options
 def preview(
@@ -120,6 +120,7 @@ def _traces(
 
 
 def _trace_row(connector: str, trace: Trace, redact: Callable[[str], str]) -> dict[str, Any]:
+    """Return the output object for one previewed record: its input and each transform's result."""
     steps = [
         {
             "name": step.name,
@@ -142,7 +143,7 @@ def _record_row(record: Record, redact: Callable[[str], str]) -> dict[str, Any]:
         "headers": record.headers,
         **{name: schema and schema_to_json(schema, True) for name, schema in schemas.items()},
     }
-    # Schemas are not redacted: a password such as `type` would destroy them.
+    # Do not redact schemas. If a password were a word such as `type`, redacting it would corrupt them.
     return {name: _readable(value, str if name in schemas else redact) for name, value in row.items()}
 
 

@@ -108,7 +108,8 @@ def verify(
     if report.result is Result.DIFFERENT:
         steps = verification.repair(settings.client.get("bootstrap.servers"))
         for platform in platforms_in(Path.cwd()):
-            if Path(platform.file).name == DEFAULT_FILE:  # with -b, a command would not get the platform's login
+            # Remove -b from the suggested commands, because a command with -b does not get the platform's login.
+            if Path(platform.file).name == DEFAULT_FILE:
                 steps = steps.replace(f" -b {platform.addresses['bootstrap']} ", " ")
         message(f"hint: {steps}")
         return Exit.ERROR
@@ -153,6 +154,7 @@ def _lines(report: Report) -> Iterator[str]:
 
 
 def _notes(checked: TableReport) -> Iterator[str]:
+    """Yield notes about the parts of a table that are missing, were skipped or were converted."""
     name = checked.target or ", ".join(checked.sources)
     for problem in checked.problems:
         yield f"{name}: not compared: {problem}" if name else f"not compared: {problem}"

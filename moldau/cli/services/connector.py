@@ -26,7 +26,7 @@ from moldau.core.base.documents import load_struct
 from moldau.core.base.text import decode_text
 
 DEFAULT_URL = "http://localhost:8083"
-_TIMEOUT_S = 60.0  # a worker responds after the connector's tasks have stopped
+_TIMEOUT_S = 60.0  # long, because a worker may respond only after the connector's tasks have stopped
 _INVALID, _NOT_FOUND = 400, 404
 _DENIED = (401, 403)
 
@@ -66,6 +66,7 @@ connect_options = rest_options(_url_option, _worker_client, "A profile with cred
 
 
 def _rejected(error: ConnectRejected) -> CliError:
+    """Convert a worker's error response to a CliError with a hint and an exit code."""
     if error.status == _NOT_FOUND:
         return CliError(str(error), code=Exit.NOT_FOUND, hint="`moldau connector list` lists the connectors")
     if error.status in _DENIED:

@@ -121,7 +121,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         masking=read_masking(masking) if masking else MaskingRules(),
         sql=SqlLimits(flags["sql_timeout"], flags["sql_memory"] << 20, flags["sql_max_rows"], flags["sql_max_queries"]),
     )
-    # A tenant that runs its own console needs no --tenant-service.
+    # If the console logs in as a tenant's user, --connect, --program and --projection name that tenant's services.
     tenant, separator, _ = connection.settings.get("sasl.username", "").partition("/")
     if separator:
         services = TenantServices(options.connect, options.programs, options.projections)

@@ -133,8 +133,8 @@ async def _read_stream(log: EventLog, stream: str, after: int, limit: int, backw
 async def _read_all(log: EventLog, after: int, limit: int, receipts: bool) -> list[StoredEvent]:
     """Return up to `limit` events of all streams, partition by partition.
 
-    Of a deleted stream, only the deletion marker is returned. `receipts` includes the records that remember command
-    ids.
+    For a deleted stream, only the deletion marker is returned. With `receipts`, the internal records that store command
+    ids are included.
     """
     events: list[StoredEvent] = []
     for partition in range(log.partitions):
@@ -170,7 +170,7 @@ def _row(event: StoredEvent) -> dict[str, Any]:
 def _time(time_ms: int) -> str:
     try:
         return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    except (ValueError, OverflowError, OSError):  # another producer can send any timestamp
+    except (ValueError, OverflowError, OSError):  # show an out-of-range timestamp as a plain number
         return str(time_ms)
 
 
@@ -296,7 +296,7 @@ def _json_object(text: str, wanted: str, fits: Callable[[dict[str, Any]], bool])
     """
     data = text.strip().encode()
     try:
-        event = msgspec.json.decode(data)  # as strict as a store: no NaN, no lone surrogates
+        event = msgspec.json.decode(data)  # rejects NaN and lone surrogates, as the event store does
         check_depth(data)
         json.loads(data, object_pairs_hook=_reject_repeated_names)
     except RecursionError:

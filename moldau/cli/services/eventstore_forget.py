@@ -1,4 +1,4 @@
-"""`moldau eventstore forget`: destroy the keys of subjects."""
+"""`moldau eventstore forget`: destroys the encryption keys of data subjects, to erase their personal data."""
 
 from __future__ import annotations
 

@@ -82,7 +82,8 @@ def project(
     status.last_failure = last_failure
     tracer = tracer_from_environment("moldau-eventstore")
     printer = _ProgressPrinter()
-    if not (logger := logging.getLogger("moldau.eventstore")).hasHandlers():  # it logs when a new version goes live
+    # Show the event store's INFO messages, which tell when a new version of the view goes live.
+    if not (logger := logging.getLogger("moldau.eventstore")).hasHandlers():
         logger.addHandler(logging.StreamHandler())
         logger.setLevel(logging.INFO)
 
@@ -103,7 +104,8 @@ def project(
                 if os.environ.get(TRACEBACK):
                     traceback.print_exception(error)
                 where = ", ".join(getattr(error, "__notes__", [f"projection {view.name}"]))
-                # The message is stored and served, and SQLAlchemy's errors quote their parameters.
+                # Hide the exception's text if a store has personal data. The text is stored and served over HTTP, and
+                # SQLAlchemy's errors quote their parameters.
                 is_private = any(events.parts.privacy is not None for events in stores)
                 text = "(no message: it may quote personal values)" if is_private else error
                 failure = CliError(
@@ -159,9 +161,9 @@ _selection = option_group(
 @view_commands.command()
 @_selection
 def replay(projection: str, database: str, stream: str | None, topic: str | None) -> None:
-    """Apply parked events again: all, or that of one STREAM.
+    """Apply parked events again, for all streams or for one STREAM.
 
-    The running projection applies them, followed by the events that wait for them.
+    The running projection applies them, followed by the later events that were held behind them.
     """
     view = find_object(projection, Projection)
     _report_request(view, "replay", stream, asyncio.run(view.replay(database, stream, topic=topic)))
@@ -171,7 +173,7 @@ def replay(projection: str, database: str, stream: str | None, topic: str | None
 @_selection
 @click.option("--all", "everything", is_flag=True, help="Discard the parked events of all streams.")
 def discard(projection: str, database: str, stream: str | None, topic: str | None, everything: bool) -> None:
-    """Skip the parked event of one STREAM for good. The events that wait for it are applied."""
+    """Skip the parked event of one STREAM for good. The later events that were held behind it are applied."""
     if everything == (stream is not None):
         raise CliError("give either a STREAM or --all", code=Exit.USAGE)
     view = find_object(projection, Projection)

@@ -59,7 +59,9 @@ def _warn_of_replaced_address(name: str, store: Store, used: Connection) -> None
     """Warn if the command uses a different cluster than the one that the store's code names."""
     in_code = getattr(store.parts.log, "connection", used).bootstrap
     if not is_same_cluster(in_code, f"{used.bootstrap},{DEFAULT_BOOTSTRAP}"):
-        message(f"warning: this command uses {used.bootstrap}, not the address in {name}; -b {in_code} selects that")
+        message(
+            f"warning: this command uses {used.bootstrap}, not the address in {name}; -b {in_code} selects that address"
+        )
 
 
 @click.command()

@@ -51,7 +51,9 @@ def run_faust(program: str, connection: Connection, http: str | None, security: 
     if on_platform := program_connection(connection, ",".join(f"{url.host}:{url.port}" for url in app.conf.broker), {}):
         connection, is_chosen = on_platform, True
     if not is_chosen and "security.protocol" in connection.settings:
-        raise CliError("security settings replace the app's own only together with its broker: add -b", code=Exit.USAGE)
+        raise CliError(
+            "to override the app's security settings, you must also name its broker: add -b", code=Exit.USAGE
+        )
     message(f"{name} runs on {connection.bootstrap if is_chosen else 'its own broker'}; Ctrl-C stops it")
     run_faust_app(app, program.partition(":")[0], connection if is_chosen else None, http, security, notify_ready)
     return Exit.OK

@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -> None:
     """Watch a cluster's groups and the given parts, and serve their health as /metrics.
 
-    It logs each part that becomes blocked or degraded, or recovers. Give it the URL of every worker and program:
-    their groups show no errors, and sources and projections have no group. The listener has no logins. `moldau up`
-    does the same for its own parts.
+    It logs each part that becomes blocked or degraded, or recovers. Give it the URL of every worker and program,
+    because consumer groups alone reveal no errors, and sources and projections have no group. The metrics need no
+    login. `moldau up` does the same for its own parts.
 
     \b
     Example:

@@ -32,7 +32,8 @@ def program_connection(chosen: Connection, servers: str | None, settings: Mappin
         return None
     section = dict(platform.programs.get(program, {}))
     directory = section.pop("state.dir", "")
-    if directory and context.command.name == "reset":  # a second instance must not share the directory
+    # Only `reset` gets the platform's state.dir. A second running instance must not share that directory.
+    if directory and context.command.name == "reset":
         settings = {"state.dir": directory, **settings}
     if section:
         platform = replace(platform, client={**platform.client, **section}, pem_files={})

@@ -103,7 +103,9 @@ def registry_error(error: Any) -> CliError:
 
 
 def _incompatible(why: str) -> CliError:
-    hint = "`moldau schema diff SUBJECT --file FILE` shows the changes, and `moldau schema compat SUBJECT` the level"
+    hint = (
+        "`moldau schema diff SUBJECT --file FILE` shows the changes, and `moldau schema compat SUBJECT` shows the level"
+    )
     return CliError(f"the schema is incompatible: {why}", code=Exit.CHECK_FAILED, hint=hint)
 
 
@@ -208,7 +210,7 @@ def get(
 def _pretty(registered: RegisteredSchema) -> list[str]:
     """Return the lines of a schema's text, with JSON indented."""
     if registered.kind != "PROTOBUF":
-        with suppress(ValueError):  # Avro's short form of a name
+        with suppress(ValueError):  # an Avro schema may be a bare type name, which is not JSON
             return json.dumps(json.loads(registered.text), indent=2, ensure_ascii=False).splitlines()
     return registered.text.splitlines()
 

@@ -11,7 +11,8 @@ import sys
 
 def main(program: str, descriptor: str) -> int:
     """Load and run the stream program with the parent's settings, and report any failure to the parent."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # during startup; the parent handles Ctrl-C and stops this process
+    # Ignore Ctrl-C during startup. The parent handles it and stops this process.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     from moldau.cli.common.errors import describe_error
     from moldau.cli.services.streams import load
     from moldau.cli.sql.files import is_sql_file

@@ -21,7 +21,7 @@ def edit_commands(section: str = "") -> dict[str, str]:
     context = click.get_current_context()
     program = context.params["program"]
     reset = ["moldau", "streams", "reset", program]
-    if section:  # with -b, the reset would not get the platform's login
+    if section:  # Under `moldau up`, add no connection options: with -b, the reset would not get the platform's login.
         run = ["moldau", "up", "--set"]
         rebuild, keep_state = f"{section}.rebuild=true", f"{section}.keep-state=true"
     else:

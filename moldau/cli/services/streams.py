@@ -48,7 +48,7 @@ def streams() -> None:
     metavar="N",
     help="How many worker processes to run, to use N cores.  [default: 1]",
 )
-@click.option("--rebuild", is_flag=True, help="First compute the state and table outputs again that an edit affects.")
+@click.option("--rebuild", is_flag=True, help="First recompute the state and table outputs that an edit affects.")
 @click.option("--rebuild-all", is_flag=True, help="Rebuild all steps, for a change that is not in the program's code.")
 @click.option("--keep-state", is_flag=True, help="Keep the stored state after an edit. `diff` shows what that loses.")
 @click.option("--section", hidden=True, default="", help="The program's section, in `moldau up`.")
@@ -113,7 +113,9 @@ def run(
     pool = ProcessPool(child, processes) if processes > 1 else None
     mode = OnEdit.REBUILD_ALL if rebuild_all else OnEdit.of(rebuild=rebuild, keep_state=keep_state)
     edits = EditPolicy(OnEdit.WATCH if watched and mode is OnEdit.STOP else mode, edit_commands(section))
-    delayed = Event()  # a rebuild or a missing input may take longer than a supervisor waits for a start
+    # Set when a rebuild or a missing input delays the start. Readiness is then reported early, so that the supervisor's
+    # start timeout does not expire.
+    delayed = Event()
     notify_ready_when(lambda: delayed.is_set() or (app.is_running and (pool is None or pool.is_ready)))
     try:
         if run_app(
@@ -130,7 +132,8 @@ def run(
         ):
             notify_interrupted()
     except Exception as error:
-        if describe_error(error) is None and user_failure(error):  # for example, in the program's lifespan function
+        # An exception from the user's code, such as a lifespan function, is not a bug in Moldau.
+        if describe_error(error) is None and user_failure(error):
             raise CliError(describe_failure(error)) from error
         raise
     return Exit.OK
@@ -158,7 +161,7 @@ def describe(program: str, output: str, connection: Connection) -> int:
 def diff(program: str, connection: Connection) -> int:
     """Show whether an edited program starts, what --rebuild computes, and what --keep-state loses.
 
-    It changes nothing, and may run while the earlier version does.
+    It changes nothing, so you can run it while the program's earlier version is running.
     """
     from moldau.streams.errors import require_streams_extra
 

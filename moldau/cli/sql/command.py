@@ -167,7 +167,7 @@ def _database(connection: Connection, url: str | None, programs: Sequence[str]) 
 def _programs(urls: Sequence[str], connection: Connection) -> list[PartAddress]:
     """Return the addresses of the stream programs from --program, or by default from this folder's platform."""
     sections = _platform_addresses(connection).items()
-    if not urls and not sections:  # the imports are slow
+    if not urls and not sections:  # return early, to avoid the slow imports below
         return []
     from moldau.cli.services.part_options import part_address
     from moldau.client.pipeline.parts import PartAddress

@@ -11,7 +11,7 @@ from moldau.core.base.errors import MoldauError
 from moldau.sql import Database
 from moldau.sql.tables import quoted
 
-WORD_DELIMITERS = " \t\n,;()[]{}=<>+*/|:'"  # not dots and dashes, which topic names have
+WORD_DELIMITERS = " \t\n,;()[]{}=<>+*/|:'"  # dots and dashes are omitted, because topic names contain them
 
 _BEFORE_TABLE = re.compile(r"(\b(from|join|describe|summarize)\s+|\b(tumble|hop|session)\(\s*)$", re.IGNORECASE)
 _NAME = re.compile(r"""(?<=")[\w.-]+(?=")|(?<=')[\w.-]+(?=')|\w+""")
@@ -53,7 +53,7 @@ class Completer:
 
     @cached_property
     def _tables(self) -> list[str]:
-        with suppress(MoldauError):  # the statement will report an outage
+        with suppress(MoldauError):  # offer no names during an outage; running the statement reports it
             return self._database.table_names()
         return []
 

@@ -44,7 +44,7 @@ def _not_null(value: str, kind: Any) -> str:
             return f"'{{' || {_joined(f'map_entries({value})', pair)} || '}}'"
         case "struct" if all(name for name, _ in kind.children):
             return json_object((name, f"{value}[{literal(name)}]", child) for name, child in kind.children)
-    if str(kind) == "JSON":  # parsing it again could round its numbers
+    if str(kind) == "JSON":  # only remove line breaks, because parsing the JSON could round its numbers
         return rf"regexp_replace({text}, '[\r\n]\s*', '', 'g')"
     return f"CAST(to_json({value}) AS VARCHAR)"
 

@@ -1,4 +1,4 @@
-"""Line editing, history and completion for the SQL shell, where Python has `readline`."""
+"""Adds line editing, history and completion to the SQL shell, if the module `readline` is available."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class History:
         """Save a statement, unless it starts with a space or may contain a secret."""
         if statement.startswith(" ") or _SECRET.search(statement):
             return
-        with suppress(OSError):  # the shell also works in a read-only container
+        with suppress(OSError):  # ignore write errors, so that the shell works in a read-only container
             self._path.parent.mkdir(parents=True, exist_ok=True)
             with open(self._path, "a", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
                 file.write(json.dumps(statement) + "\n")
@@ -68,10 +68,10 @@ class LineEditor:
         self._readline.set_auto_history(False)
         self._readline.set_completer(self._match)
         self._readline.set_completer_delims(WORD_DELIMITERS)
-        is_libedit = "libedit" in (self._readline.__doc__ or "")  # as on macOS
+        is_libedit = "libedit" in (self._readline.__doc__ or "")  # macOS has libedit instead of GNU readline
         self._readline.parse_and_bind("bind ^I rl_complete" if is_libedit else "tab: complete")
         if not is_libedit:
-            self._readline.parse_and_bind("set enable-bracketed-paste on")  # a pasted tab must not complete
+            self._readline.parse_and_bind("set enable-bracketed-paste on")  # a pasted tab must not trigger completion
         for statement in self._history.load():
             self._readline.add_history(statement)
 

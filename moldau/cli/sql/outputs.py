@@ -23,7 +23,8 @@ from moldau.sql.declarations.tokens import literal
 from moldau.sql.tables import quoted
 
 _NUMBER = re.compile(r"U?(TINYINT|SMALLINT|INTEGER|BIGINT|HUGEINT)|FLOAT|DOUBLE|DECIMAL\([\d, ]+\)")
-# DuckDB would write 128-bit integers as doubles, and intervals without their microseconds.
+# These types are cast before Parquet is written. DuckDB would otherwise write 128-bit integers as doubles, and
+# intervals without their microseconds.
 _PARQUET_TYPES = {"HUGEINT": "DECIMAL(38, 0)", "UHUGEINT": "DECIMAL(38, 0)", "INTERVAL": "VARCHAR"}
 _TYPE_WORD = re.compile(r""""[^"]*"|'[^']*'|\w+""")
 
@@ -91,6 +92,7 @@ def _copy(rows: duckdb.DuckDBPyRelation, output: str, file: BinaryIO, *, escape_
 
 
 def _json(rows: duckdb.DuckDBPyRelation, *, is_array: bool) -> Iterator[str]:
+    """Yield the rows as JSON text, either as one array or as one object per line."""
     members = [(name, quoted(name), kind) for name, kind in zip(rows.columns, rows.types, strict=True)]
     opening = "["
     for page in _pages(rows.project(json_object(members))):

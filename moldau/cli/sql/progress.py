@@ -31,7 +31,7 @@ def query_with_progress(database: Database, statement: str) -> Result:
                     is_shown = True
                     click.echo(_CLEAR_LINE + line, err=True, nl=False)
         finally:
-            while not future.done():  # a cancellation before the statement's start has no effect
+            while not future.done():  # keep cancelling, because a statement that has not started yet ignores it
                 database.cancel()
                 wait([future], _REFRESH_S)
             if is_shown:

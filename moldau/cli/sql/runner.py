@@ -37,7 +37,7 @@ class ScriptRunner:
         for statement in split_statements(text):
             try:
                 result = query_with_progress(self.database, statement)
-            except ClusterError as error:  # the cause has its own hint and exit code
+            except ClusterError as error:  # raise the underlying error, which has a better hint and exit code
                 raise error.__cause__ or error from None
             except QueryError as error:
                 raise CliError(_with_place(str(error), statement, file)) from error

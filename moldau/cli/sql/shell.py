@@ -38,7 +38,7 @@ class Shell:
     def __init__(self, runner: ScriptRunner) -> None:
         self._runner = runner
         self._completer = Completer(runner.database)
-        self._lines: list[str] = []  # of the statement that is being typed
+        self._lines: list[str] = []  # the lines of the statement that is being typed
         self._rows_max = _ROWS_SHOWN if sys.stdout.isatty() else None
 
     def run(self) -> None:
@@ -64,12 +64,12 @@ class Shell:
         self._lines, self._completer = [], Completer(self._runner.database)
         while True:
             prompt = "...> " if self._lines else "sql> "
-            if not sys.stdout.isatty():  # `input` would put the prompt between the results
+            if not sys.stdout.isatty():  # prompt on standard error, to keep prompts out of redirected results
                 sys.stderr.write(prompt)
                 prompt = ""
             try:
                 self._lines.append(input(prompt))
-            # These usually mean that the input is closed.
+            # Treat these errors as the end of the input, except for invalid text.
             except (EOFError, OSError, ValueError, RuntimeError) as error:
                 if isinstance(error, UnicodeDecodeError):
                     raise CliError("the line is not UTF-8 text; set the terminal's encoding to UTF-8") from None
@@ -80,6 +80,7 @@ class Shell:
                 return text
 
     def _execute(self, text: str) -> None:
+        """Run a dot command, such as .tables, or SQL statements."""
         match text.strip().rstrip(";").split(maxsplit=1):
             case [word] if word.lower() in (".help", "help", "\\?"):
                 message(_HELP)
@@ -97,6 +98,7 @@ class Shell:
                 self._query(text)
 
     def _query(self, text: str, file: str = "") -> None:
+        """Run SQL statements, and print each result with its row count and duration."""
         started_s = time.monotonic()
         rows_max = self._rows_max if self._runner.output == "table" else None
         with self._runner.database.snapshot():
@@ -111,13 +113,14 @@ class Shell:
                 started_s = time.monotonic()
 
     def _complete(self, before: str, word: str, after: str) -> list[str]:
+        """Return the completions of `word`: file names after .read, dot commands, or SQL names."""
         if before.startswith(".read "):
             typed = os.path.expanduser(before.removeprefix(".read ").lstrip() + word)
             return [
                 word + path[len(typed) :] + "/" * os.path.isdir(path) for path in glob.glob(f"{glob.escape(typed)}*")
             ]
         if not before.strip() and not word:
-            return ["    "]  # indentation
+            return ["    "]  # at the start of a line, Tab indents
         if not before and not self._lines and word.startswith("."):
             return [line.split()[0] for line in _HELP.splitlines() if line.startswith(word)]
         return self._completer.matches("\n".join([*self._lines, before]), word, after)
@@ -131,4 +134,5 @@ def _report(error: BaseException) -> None:
 
 
 def _word(text: str) -> str:
+    """Normalize an input line for comparison with commands such as `quit`."""
     return text.strip().rstrip(";").lower()

@@ -4,8 +4,8 @@
 
     chain = SHA-256(chain of the previous line + this line up to the comma before "chain")
 
-Changing, removing, adding or moving a line breaks the chain. If all later lines are rewritten too, or the log is
-truncated, only a recent hash that was kept elsewhere reveals it.
+Changing, removing, adding or moving a line breaks the chain. The chain stays valid if someone also rewrites all later
+lines, or cuts off the end of the log. To detect that, keep a recent hash somewhere else.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from moldau.security.audit.config import ALL, DENIED, OFF, REFUSE, AuditConfig
 from moldau.security.audit.events import AuditEventFactory, AuditEventType, as_json
 
 MINUTE_MS = 60_000
-ADDRESSES_MAX = 10_000  # counted separately; further addresses share one counter
+ADDRESSES_MAX = 10_000  # the most addresses with their own counter; any others share one
 DENIALS_MAX = 2_000  # distinct denials remembered per minute
 OTHERS = "others"
 
@@ -32,11 +32,11 @@ class AuditEventQueue:
         self._clock = clock
         self._wake = wake
         self._waiting: deque[bytes] = deque()
-        self._refusals: dict[str, int] = {}  # in this minute, by address
+        self._refusals: dict[str, int] = {}  # the number of denials and failed logins in this minute, by address
         self._suppressed: dict[str, int] = {}  # refusals that were not logged, by address
         self._denials: set[int] = set()  # hashes of this minute's denials
         self._minute_ends_ms = 0
-        self._lost = 0  # not yet reported in an event
+        self._lost = 0  # the number of dropped events that no LOST event has reported yet
         self.failing = False  # the last attempt to write failed
         self.waiting_bytes = 0
         self.events = 0
@@ -92,7 +92,7 @@ class AuditEventQueue:
         self._add(AuditEventType.CLOSED, {})
 
     def tick(self, now_ms: int) -> None:
-        """Once a minute (monotonic), reset the rate limits and log the number of suppressed events."""
+        """Once a minute, reset the rate limits and log the number of suppressed events. `now_ms` is monotonic."""
         if now_ms < self._minute_ends_ms:
             return
         self._minute_ends_ms = now_ms + MINUTE_MS
@@ -131,7 +131,10 @@ class AuditEventQueue:
             self._add(AuditEventType.SUPPRESSED, {"host": host, "refusals": count})
 
     def _add(self, kind: AuditEventType, data: Mapping[str, Any], room: int = 0) -> None:
-        """Queue an event, or count it as lost if the queue would exceed `room` or its configured size."""
+        """Queue an event, or count it as lost if it does not fit.
+
+        `room` is the limit on the queue's size in bytes. With 0, the configured limit applies.
+        """
         event = self._maker.event(kind, self._clock.wall_ms(), data)
         if self.waiting_bytes + len(event) > (room or self._config.queue_bytes_max):
             self._lost += 1

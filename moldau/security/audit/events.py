@@ -15,7 +15,8 @@ from typing import Any
 
 import msgspec
 
-CONTENT_TYPE = "application/cloudevents+json; charset=UTF-8"  # of a whole event, as the Kafka binding names it
+# The content type of a record that holds a whole event, according to the CloudEvents binding for Kafka.
+CONTENT_TYPE = "application/cloudevents+json; charset=UTF-8"
 as_json = msgspec.json.Encoder().encode
 
 
@@ -26,11 +27,11 @@ class AuditEventType(Enum):
     AUTHORIZATION = "authorization"
     ADMINISTRATION = "administration"
     LIMIT = "limit"  # a tenant's request was rejected by one of its limits
-    MOVE = "move"  # logged by the active controller
+    MOVE = "move"  # the balancer moved a replica; logged by the active controller
     OPENED = "opened"  # a file begins
     CLOSED = "closed"  # the broker shut down cleanly
     LOST = "lost"  # events were dropped
-    SUPPRESSED = "suppressed"  # denials and failed logins of one address over the rate limit
+    SUPPRESSED = "suppressed"  # counts the denials and failed logins of an address that were not logged
 
 
 class AuditEventFactory:

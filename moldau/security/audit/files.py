@@ -30,7 +30,7 @@ class AuditFiles:
                 tail = self._files.pread(handle, LINE_MAX, max(0, size - LINE_MAX))
             if b"\n" in tail or size > LINE_MAX:
                 return end_of(name, size, tail)
-            # It has no complete line, so its name is reused and its partial first line overwritten.
+            # Skip a file without a complete line. The next write reuses its name and overwrites the partial line.
         return AuditFileEnd()
 
     def write(self, writes: Sequence[AuditWrite]) -> None:
@@ -38,7 +38,7 @@ class AuditFiles:
         for write in writes:
             if write.name != self._name:
                 self._open(write.name)
-            if self._files.size(self._handle) > write.position:  # left over from a failed attempt
+            if self._files.size(self._handle) > write.position:  # remove what a failed attempt has written
                 self._files.truncate(self._handle, write.position)
             for start in range(0, len(write.lines), IOV_MAX):
                 self._append(b"".join(write.lines[start : start + IOV_MAX]))

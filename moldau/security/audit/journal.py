@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from moldau.security.audit.chain import DIGITS, GENESIS_HASH, chain_event, read
 from moldau.security.audit.events import AuditEventType
 
-LINE_MAX = 1 << 20  # no line is longer
+LINE_MAX = 1 << 20  # the maximum length of a line, in bytes
 _NAME = re.compile(r"audit-([0-9]{20})\.jsonl")
 CLOSED = f'"type":"moldau.audit.{AuditEventType.CLOSED.value}"'.encode()
 
@@ -59,7 +59,8 @@ def end_of(name: str, size: int, tail: bytes) -> AuditFileEnd:
     whole, _, torn = tail.rpartition(b"\n")
     link = read(whole.rpartition(b"\n")[2])
     if link is None:
-        # The file was modified, or has no complete line. Continue with sequence numbers that it cannot contain.
+        # The last line is unreadable, so its sequence number is unknown. Skip one number for each byte of the file,
+        # which guarantees that no number is used twice.
         return AuditFileEnd((first_sequence(name) or 1) - 1 + size, GENESIS_HASH, len(torn), False)
     return AuditFileEnd(link.sequence, link.chain, len(torn), CLOSED in link.said)
 

@@ -27,7 +27,8 @@ UNSIGNED = "none"
 
 # Asymmetric algorithms only: a shared secret would let every verifier forge tokens.
 ALGORITHMS = frozenset({"RS256", "RS384", "RS512", "ES256", "ES384", "ES512"})
-# `typ` of a header: a JSON Web Token, an access token of RFC 9068, or any compact serialization of RFC 7515.
+# The accepted values of the header `typ`: a JSON Web Token, an RFC 9068 access token, or an RFC 7515 compact
+# serialization.
 _TYPES = frozenset({"jwt", "at+jwt", "jose"})
 _PART = re.compile(r"[-_A-Za-z0-9]*")
 _YEAR_10000_S = 253_402_300_800
@@ -92,7 +93,7 @@ def validate_claims(
         raise InvalidToken(f"its claim {wanted.subject_claim} is missing, empty or too long")
     if not subject.isprintable():
         raise InvalidToken(f"its claim {wanted.subject_claim} has unprintable characters")
-    # A token that is valid only because of the clock skew expires when the skew is used up.
+    # If the token has expired but is within the allowed clock skew, its session ends at the expiry time plus that skew.
     ends_ms = expires_ms if expires_ms > now_ms else expires_ms + wanted.clock_skew_ms
     return ValidatedToken(subject, ends_ms, _tenant(claims, wanted), _groups(claims, wanted), wanted.subject_prefix)
 
@@ -119,7 +120,7 @@ def _groups(claims: Mapping[str, Any], wanted: ExpectedClaims) -> frozenset[str]
     path = wanted.groups_claim
     claim = _claim(claims, path) if path else None
     if claim is None:
-        elsewhere = claims.get("_claim_names")  # OpenID Connect's distributed claims
+        elsewhere = claims.get("_claim_names")  # OpenID Connect lists claims here that must be fetched separately
         if path and isinstance(elsewhere, dict) and path in elsewhere:
             raise InvalidToken(f"its claim {path} must be fetched from the issuer, which is not supported")
         return frozenset()
@@ -158,7 +159,7 @@ def _check_audience(claims: Mapping[str, Any], expected: tuple[str, ...]) -> Non
     if not isinstance(audiences, list) or not all(isinstance(audience, str) for audience in audiences):
         raise InvalidToken("its audience (aud) is neither a string nor a list of strings")
     if ("aud" in claims or expected) and not set(audiences) & set(expected):
-        raise InvalidToken("it is for another audience (sasl.oauthbearer.expected.audience), or for none")
+        raise InvalidToken("it is for another audience (sasl.oauthbearer.expected.audience), or names no audience")
 
 
 def _time(claims: Mapping[str, Any], name: str) -> int:

@@ -1,9 +1,10 @@
-"""The refresh schedule of a JSON Web Key Set: periodic, and sooner after a failure or for an unknown key.
+"""Decides when to fetch a JSON Web Key Set again.
 
-    fetched -----refresh_ms-----> due            failed --backoff_ms, twice as long each time--> due
-    an unknown key: due at once, but not again within UNKNOWN_KEY_MS
+After a successful fetch, the next is due in `refresh_ms`. After a failure, it is due in `backoff_ms`, which doubles
+with each further failure.
 
-So tokens with made-up key ids cause at most one fetch in that time. Callers pass in monotonic times.
+A token with an unknown key id triggers an immediate fetch, but at most once in UNKNOWN_KEY_MS. So tokens with made-up
+key ids cannot flood the issuer with requests. Callers pass in monotonic times.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ _RSA = ("RS256", "RS384", "RS512")
 _CURVES = {"P-256": ("ES256",), "P-384": ("ES384",), "P-521": ("ES512",)}
 _PUBLIC = {"RSA": ("kty", "n", "e"), "EC": ("kty", "crv", "x", "y")}
 
-# Ready-made keys by id and algorithm.
+# Parsed public keys, by key id and algorithm.
 Keys = Mapping[tuple[str, str], Any]
 
 
@@ -50,7 +50,7 @@ def keys_from(text: bytes) -> Keys:
             key = _public_key(entry, algorithm)
             if key is not None:
                 keys[place] = key
-    for place in twice:  # a key id that occurs twice is ambiguous
+    for place in twice:  # drop keys that share an id, because it is unclear which one is meant
         keys.pop(place, None)
     if not keys:
         raise ValueError("the key set has no key with an id (kid) for RSA or ECDSA signatures")

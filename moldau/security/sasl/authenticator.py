@@ -16,7 +16,7 @@ from enum import Enum
 from moldau.core.base.pending import Pending
 from moldau.security.errors import AuthenticationFailed, IllegalSaslState
 
-TOKENS_MAX = 8  # messages of one exchange; no mechanism needs more than three
+TOKENS_MAX = 8  # the most messages in one exchange; no mechanism needs more than three
 
 
 # The response to a SASL message, or the failure.
@@ -27,10 +27,11 @@ class SaslServer(ABC):
     """The server side of one authentication exchange. Each mechanism has a subclass."""
 
     user: str | None = None  # set once authenticated
-    claimed: str | None = None  # the claimed user, if it exists
+    claimed: str | None = None  # the user name that the client gave, if such a user exists
     expires_ms: int | None = None  # when the credential expires (wall clock); None: never
-    by_token = False  # authenticated by a delegation token, which may not create tokens
-    tenant: str | None = None  # the credential's tenant; "" if it has none; None if the user name decides
+    by_token = False  # whether a delegation token was used; such a client may not create tokens
+    # The tenant that the credential names, or "" if it names none. None means that the tenant comes from the user name.
+    tenant: str | None = None
     groups: frozenset[str] = frozenset()
 
     @abstractmethod
@@ -75,7 +76,7 @@ class SaslServerAuthenticator:
         return None if self._exchange is None else self._exchange.claimed
 
     def close(self) -> None:
-        """Drop the mechanisms, which refer to the connection."""
+        """Drop the mechanisms, to break their reference cycle with the connection."""
         self._mechanisms, self._exchange = {}, None
 
     def handshake(self, mechanism: str) -> bool:

@@ -18,7 +18,8 @@ class FailedLoginLimiter:
 
     def __init__(self, per_minute: int) -> None:
         self._per_minute = per_minute
-        self._levels: dict[str, tuple[float, int]] = {}  # bucket level and its time, oldest first
+        # For each address: its bucket's level, and the time of its last failure. The oldest failure comes first.
+        self._levels: dict[str, tuple[float, int]] = {}
 
     def failed(self, address: str, now_ms: int) -> None:
         """Count a failed login. If too many addresses are tracked, forget the one that failed longest ago."""

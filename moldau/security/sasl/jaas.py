@@ -3,8 +3,8 @@ r"""Parses JAAS configurations: one login module with a flag and options in a se
     org.apache.kafka.common.security.plain.PlainLoginModule required  // comments: to the end of a line, and /* */
         user_alice="secret" user_bob="a\tb\"\101";
 
-In quotes \a \b \f \n \r \t \v and one to three octal digits are Java's escapes; any other character after a backslash
-stands for itself. No message here quotes a value: they are secrets.
+Quoted values may contain Java's escapes: \a \b \f \n \r \t \v, or a backslash and one to three octal digits. Any other
+character after a backslash stands for itself. Error messages never quote a value, because values are secrets.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _ENTRY = re.compile(rf"""\s*((?:{_QUOTED}|[^"';])+;)\s*""", re.DOTALL)
 
 
 class LoginModule(NamedTuple):
-    """One entry. `name` is the last part of the class's name."""
+    """A login module of a JAAS configuration. `name` is its class name without the package."""
 
     name: str
     options: Mapping[str, str]
@@ -42,7 +42,7 @@ class LoginModule(NamedTuple):
 
 class _Token(NamedTuple):
     text: str
-    sign: str = ""  # "=" or ";" for punctuation, as opposed to a quoted value with that text
+    sign: str = ""  # "=" or ";" if the token is punctuation; empty for words and quoted values
 
 
 def parse_jaas(text: str) -> LoginModule:

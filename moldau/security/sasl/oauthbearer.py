@@ -50,18 +50,17 @@ class ValidatedToken(NamedTuple):
 class ExpectedClaims(NamedTuple):
     """The requirements on a token's claims."""
 
-    issuer: str = ""  # empty: any
-    audiences: tuple[str, ...] = ()  # one must match; empty: the token must name no audience
+    issuer: str = ""  # if empty, any issuer is accepted
+    audiences: tuple[str, ...] = ()  # the token must name one of these; if empty, it must name no audience
     subject_claim: str = "sub"
     clock_skew_ms: int = 30_000
     subject_prefix: str = ""
-    tenant_claim: str = ""  # a name or a path with dots; empty: none
+    tenant_claim: str = ""  # a claim's name or dotted path; if empty, no tenant is read
     tenant_required: bool = False
-    groups_claim: str = ""  # a name or a path with dots; empty: none
+    groups_claim: str = ""  # a claim's name or dotted path; if empty, no groups are read
     groups_max: int = 200
 
 
-# Validates a token.
 TokenValidator = Callable[[str], Pending[ValidatedToken | InvalidToken]]
 
 

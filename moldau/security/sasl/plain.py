@@ -12,7 +12,7 @@ from moldau.security.sasl.authenticator import SaslServer
 PARTS = 3
 # Digests of equal length are compared, so that timing does not reveal the password's length.
 _KEY = secrets.token_bytes(32)
-_DUMMY_PASSWORD = secrets.token_urlsafe(32)  # compared for an unknown user
+_DUMMY_PASSWORD = secrets.token_urlsafe(32)  # used for an unknown user, so that the check takes as long
 
 
 class PlainSaslServer(SaslServer):

@@ -17,9 +17,9 @@ PLAIN = "PLAIN"
 SCRAM = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
 OAUTHBEARER = "OAUTHBEARER"
 MECHANISMS = (PLAIN, *SCRAM)  # the mechanisms that use a name and a password
-SERVER_FIRST_FIELDS = 3  # r, s and i of the server's first message
+SERVER_FIRST_FIELDS = 3  # the server's first message has a nonce, a salt and an iteration count
 
-# Yields the client's messages; each response of the server is sent in.
+# A generator that yields the client's messages, and receives the server's responses through `send`.
 SaslClientMessages = Generator[bytes, bytes, None]
 
 
@@ -39,7 +39,7 @@ def _plain(user: str, password: str) -> SaslClientMessages:
 
 def _bearer(token: str) -> SaslClientMessages:
     refusal = yield f"n,,\x01auth=Bearer {token}\x01\x01".encode()
-    if refusal:  # the broker sent an error, and fails the authentication once that is acknowledged
+    if refusal:  # acknowledge the broker's error, as RFC 7628 requires; the broker then fails the login
         yield b"\x01"
 
 

@@ -158,7 +158,8 @@ class ScramSaslServer(SaslServer):
         match = _CLIENT_FINAL.fullmatch(text)
         if match is None or self.user is not None:
             raise _malformed()
-        # librdkafka before 2.6.1 repeats its own nonce at the start. Kafka also compares only the end.
+        # Compare only the end of the nonce, as Kafka does, because librdkafka before 2.6.1 repeats its own part at the
+        # start.
         if not match["nonce"].endswith(self._nonce) or _decoded(match["binding"]) != self._binding:
             raise AuthenticationFailed("Invalid client nonce or channel binding in the final client message.")
         digest = self._mechanism.digest
@@ -183,7 +184,7 @@ class ScramSaslServer(SaslServer):
         if like is None:
             return ScramCredential(seed[:SALT_BYTES], seed, seed, ITERATIONS_MIN)
         salt = hashlib.shake_256(seed).digest(len(like.salt))
-        if like.salt.isalnum():  # Kafka's tools write letters and digits
+        if like.salt.isalnum():  # imitate the salts of Kafka's tools, which have only letters and digits
             salt = bytes(_LETTERS[byte % len(_LETTERS)] for byte in salt)
         return ScramCredential(salt, seed, seed, like.iterations)
 

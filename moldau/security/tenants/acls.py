@@ -35,7 +35,7 @@ def stored_resource(tenant: Tenant, resource: int, name: str, pattern: int) -> t
     """
     own, stored = _prefix(tenant, resource)
     if not name or not stored:
-        return name, pattern  # an empty name stays invalid
+        return name, pattern  # an empty name gets no prefix, so that it is still rejected as invalid
     if (name, pattern) == (ANY_NAME, PatternType.LITERAL):
         return stored, PatternType.PREFIXED
     return (stored + name[len(own) :], pattern) if name.startswith(own) and name != own else None

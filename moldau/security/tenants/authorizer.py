@@ -57,7 +57,7 @@ class _TenantRules:
         )
 
     def name_to_check(self, operation: int, resource: int, name: str) -> str | None:
-        """Return the resource name whose ACLs decide this request, or None if the tenant can never be allowed it.
+        """Return the resource name whose ACLs decide this request, or None if no ACL could allow the request.
 
         A shared topic is checked under the tenant's alias for it.
         """

@@ -52,7 +52,8 @@ def external_login_problem(tenants: Mapping[str, Tenant], principal: str) -> str
         return ""
     return (
         f"the tenant {tenant.name} accepts only SCRAM users and delegation tokens, because other credentials may be "
-        f"those of a deleted tenant; an operator allows them with `moldau tenant alter {tenant.name} --external-logins`"
+        f"those of a deleted tenant; an operator can allow other credentials with `moldau tenant alter {tenant.name} "
+        "--external-logins`"
     )
 
 

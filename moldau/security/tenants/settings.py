@@ -4,7 +4,8 @@ id                    set by the controller
 suspended             true or false
 deleting              true once its deletion has begun; it is then suspended
 admins                principals as the tenant sees them, one per line (a certificate's name contains commas)
-external.logins       false rejects PLAIN users, OAuth tokens and certificates; the default for a reused name
+external.logins       whether PLAIN users, OAuth tokens and certificates may log in; false by default if a deleted
+                      tenant had the same name
 max.partitions, ...   the limits in `LIMITS`
 topic.min.KEY         bounds on a numeric topic setting; also `topic.max.KEY`
 share.NAME            the stored name of another tenant's topic, which this one reads as NAME
@@ -18,10 +19,14 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.security.tenants.tenant import Tenant, TenantLimits
 
-TENANT_RESOURCE = 127  # a ConfigResource.Type that Apache Kafka does not use: its own are powers of two
+# The ConfigResource.Type of tenants. It cannot collide with Apache Kafka's types, which are powers of two.
+TENANT_RESOURCE = 127
 
-TENANT_VERSION = "moldau.tenant.version"  # a feature: 1 while tenants exist; only the controller changes it
-DELETED_TENANTS = "moldau.deleted.tenants"  # a cluster-wide broker setting, so that Apache Kafka can read the metadata
+# A feature whose level is 1 while tenants exist. Only the controller changes it.
+TENANT_VERSION = "moldau.tenant.version"
+# Lists the names of deleted tenants. It is an ordinary cluster-wide broker setting, so that Apache Kafka can still read
+# the metadata.
+DELETED_TENANTS = "moldau.deleted.tenants"
 
 ID = "id"
 SUSPENDED = "suspended"
@@ -31,8 +36,8 @@ EXTERNAL_LOGINS = "external.logins"
 TOPIC_MIN = "topic.min."
 TOPIC_MAX = "topic.max."
 SHARE = "share."
-KEEP_DATA = "keep.data"  # only in the request that deletes a tenant
-USAGE = "usage."  # read-only entries of DescribeConfigs, which are not stored
+KEEP_DATA = "keep.data"  # not stored: an option of the request that deletes a tenant
+USAGE = "usage."  # the prefix of the read-only usage figures that DescribeConfigs returns
 
 # The fields of `TenantLimits` by setting.
 LIMITS = {
@@ -66,6 +71,7 @@ def tenant_from(name: str, settings: Mapping[str, str]) -> Tenant:
 
 
 def shares_in(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return the topics that are shared with a tenant, as stored topic names by alias."""
     return _below(settings, SHARE)
 
 

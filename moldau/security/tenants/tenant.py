@@ -44,9 +44,9 @@ class Tenant:
     """A virtual cluster. It is immutable, so a change replaces it in the metadata image.
 
     `id` serves as its cluster id, and distinguishes it from earlier tenants with the same name. `admins` holds
-    principals without the tenant's prefix. `shares` maps its aliases for other tenants' topics to their stored names.
-    `external_logins` allows PLAIN, OAuth and certificate logins, whose credentials may be left over from an earlier
-    tenant.
+    principals without the tenant's prefix. `shares` has the topics that other tenants share with this tenant, as stored
+    names by alias. `external_logins` allows PLAIN, OAuth and certificate logins, whose credentials may be left over
+    from an earlier tenant.
     """
 
     name: str

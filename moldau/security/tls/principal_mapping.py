@@ -1,8 +1,10 @@
 """Maps a client certificate's subject to a principal by `ssl.principal.mapping.rules` (KIP-371).
 
-Rules are `DEFAULT` (the distinguished name as it is) or `RULE:pattern/replacement/[LU]`, separated by commas; the
-first whose pattern matches the whole name applies. Patterns and replacements use Java's syntax; what Python would
-interpret differently is translated, or rejected when the rules are parsed.
+Rules are separated by commas. Each is `DEFAULT`, which keeps the distinguished name, or
+`RULE:pattern/replacement/[LU]`. The first rule whose pattern matches the whole name applies.
+
+Patterns and replacements use Java's syntax. Syntax that Python would interpret differently is either translated or
+rejected when the rules are parsed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Rebuilds values such as TLS contexts when their certificate files change.
 
-Files are replaced while programs run, and not always atomically. So files that cannot be used are reported, and the
-previous value stays until they change again.
+Files are replaced while programs run, and not always atomically. So if the new files cannot be loaded, the error is
+logged, and the previous value stays in use until the files change again.
 """
 
 from __future__ import annotations
@@ -52,7 +52,8 @@ class Reloading(Generic[T]):
         self._paths = list(dict.fromkeys(paths))
         self._load = load
         self._lock = threading.Lock()
-        self._stamps = file_stamps(self._paths)  # before reading, so that a concurrent change is noticed next time
+        # Take the stamps before loading, so that a change during the load causes a reload.
+        self._stamps = file_stamps(self._paths)
         self._value = load()
 
     def get(self) -> T:
@@ -73,8 +74,8 @@ class Reloading(Generic[T]):
 class ReloadingContext(ssl.SSLContext):
     """A client TLS context that picks up renewed certificates, for libraries that never replace their context.
 
-    Each connection uses the current result of `load`. Configure the context there: settings on this object have no
-    effect.
+    Each connection uses the current result of `load`. Configure the context in `load`, because settings on this object
+    have no effect.
     """
 
     def __new__(cls, paths: Iterable[str], load: Callable[[], ssl.SSLContext]) -> ReloadingContext:  # noqa: ARG004

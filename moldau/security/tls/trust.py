@@ -1,7 +1,8 @@
 """The TLS context for outgoing connections, which verifies certificates by Java's rules, as Kafka does.
 
-Python 3.13 is stricter: it rejects a CA without key usage, which many private CAs lack. Older versions require a
-self-signed root at the end of every chain, while Java trusts any configured certificate.
+Python's defaults are stricter in two ways. Python 3.13 rejects a CA certificate without the key usage extension, which
+many private CAs lack. Older versions require a self-signed root at the end of every chain, while Java trusts any
+configured certificate.
 """
 
 from __future__ import annotations

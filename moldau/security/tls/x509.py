@@ -1,6 +1,7 @@
 """Reads a certificate's subject, formatted as Java does, and its expiry time.
 
-It parses only as much DER (X.690) and X.509 (RFC 5280) as that needs. OpenSSL has verified the certificate before.
+It parses only the parts of DER (X.690) and X.509 (RFC 5280) that these two fields need. It verifies nothing, because
+OpenSSL has already verified the certificate.
 
     Certificate ::= SEQUENCE { tbs SEQUENCE { [0] version?, serial, algorithm, issuer, validity, subject, ... }, ... }
 """
@@ -31,7 +32,7 @@ _STRINGS = frozenset({12, 19, 20, 22, 27, 28, 30})
 _SPECIAL = re.compile(r'([,=+<>#;"\\])')
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE-----", re.DOTALL)
 _BLOCK = re.compile(r"-----BEGIN ([A-Z ]+)-----([A-Za-z0-9+/=\s]+)-----END \1-----\s*")
-_LINE = 64  # characters, as RFC 7468 wants them
+_LINE = 64  # the length of a PEM line, according to RFC 7468
 
 
 class DerElement(NamedTuple):
@@ -70,7 +71,7 @@ def in_pem(text: bytes) -> list[CertificateInfo]:
 
 
 def pem_lines(text: str) -> str:
-    r"""Reformat PEM for OpenSSL; like Kafka, we accept settings that have all of it on one line.
+    r"""Restore the line breaks that OpenSSL needs in PEM text. As in Kafka, a setting may have it on one line.
 
     A literal `\n` counts as a line break, for variables and files that allow only one line.
     """
@@ -126,7 +127,10 @@ def _attribute(pair: DerElement) -> str:
 
 
 def _escaped(text: str) -> str:
-    """Escape special characters, and blanks at both ends, with a backslash."""
+    """Escape an attribute value of an X.500 distinguished name, by RFC 2253.
+
+    Special characters, and blanks at both ends, get a backslash.
+    """
     escaped = _SPECIAL.sub(r"\\\1", text).replace("\0", r"\00")
     left = len(escaped) - len(escaped.lstrip(" \r"))
     right = len(escaped.rstrip(" \r")) if left < len(escaped) else len(escaped)

@@ -1,7 +1,8 @@
 """Predicts the topics that a change data capture connector will write, from its settings.
 
-The connector creates a topic with its first record, so an empty table has no topic. A program that reads the topic
-would wait for it, or fail with `--once`. So `up` creates such a topic in advance if another part reads it.
+The connector creates a table's topic only when it writes the first record, so an empty table has no topic. A program
+that reads the topic would wait for it, or fail with `--once`. So `up` creates such a topic in advance if another part
+reads it.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ def captured_topics(settings: Mapping[str, str]) -> list[str]:
     if not {"database.hostname", "topic.prefix", "table.include.list"} <= settings.keys():
         return []
     if any(name.startswith("topic.creation.") for name in settings):
-        return []  # the topics must get those settings, not the broker's defaults
+        return []  # let the connector create the topics, so that its topic.creation.* settings apply
     tables = (_PLAIN_TABLE.fullmatch(name.strip()) for name in settings["table.include.list"].split(","))
     delimiter = settings.get("topic.delimiter", ".")
     return [delimiter.join((settings["topic.prefix"], *table.groups())) for table in tables if table]

@@ -6,7 +6,8 @@
     StartRequest    ------->      runs its command, and reports readiness through NOTIFY_SOCKET
                     <-------      CheckResult again, when it has imported more of the user's files (--watch)
 
-The process that checks is the one that runs, so nothing is imported twice. No secret is on a command line.
+The same process checks the part and then runs it, so nothing is imported twice. Settings travel over the socket, so no
+secret appears on a command line.
 """
 
 from __future__ import annotations
@@ -41,16 +42,16 @@ class PartSpec(msgspec.Struct, frozen=True):
     """The complete configuration of one part's process. `--watch` restarts a part whose spec has changed."""
 
     kind: PartKind
-    name: str  # of its section
-    values: dict[str, str] = {}  # the section, without its listener
+    name: str  # the name of its section, such as streams.errors
+    values: dict[str, str] = {}  # the section's keys and values, except `listener`
     listener: str = ""  # HOST:PORT; for the broker, its setting `listeners`
-    url: str = ""  # at which the other parts reach it
+    url: str = ""  # the address at which the other parts reach this part
     bootstrap: str = ""
     client: dict[str, str] = {}
-    wiring: dict[str, list[str]] = {}  # flags that name other parts; the section overrides them
+    wiring: dict[str, list[str]] = {}  # flags with the addresses of other parts; `values` override them
     environment: dict[str, str] = {}
     connectors: dict[str, dict[str, str]] = {}
-    command: list[str] = []  # of a service
+    command: list[str] = []  # the command to run, if the part is a service
     state: str = ""
     once: bool = False
     watch: bool = False
@@ -72,11 +73,11 @@ class CheckResult(msgspec.Struct, frozen=True):
     problems: list[str] = []
     inputs: list[str] = []
     outputs: list[str] = []
-    created: list[str] = []  # the outputs that it creates itself, with settings of their own
-    sources: list[str] = []  # a worker's connectors
+    created: list[str] = []  # the output topics that the part creates itself, with special configs
+    sources: list[str] = []  # the names of a Connect worker's source connectors
     sinks: list[str] = []
-    brokers: int = 0  # of the cluster, if the broker's section describes all of them
-    data_dirs: list[str] = []  # a broker's
+    brokers: int = 0  # the number of brokers, or 0 if the cluster may have nodes outside this platform
+    data_dirs: list[str] = []  # a broker's log.dirs
     metadata_dirs: list[str] = []  # a broker's metadata.log.dir, if it is set
     remote_settings: dict[str, str] = {}  # a broker's moldau.remote.storage.*
     metrics: str = ""  # a broker's moldau.metrics.listener

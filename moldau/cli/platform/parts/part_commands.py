@@ -39,7 +39,8 @@ if TYPE_CHECKING:
 
 PartRunner = Callable[[StartRequest], int]
 
-# Flags that `up` sets itself, or that would repeat a one-time action at every restart.
+# A section may not set these flags. Either `up` sets them itself, or they would repeat a one-time action at every
+# restart.
 _RESERVED = frozenset({"help", "once", "listen", "http", "with-parent", "profile", "rebuild", "section", "watched"})
 
 
@@ -113,8 +114,9 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     except ConfigError as error:
         lines = str(error).splitlines()
         raise _SectionProblems(*(line if line.startswith("broker.") else f"broker: {line}" for line in lines)) from None
-    settings.values.setdefault("log.dirs", "data")  # relative: a comma in the absolute path would split it
-    # Unlike command-line flags, the section's values do not appear in the process list.
+    # The path is relative, because log.dirs would be split at any comma in the absolute path.
+    settings.values.setdefault("log.dirs", "data")
+    # Drop the warnings about secrets in the process list. The section's values are not on a command line.
     warnings = [warning for warning in settings.warnings if "process list" not in warning]
     warnings += config_warnings(parse_node_config(settings.values))
 
@@ -208,7 +210,7 @@ def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     def start(request: StartRequest) -> int:
         """Run the Connect worker with the requested connectors, and return its exit code."""
         names = spec.connectors if request.connectors is None else request.connectors
-        with tempfile.TemporaryFile() as file:  # it has no name, so the secrets in it cannot outlive the process
+        with tempfile.TemporaryFile() as file:  # The file has no name, so the secrets in it disappear with the process.
             file.write(msgspec.json.encode([worker_values, *(spec.connectors[name] for name in names)]))
             file.seek(0)
             return _runner(run, [*flags, f"/dev/fd/{file.fileno()}"], spec, {})(request)
@@ -231,7 +233,8 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         "watched": [str(spec.watch).lower()],
         **_login_flag(spec),
     }
-    # Allowed here, because a stream program rebuilds only once for each edit.
+    # A stream program's section may set the otherwise reserved flag `rebuild`. The program rebuilds only once for each
+    # edit, so restarts do not repeat the rebuild.
     wiring["rebuild"] = [spec.values.get("rebuild", "false")]
     flags, settings = _flags(spec, run, wiring, taken=["app", "sql", "rebuild"], arguments=[program])
     with _blaming(f"{spec.name}.app"):
@@ -337,12 +340,14 @@ def _service(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     if program == "python" and arguments and arguments[0].endswith(".py") and not os.path.isfile(arguments[0]):
         raise _SectionProblems(f"{spec.name}.command: there is no file {arguments[0]}")
     code = [word for word in spec.command if word.endswith(".py") or (word == program and os.sep in word)]
-    if spec.watch and spec.values.get("once", "false") == "false":  # a job that runs again may write its data twice
+    # Do not watch the imports of a one-time job, because running the job again may write its data twice.
+    if spec.watch and spec.values.get("once", "false") == "false":
         code += map(str, service_files(spec.command, Path.cwd()))
 
     def start(_: StartRequest) -> int:
         """Replace this process with the service's command. Return 1 if the command cannot be executed."""
-        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, which the command would inherit
+        # Restore the default action. Python ignores SIGPIPE, and the command would inherit that.
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         try:
             os.execvp(command[0], command)
         except (OSError, ValueError) as error:

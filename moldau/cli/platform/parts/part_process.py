@@ -28,11 +28,12 @@ from moldau.core.base.supervision import ChildProcess
 
 LINE_BYTES_MAX = 1 << 16  # a longer line is split
 
-# -P: a file of the user's, such as queue.py, must not replace a module that Moldau imports.
+# -P keeps the current directory out of sys.path, so that a user's file such as queue.py cannot shadow a module that
+# Moldau imports.
 _COMMAND = (sys.executable, "-P", "-m", "moldau.cli.platform.parts.part_main")
 _GUARD = ("/bin/sh", "-c", 'trap "" HUP INT TERM; read line; kill -s KILL 0', "moldau-guard")
 _LIST_PROCESSES = ("/bin/ps", "-A", "-o", "pid=", "-o", "pgid=", "-o", "stat=")
-# The file alone says how the parts reach the cluster.
+# Parts do not inherit these variables, because only the platform file may decide how the parts connect and run.
 _NOT_INHERITED = ("MOLDAU_BOOTSTRAP", "MOLDAU_COMMAND_CONFIG", "MOLDAU_PROFILE", "MOLDAU_DATABASE", "MOLDAU_ONCE")
 _LAST_LINES = 20
 _READ_BYTES = 1 << 16
@@ -40,16 +41,19 @@ _GROUP_POLL_S = 0.05
 
 
 class PartProcess(ChildProcess):
-    """The child process of one part. `on_lines` receives its output, and it inherits the descriptors `locks`."""
+    """The child process of one part.
+
+    `on_lines` receives the process's output. `locks` are the descriptors of file locks that the process inherits.
+    """
 
     def __init__(self, spec: PartSpec, on_lines: Callable[[list[str]], None], locks: Sequence[int]) -> None:
         self.spec = spec
         self.checked: CheckResult | None = None  # the latest check result
         self.is_ready = False
-        self.problem = ""  # why it cannot work yet, although it answers
-        self.waiting = ""  # why it does not answer yet, although it has started
+        self.problem = ""  # why the part cannot do its work yet, although it responds
+        self.waiting = ""  # why the part does not respond yet, although it has started
         self.status = ""  # the last STATUS notification
-        self.errno = 0  # why its start has failed, if it has notified that
+        self.errno = 0  # the error number that the process has reported for a failed start
         self.last_lines: deque[str] = deque(maxlen=_LAST_LINES)
         self._on_lines = on_lines
         self._open = ExitStack()
@@ -59,7 +63,7 @@ class PartProcess(ChildProcess):
         self._output, output = os.pipe()
         self._open.callback(os.close, self._output)
         self._partial_line = self._partial_message = b""
-        self._waits_for_group = False  # a service's children are shutting down
+        self._waits_for_group = False  # whether to wait for a service's child processes to exit
         self._reaping = threading.Lock()
         try:
             self._spawn([control.fileno(), *locks], output)
@@ -129,17 +133,18 @@ class PartProcess(ChildProcess):
         self._open.callback(self._loop.remove_reader, descriptor)
 
     async def _send(self, message: msgspec.Struct) -> None:
-        with suppress(OSError):  # the process has ended, which the caller learns when it waits
+        with suppress(OSError):  # ignore a closed socket; the caller notices the exit when it waits
             await self._loop.sock_sendall(self._control, encode(message))
 
     def _request_stop(self, number: int) -> None:
-        # A service is often a shell or a launcher that forwards no signals. Our own parts stop their children.
+        # Signal a service's whole process group, because its command may be a shell that forwards no signals. Moldau's
+        # own parts stop their children themselves.
         self._waits_for_group = self.spec.kind is PartKind.SERVICES
         (self._signal_group if self._waits_for_group else self.send_signal)(number)
 
     def _signal_group(self, number: int) -> None:
         with self._reaping, suppress(OSError):
-            if self._guard.returncode is None:  # once the guard is reaped, its id may be another group's
+            if self._guard.returncode is None:  # after the guard is reaped, another group may reuse its id
                 os.killpg(self._guard.pid, number)
 
     def _wait(self) -> int:
@@ -154,7 +159,8 @@ class PartProcess(ChildProcess):
 
     def _ended(self, code: int) -> None:
         """Read the exited process's remaining output and messages, and close its descriptors."""
-        for _ in range(_LAST_LINES):  # bounded: a process that has left the group may still write
+        # Limit the reads, because a child that has left the process group may keep writing forever.
+        for _ in range(_LAST_LINES):
             if not self._read_output():
                 break
         if self._partial_line:
@@ -201,6 +207,7 @@ class PartProcess(ChildProcess):
         return data
 
     def _read_notification(self) -> None:
+        """Update the part's readiness and status from all pending sd_notify messages."""
         while notified := self._notifications.receive(0.0):
             self.problem = notified.get(PROBLEM, self.problem)
             self.waiting = notified.get(WAITING, self.waiting)
@@ -215,7 +222,7 @@ def _has_followers(leader: int) -> bool:
     if not os.path.exists("/proc/self/stat"):
         return _ps_lists_followers(leader)
     for path in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError, ValueError):  # it has ended meanwhile
+        with suppress(OSError, ValueError):  # skip a process that has just exited
             state, _, group, *_ = (path / "stat").read_bytes().rpartition(b")")[2].split()
             if int(group) == leader != int(path.name) and state != b"Z":
                 return True
@@ -227,7 +234,7 @@ def _ps_lists_followers(leader: int) -> bool:
     try:
         listing = subprocess.check_output(_LIST_PROCESSES, stdin=subprocess.DEVNULL, text=True, process_group=0)
     except (OSError, subprocess.CalledProcessError):
-        return True  # the group keeps its time to shut down, and is killed at the deadline
+        return True  # assume that members remain; they are killed when the stop timeout expires
     rows = (row for line in listing.splitlines() if len(row := line.split()) == 3)
     return any(int(group) == leader != int(pid) and not state.startswith("Z") for pid, group, state in rows)
 

@@ -39,7 +39,7 @@ def _imports(file: Path) -> Iterator[tuple[str, int]]:
     """Yield each name that a Python file imports, with the number of its leading dots."""
     try:
         tree = ast.parse(file.read_bytes())
-    except (OSError, SyntaxError, ValueError):  # the service reports it
+    except (OSError, SyntaxError, ValueError):  # skip a broken file; the service fails on it when it runs
         return
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):

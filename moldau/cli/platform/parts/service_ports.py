@@ -12,7 +12,8 @@ from collections.abc import Mapping, Sequence
 
 from moldau.client.config import split_address
 
-GUESS_TIMEOUT_S = 20.0  # limited, because a guessed port may belong to a server that the command only calls
+# How long to wait for a guessed port. The guess may be wrong: the command may be a client of that port.
+GUESS_TIMEOUT_S = 20.0
 
 _CONNECT_TIMEOUT_S = 1.0
 _LOCAL = r"(?:127\.0\.0\.1|0\.0\.0\.0|localhost|\[::1?\])?"
@@ -34,6 +35,7 @@ def is_listening(address: str) -> bool:
     """Return whether HOST:PORT accepts a TCP connection. Nothing is sent."""
     try:
         with socket.create_connection(split_address(address), _CONNECT_TIMEOUT_S) as probe:
-            return bool(probe.getsockname() != probe.getpeername())  # a socket can connect to itself
+            # Rule out a TCP self-connection, which can succeed on a local port without a listener.
+            return bool(probe.getsockname() != probe.getpeername())
     except (OSError, UnicodeError):
         return False

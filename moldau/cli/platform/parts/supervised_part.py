@@ -17,11 +17,11 @@ from moldau.core.base.supervision import ProcessSupervisor, RestartBackoff
 
 _RESTARTS_BEFORE_READY = 3
 _PORT_POLL_S = 0.1
-_STABLE_S = 10.0  # a process that has run this long did not fail for the same reason as the one before
+_STABLE_S = 10.0  # the restart delay is reset after a process has run this long
 
 
 class PartState(StrEnum):
-    WAITING = "waiting"  # checked; the parts that it needs start first
+    WAITING = "waiting"  # the part has passed its check, and waits for its dependencies
     STARTING = "starting"
     RUNNING = "running"
     RESTARTING = "restarting"
@@ -52,9 +52,9 @@ class SupervisedPart(ProcessSupervisor):
         self.spec = process.spec
         self.process = process
         self.state = PartState.WAITING
-        self.is_vital = False  # if its first start fails, it is not restarted, because the platform ends
+        self.is_vital = False  # whether a failed first start ends the platform instead of causing a restart
         self.restarts = 0
-        self.failures = 0  # processes that exited with an error, not by a signal
+        self.failures = 0  # the number of exits with an error code, not counting signals
         self.error = ""  # why its last process ended
         self.first_attempt = asyncio.Event()  # set when the part has become ready or has failed
         self.was_ready = asyncio.Event()
@@ -85,8 +85,8 @@ class SupervisedPart(ProcessSupervisor):
     def delays_ready(self) -> bool:
         """Whether `moldau up` must wait for this part before it prints `ready`.
 
-        `up` stops waiting for a part that keeps exiting, which may need something that a script provides only after
-        `ready`. It always waits for a service with a listener.
+        `up` stops waiting for a part that keeps exiting. Such a part may need something, such as a topic, that the
+        user's script creates only after `ready`. However, `up` always waits for a service that has a listener.
         """
         must_listen = self.spec.kind is PartKind.SERVICES and bool(self.spec.url)
         keeps_ending = self.was_ready.is_set() and self.restarts >= _RESTARTS_BEFORE_READY
@@ -118,7 +118,7 @@ class SupervisedPart(ProcessSupervisor):
         if not is_orderly:
             self._note(f"{self.spec.name} did not stop within stop.timeout.ms and was killed")
         elif was_running and self.spec.kind is PartKind.BROKER and (self.process.exit_code or 0) > 0:
-            is_orderly = False  # it could not flush its logs
+            is_orderly = False  # the broker may have failed to flush its logs
             self._note(f"{self.spec.name} did not stop cleanly: {self.process.describe_exit()}")
         self.state = PartState.STOPPED
         return is_orderly
@@ -150,7 +150,7 @@ class SupervisedPart(ProcessSupervisor):
         self.state = PartState.STARTING
         is_service = self.spec.kind is PartKind.SERVICES
         if is_service and self.spec.url and await asyncio.to_thread(is_listening, self.spec.url):
-            await process.kill()  # the other program would answer in its place
+            await process.kill()  # do not start: the other program would be mistaken for this service
             self.error = f"another program listens on {self.spec.url}"
             return
         await process.start(StartRequest())
@@ -179,7 +179,9 @@ class SupervisedPart(ProcessSupervisor):
         deadline = time.monotonic() + GUESS_TIMEOUT_S
         while process.exit_code is None and not await asyncio.to_thread(is_listening, address):
             if not self.spec.url and time.monotonic() > deadline:
-                self._note(f"warning: {self.spec.name} does not listen on {address}; `listener = PORT` waits longer")
+                self._note(
+                    f"warning: {self.spec.name} does not listen on {address}; set `listener = PORT` to wait longer"
+                )
                 break
             await asyncio.sleep(_PORT_POLL_S)
         if process.exit_code is None:
