@@ -72,7 +72,7 @@ class BrokerServer:
         self.joining = False  # startup is waiting for other nodes
         self._catching_up = False  # catching up with the metadata: images may be stale and are not applied
         self._ticker: Ticker | None = None
-        self.remote: RemoteLogManager | None = None  # with tiered storage
+        self.remote: RemoteLogManager | None = None  # None without tiered storage
         self._is_assembled = False  # `handling` and `listeners` exist
 
     @property
@@ -135,7 +135,8 @@ class BrokerServer:
         """Set up tiered storage if it is enabled. Raise ConfigError or StorageError if it cannot start."""
         if not self.configs.remote.enabled:
             return
-        from moldau.core.server.remote.manager import RemoteLogManager  # most brokers never need it
+        # Imported late, because most brokers do not use tiered storage.
+        from moldau.core.server.remote.manager import RemoteLogManager
 
         try:
             self.remote = RemoteLogManager(self.env, self.controller, self.replicas)
@@ -159,7 +160,8 @@ class BrokerServer:
             config=self.configs.replication,
         )
         replicas.peers.move_throttle.set_rate(self.configs.balancer.throttle_bytes_per_second)
-        replicas.now_ms = env.clock.monotonic_ms()  # requests come before the first tick
+        # Set the time now, because requests can arrive before the first tick.
+        replicas.now_ms = env.clock.monotonic_ms()
         replicas.on_directories_assigned = self.storage.assignments.report
         replicas.on_lost_leadership = self._on_partition_lost
         replicas.log_ends.on_leaderless = partial(env.soon, lifecycle.run_now)
@@ -187,7 +189,8 @@ class BrokerServer:
     async def _join(self) -> None:
         """Join the metadata quorum, then register with the active controller."""
         config = self.configs.broker
-        if not config.authorizer_class_name and CONTROLLER in config.process_roles:  # before it listens or votes
+        # Check that a required authorizer is configured before this controller listens or votes.
+        if not config.authorizer_class_name and CONTROLLER in config.process_roles:
             self._require_authorizer(self.controller.writer.stored())
         is_secured = bool(config.authorizer_class_name or self.configs.sasl)
         is_restored = self.env.files.exists(self._restored_file)
@@ -263,7 +266,10 @@ class BrokerServer:
             )
 
     def _assemble(self, stored: MetadataImage | None) -> None:
-        """Create the request handlers and the listeners. `stored` is the metadata on disk, for early logins."""
+        """Create the request handlers and the listeners.
+
+        `stored` is the metadata on disk. It is used to check logins until the committed metadata is known.
+        """
         self.handling = RequestHandling(
             self.env, self.live, self.controller, self.member, self.replicas, self.coordinators, stored
         )
@@ -383,7 +389,7 @@ class BrokerServer:
             await asyncio.sleep(DRAIN_STEP_S)
         if self.handling.auditor is not None:
             left_s = max(0, deadline_ms - now_ms()) / 2000
-            with contextlib.suppress(TimeoutError):  # the write failure is already logged
+            with contextlib.suppress(TimeoutError):  # on a timeout, the auditor has already logged why it cannot write
                 await asyncio.wait_for(wait_for_pending(self.handling.auditor.close()), left_s)
         self.replicas.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self.listeners.close()
@@ -394,7 +400,9 @@ class BrokerServer:
             clean = await asyncio.wait_for(wait_for_pending(self.storage.flush(keep=keep)), left_s)
         except TimeoutError:
             log.error("the flush did not finish in time: the next start will recover the logs")
-            return False  # a hung disk would block closing the workers; their threads end with the process
+            # Leave the workers open, because closing them would block on a hung disk. Their threads end with the
+            # process.
+            return False
         await self.env.recoder.ended()
         self.env.close()
         return clean

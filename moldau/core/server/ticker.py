@@ -1,7 +1,7 @@
 """The broker's single periodic timer, which drives all timeouts and housekeeping.
 
-After a late tick (a busy loop or a suspended machine), heartbeats may still be waiting in socket buffers. So a late
-tick lets the loop read them before it expires any member.
+When a tick is late, because the loop was busy or the machine was suspended, group members' heartbeats may still be
+waiting in socket buffers. A late tick therefore lets the loop read them first, so that no live member is expired.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Ticker:
         late_ms = self.clock.monotonic_ms() - self.due_ms
         if late_ms > LATE_MS:
             log.warning("the event loop was %d ms late", late_ms)
-            # One iteration for the readable sockets, and one for the work that their requests deferred.
+            # Wait two loop iterations: one to read the sockets, and one for the work that those requests schedule.
             self.handle = self.loop.call_later(0, lambda: self.loop.call_soon(self._tick))
         else:
             self._tick()

@@ -138,7 +138,7 @@ class Auditor:
         partition = self._around.partition(self._config.topic)
         if partition is None:
             self._looked += 1
-            if self._looked < TOPIC_LOOKUPS_MAX:  # the topic is being created
+            if self._looked < TOPIC_LOOKUPS_MAX:  # the topic is probably still being created, so look again soon
                 self._around.later(LINGER_MS, again)
             else:
                 self._failed(f"topic {self._config.topic} has no partition on this broker", again)
@@ -180,7 +180,7 @@ def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
             partition.append(batch)
         except KafkaError as error:
             if error.code not in TOO_LARGE or count == 1:
-                raise  # the operator must raise the topic's size limit
+                raise  # if a single event is too large, the operator must raise the topic's size limit
             count //= 2
         else:
             return count

@@ -37,7 +37,7 @@ MUTATING_APIS = frozenset(
 # Read-only administrative APIs.
 READ_ONLY_APIS = frozenset({15, 16, 29, 32, 35, 41, 46, 48, 50, 55, 60, 61, 65, 66, 69, 74, 75, 77, 89, 90})
 DENIED = frozenset(code for code in ErrorCode if code.name.endswith("AUTHORIZATION_FAILED"))
-DENIALS_MAX = 50  # in one event
+DENIALS_MAX = 50  # the maximum number of denials listed in one event
 
 Codes = Callable[[Any], set[int]]
 
@@ -62,6 +62,7 @@ def _codes(api: ApiSpec) -> Codes:
 
 
 def _about(tenants: list[str]) -> dict[str, list[str]]:
+    """Return the `tenants` field of an audit event, or no field if the list is empty."""
     return {"tenants": tenants} if tenants else {}
 
 
@@ -127,7 +128,7 @@ def _audit_administration(api: ApiSpec, handler: Handler, trail: AuditEventQueue
         if trail.full:
             # An empty request has no entry that could carry the error, so it gets an empty response.
             return error_response(api, request, version, ErrorCode.KAFKA_STORAGE_ERROR) or api.response()
-        asked = summarize_request(request)  # before the guards remove the denied parts
+        asked = summarize_request(request)  # summarize now, before the ACL guards remove the denied parts
         about = _about(tenants_named(request, ctx.services.controller.image) if ctx.tenant is None else [])
 
         def tell(error_codes: set[int]) -> None:

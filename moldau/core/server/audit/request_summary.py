@@ -24,8 +24,8 @@ from moldau.security.acl_text import word
 from moldau.security.tenants import settings as tenant_settings
 from moldau.security.tenants.settings import TENANT_RESOURCE
 
-VALUES_MAX = 200  # in one event
-TEXT_MAX = 256  # characters of one value
+VALUES_MAX = 200  # the maximum number of values in one event
+TEXT_MAX = 256  # the maximum length of one value, in characters
 ENTITIES = frozenset({"topicName", "groupId", "transactionalId"})
 SAFE_TEXT_FIELDS = frozenset(
     {

@@ -48,7 +48,8 @@ def must_close(ctx: RequestContext, deleted: frozenset[str]) -> bool:
 def _may_be_a_node(ctx: RequestContext) -> bool:
     """Return whether the connection could come from another node of the cluster.
 
-    Such a connection uses a listener for nodes, and its user is this node's own user or has CLUSTER_ACTION.
+    That is possible on a listener that nodes use, if the user has CLUSTER_ACTION or is the user that this node logs in
+    as.
     """
     logins, authorizer = ctx.services.logins, ctx.services.authorizer
     node_principal = None if logins is None else logins.node_principals.get(ctx.listener_name)

@@ -58,7 +58,7 @@ def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
     try:
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         connection.request("GET", target, headers={"Accept": "application/json", "User-Agent": "moldau"})
-        with connection.getresponse() as answer:  # the response also keeps the socket open
+        with connection.getresponse() as answer:  # close the response too, or it would keep the socket open
             if answer.status != OK:
                 raise JwksFetchError(f"the server responded with status {answer.status}")
             data = _bounded(answer.read(BYTES_MAX + 1))
@@ -81,7 +81,8 @@ def _interrupt(connection: socket.socket, expired: threading.Event) -> None:
     """Shut down a connection that another thread is reading, so that the read returns."""
     expired.set()
     try:
-        socket.socket.shutdown(connection, socket.SHUT_RDWR)  # SSLSocket.shutdown would discard the TLS state first
+        # Call the base class, because SSLSocket.shutdown would discard the TLS state that the reader still uses.
+        socket.socket.shutdown(connection, socket.SHUT_RDWR)
     except OSError:
         pass  # already closed
 

@@ -50,7 +50,8 @@ class LoginServices:
         if own_logins:
             controller.own_logins = set(own_logins.values())
             controller.on_image.append(self._report_lockout)
-        self.stored: MetadataImage | None = None  # the metadata on disk, until the committed image has caught up
+        # Logins use the metadata on disk until the committed image has caught up with it.
+        self.stored: MetadataImage | None = None
         self.initial: MetadataImage | None = None  # the bootstrap records, if the disk had no metadata at the start
         self.tokens: DelegationTokenManager | None = None
         self.bearers: dict[str, OAuthTokenValidator] = {}  # by the listener's name
@@ -59,7 +60,7 @@ class LoginServices:
         oauth_settings = {name: sasl.bearer for name, sasl in configs.sasl.items() if sasl.bearer is not None}
         if oauth_settings:
             from moldau.core.server.authentication.oauth_validator import (
-                OAuthTokenValidator,  # keeps startup fast without OAuth
+                OAuthTokenValidator,  # imported late, so that a node without OAuth starts faster
             )
 
             workers = (make_worker("signatures"), make_worker("signature-keys"))

@@ -30,7 +30,7 @@ from moldau.security.sasl.oauthbearer import ValidatedToken
 
 log = logging.getLogger("moldau.server")
 
-WAITING_MAX = 1000  # limit on tokens being checked or waiting for a key; their senders are unauthenticated
+WAITING_MAX = 1000  # Limits the tokens that are being checked or wait for a key, because anyone can send tokens.
 SIGNATURES = "moldau.security.jwt.signatures"
 
 ValidationOutcome = ValidatedToken | InvalidToken

@@ -38,8 +38,8 @@ from moldau.security.tenants.logins import external_login_problem, group_princip
 from moldau.security.tenants.tenant import tenant_of_principal
 
 NONCE_BYTES = 24
-# The minimum time between two re-authentications, as in Kafka. A session that expires may re-authenticate for the first
-# time without waiting. Kafka allows no re-authentication at all for a session that never expires.
+# The minimum time between two re-authentications, as in Kafka. If the session has a limited lifetime, its first
+# re-authentication need not wait. Unlike Kafka, Moldau also lets a session with an unlimited lifetime re-authenticate.
 REAUTH_INTERVAL_MIN_MS = 1000
 
 # Seeds the fake salts of unknown users, which only need to be stable within one process.
@@ -78,12 +78,13 @@ class SaslAuthenticator:
         self._checking: Pending[SaslOutcome] | None = None
         self._scram_name = ""  # a user name or a token id
         self._scram_tenant: str | None = None  # the id of that user's tenant when its credential was looked up
-        self._provisional: tuple[ScramMechanism, ScramCredential] | None = None  # not from committed metadata
+        # The credential that this login used, if it came from metadata that is not known to be committed.
+        self._provisional: tuple[ScramMechanism, ScramCredential] | None = None
         self._authenticated_ms = 0
         self._renewable_from_ms = 0
         self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
         self.api_versions_requested = False
-        self.over_limit = False  # rejected by a tenant limit, which does its own rate-limited logging
+        self.over_limit = False  # Whether a tenant limit rejected the login. The limit logs such rejections itself.
         self.throttle_ms = 0  # the delay of this login, if its tenant logs in too often
         self.raw_tokens = False  # after SaslHandshake v0, tokens have no request header
         self.dialogue = SaslServerAuthenticator(
@@ -176,7 +177,8 @@ class SaslAuthenticator:
 
     def _on_step_result(self, answer: SaslResult) -> SaslOutcome:
         """Apply the result of one SASL step: record a failure, continue, or start the session."""
-        guessed = self.dialogue.state is not SaslState.DONE  # valid credentials do not count against the address
+        # Only wrong credentials count towards the limit on failed logins per address.
+        guessed = self.dialogue.state is not SaslState.DONE
         if not guessed:
             problem = self._rejection_reason() or self._tenant_problem()
             if problem:
@@ -211,7 +213,8 @@ class SaslAuthenticator:
     def _rejection_reason(self) -> str:
         """Return the reason to reject a client despite its valid credentials, or "" if there is none."""
         expires_ms = self.dialogue.expires_ms
-        if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():  # it can expire during the exchange
+        # A token can expire during the SASL exchange, so check it again.
+        if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():
             return "the token has expired"
         image, principal = self._ctx.image, f"User:{self.dialogue.user}"
         if self.dialogue.mechanism in SCRAM and not self._credential_exists(image):
@@ -254,7 +257,7 @@ class SaslAuthenticator:
 
     @property
     def has_outdated_credential(self) -> bool:
-        """Whether the client logged in with a credential from uncommitted metadata that is no longer valid."""
+        """Whether the login used a credential from uncommitted metadata, and that credential has since changed."""
         if self._provisional is None:
             return False
         name, (mechanism, used) = self._scram_name, self._provisional
@@ -275,7 +278,8 @@ class SaslAuthenticator:
     def cap_wait_ms(self, wait_ms: int) -> int:
         """Cap a request's wait time at half of the remaining session lifetime.
 
-        Clients re-authenticate when a tenth of the lifetime is left, and need all earlier responses to finish that.
+        Clients re-authenticate when a tenth of the lifetime is left. A request that is still waiting would block the
+        re-authentication.
         """
         if not self._session_ms:
             return wait_ms

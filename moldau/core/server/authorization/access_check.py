@@ -66,7 +66,10 @@ class AccessCheck:
         return self._authorizer.reaches(self._principal, operation, resource, name)
 
     def uncreatable(self, topics: Iterable[str]) -> list[str]:
-        """Return the topics that the client may not create. CREATE on the cluster or the topic allows it."""
+        """Return the topics that the client may not create.
+
+        Creating a topic requires CREATE on either the cluster or the topic.
+        """
         create = AclOperation.CREATE
         everywhere = self.cluster(create)
         return [

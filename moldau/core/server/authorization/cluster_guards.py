@@ -37,7 +37,10 @@ ELECTION_ERROR_SINCE = 1
 
 
 def cluster(operation: AclOperation) -> Guard:
-    """Return a guard that requires `operation` on the cluster. The API needs a top-level error code."""
+    """Return a guard that requires `operation` on the cluster.
+
+    Use it only for APIs whose response has a top-level error code.
+    """
 
     def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
         AccessCheck(ctx).require_cluster(operation)
@@ -115,7 +118,7 @@ def describe_controllers(handler: Handler, ctx: RequestContext, request: Describ
 
 
 def describe_log_dirs(handler: Handler, ctx: RequestContext, request: DescribeLogDirsRequest, version: int) -> Any:
-    """Require DESCRIBE on the cluster. Old versions have no error field and get an empty response."""
+    """Require DESCRIBE on the cluster. In versions without an error field, a denial is an empty response."""
     if AccessCheck(ctx).cluster(AclOperation.DESCRIBE):
         return handler(ctx, request, version)
     return DescribeLogDirsResponse(error_code=CLUSTER_DENIED)

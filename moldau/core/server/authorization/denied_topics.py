@@ -1,7 +1,7 @@
 """Removes unauthorized topics from a request and adds their error rows to the response.
 
-Topics are found through the message declarations: an array of structs with a field of entity type topicName. An error
-row repeats the topic's name, id and partitions.
+The code works for any message type. It finds the topics in the message's schema, as the array whose entries have a
+field of entity type `topicName`. An error row repeats the topic's name, id and partitions.
 """
 
 from __future__ import annotations
@@ -97,6 +97,7 @@ def add_denied_topics(holder: Any, asked: type[Any], rows: list[Any], code: Erro
 
 
 def _fill(answer: Any, code: ErrorCode, values: dict[str, Any]) -> None:
+    """Set the error code and the extra fields `values` on a response entry."""
     answer.error_code = code
     for name, value in values.items():
         setattr(answer, name, value)

@@ -54,8 +54,8 @@ TOPIC_DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 SEVERAL_SINCE = 8  # the first OffsetFetch version with several groups
 WHOLE_ERROR_SINCE = 2  # the first OffsetFetch version with a top-level error code
 KEYS_SINCE = 4  # the first FindCoordinator version with several keys
-KEY_TYPES = {0: AclResourceType.GROUP, 1: AclResourceType.TRANSACTIONAL_ID}  # of FindCoordinator
-VERSION_BYTES = 2  # prefix of a member's subscription or assignment
+KEY_TYPES = {0: AclResourceType.GROUP, 1: AclResourceType.TRANSACTIONAL_ID}  # by FindCoordinator key type
+VERSION_BYTES = 2  # the length of the version that precedes a member's subscription or assignment
 NO_OFFSET = {"committed_offset": -1, "metadata": ""}
 
 
@@ -154,7 +154,7 @@ def find_coordinator(handler: Handler, ctx: RequestContext, request: FindCoordin
             return FindCoordinatorResponse(
                 coordinators=[Coordinator(key, -1, "", -1, *error) for key in request.coordinator_keys]
             )
-        return handler(ctx, request, version)  # it rejects unknown key types
+        return handler(ctx, request, version)  # the handler rejects unknown key types
     code = DENIED if kind == AclResourceType.GROUP else ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     if version < KEYS_SINCE:
         if ask.may(AclOperation.DESCRIBE, kind, request.key):
@@ -198,8 +198,8 @@ def list_groups(handler: Handler, ctx: RequestContext, request: ListGroupsReques
 def describe_groups(handler: Handler, ctx: RequestContext, request: DescribeGroupsRequest, version: int) -> Any:
     """Require DESCRIBE on each group, and hide subscriptions and assignments with denied topics.
 
-    A client without a tenant sees the assignments of a tenant's group with prefixed topic names, which match the names
-    in the group's offsets.
+    When a client outside any tenant describes a tenant's group, the topic names in the assignments get the tenant's
+    prefix. They then match the topic names in the group's offsets.
     """
     ask = AccessCheck(ctx)
     rows = [DescribedGroup(DENIED, None, name) for name in request.groups if not ask.group(AclOperation.DESCRIBE, name)]
@@ -236,7 +236,8 @@ def _may_read(ask: AccessCheck, encoded: bytes, kind: type[Any], prefix: str) ->
     if not encoded:
         return True
     try:
-        message, _ = decoder(kind, 0)(encoded, VERSION_BYTES, len(encoded))  # newer versions begin like the first
+        # Decode as version 0, because newer versions only append fields.
+        message, _ = decoder(kind, 0)(encoded, VERSION_BYTES, len(encoded))
     except CorruptData:
         return False
     names = message.topics if kind is ConsumerProtocolSubscription else [t.topic for t in message.assigned_partitions]

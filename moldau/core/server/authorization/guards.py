@@ -117,7 +117,7 @@ GUARDS: dict[int, Guard | None] = {
 
 # Overrides for controller listeners.
 CONTROLLER_GUARDS: dict[int, Guard] = {
-    1: cluster(AclOperation.CLUSTER_ACTION),  # Fetch, of the metadata
+    1: cluster(AclOperation.CLUSTER_ACTION),  # Fetch, which reads the metadata log here
     60: cluster_guards.describe_controllers,
 }
 

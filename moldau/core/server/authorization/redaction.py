@@ -1,7 +1,8 @@
 """Removes names that the client may not see from responses, as a safety net after the ACL guards.
 
-Name fields are those declared with an entity type. A row, or a name in a list, is removed if the client may not see the
-name and did not send it in the request. An error message with such a topic name is replaced by the error's name.
+The schema marks the fields that hold names with an entity type. A name is hidden if the client may not see it and did
+not send it in the request. Hidden names are removed from lists, and rows with a hidden name are removed entirely. An
+error message that mentions a hidden topic is replaced by the name of its error code.
 
 Responses to Produce and Fetch contain only names from the request, and are not checked.
 """
@@ -35,7 +36,7 @@ class NameFields(NamedTuple):
     own: tuple[tuple[str, AclResourceType], ...]  # fields that are names
     lists: tuple[tuple[str, AclResourceType], ...]  # fields that are lists of names
     inside: tuple[tuple[str, bool, NameFields], ...]  # nested structs: field, is a list, their layout
-    messages: tuple[tuple[str, str], ...]  # error messages, each with the field of its code, if there is one
+    messages: tuple[tuple[str, str], ...]  # pairs of an error message field and its error code field
 
 
 @cache_by_type
@@ -200,7 +201,7 @@ def with_redaction(api: ApiSpec, handler: Handler) -> Handler:
         if not isinstance(answer, Pending):
             return redacted(answer)
         result = answer.map(redacted)
-        result.weight = answer.weight  # a ShareFetch holds its records while it waits
+        result.weight = answer.weight  # keep counting the memory of the records that a waiting ShareFetch holds
         return result
 
     return redacting

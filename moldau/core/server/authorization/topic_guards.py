@@ -38,7 +38,7 @@ from moldau.security.acl import AclOperation, AclResourceType
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 DENIED_TEXT = "Topic authorization failed."
 
-ATTRIBUTES_LOW_BYTE = 22  # of a batch header
+ATTRIBUTES_LOW_BYTE = 22  # the position in a batch header
 TRANSACTIONAL = 0x10
 WRITABLE_MAX = 16  # cached writable topics per connection
 IDS_SINCE = 6
@@ -129,7 +129,8 @@ def _is_writable(ctx: RequestContext, ask: AccessCheck, topic: str) -> bool:
 def install_produce_fast_path(table: DispatchTable) -> None:
     """Add a fast path that takes a fully authorized Produce directly to its handler.
 
-    Call this last: it bypasses all other wrappers, none of which acts on such a request.
+    Call this after installing all other wrappers. The fast path bypasses them, which is safe because they do nothing
+    for a fully authorized request.
     """
     handler, guarded = table.unwrapped_handler(PRODUCE), table.handler(PRODUCE)
 
@@ -200,7 +201,10 @@ def create_topics(handler: Handler, ctx: RequestContext, request: CreateTopicsRe
 
 
 def delete_topics(handler: Handler, ctx: RequestContext, request: DeleteTopicsRequest, version: int) -> Any:
-    """Require DELETE on the cluster or the topic. Without DESCRIBE, a topic id's name stays hidden."""
+    """Require DELETE on the cluster or the topic.
+
+    If a topic is given by id, the error reveals its name only to a client that has DESCRIBE on it.
+    """
     ask = AccessCheck(ctx)
     everywhere = ask.cluster(AclOperation.DELETE)
     if everywhere and ctx.tenant is None:

@@ -37,6 +37,7 @@ DENIED = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 
 
 def _may(ask: AccessCheck, operation: AclOperation, name: str) -> bool:
+    """Return whether the client may perform the operation on the transactional id `name`."""
     return ask.may(operation, AclResourceType.TRANSACTIONAL_ID, name)
 
 

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("moldau.balancer")
 
-REPORT_WAIT_MS = 60_000  # after this, a missing load report is a problem
+REPORT_WAIT_MS = 60_000  # a load report that is missing for this long is reported as a problem
 
 
 class BalancerHost(Protocol):
@@ -72,7 +72,7 @@ class Balancer:
         self._env = env
         self._current_config = config
         self._down_since: dict[tuple[int, int], int] = {}  # by broker id and epoch
-        self._unreported_since: dict[int, int] = {}  # by broker id; a dropped plan does not reset it
+        self._unreported_since: dict[int, int] = {}  # when each broker's load report was first missed
         self._due_ms = 0
         self._generation = 0  # rises whenever a plan would be outdated
         self._is_planning = False
@@ -126,7 +126,7 @@ class Balancer:
     def _note_unreported(self, now_ms: int) -> None:
         """Record since when each broker's load report has been missing.
 
-        The times outlive a dropped plan, because a rolling upgrade would otherwise keep restarting the wait.
+        These times are kept when a plan is dropped. Otherwise, each restart in a rolling upgrade would reset them.
         """
         since = self._unreported_since
         self._unreported_since = {id: since.get(id, now_ms) for id in self.unreported()}
@@ -179,7 +179,7 @@ class Balancer:
 
     def _scan(self, generation: int, survey: Survey, slices: Iterator[None]) -> None:
         """Scan one slice of the partitions per loop iteration, and run the planner after the last slice."""
-        self._is_planning = False  # also if the scan fails
+        self._is_planning = False  # cleared first, so that an exception in the scan does not leave it set
         if generation != self._generation:
             return
         is_scanned = next(slices, True)
@@ -189,7 +189,8 @@ class Balancer:
             return
         is_continuing = bool(self.config.enabled and self.moves.planned and self.findings and not self.findings.pause)
         planned = partial(self._planned, generation, survey, is_continuing)
-        if len(survey.holders | survey.states.keys()) < 2:  # a single node needs no process
+        # With a single node there is nothing to move, so do not start the planner process.
+        if len(survey.holders | survey.states.keys()) < 2:
             planned(msgspec.msgpack.encode(PlanResult()), None)
         else:
             self._env.run_planner(survey.job(evens_out=not is_continuing), planned)

@@ -29,7 +29,7 @@ class _Sample(NamedTuple):
     """
 
     at_ms: int
-    end: EndMark | None  # None while the replica catches up, which is not traffic
+    end: EndMark | None  # None while the replica is catching up, because those writes do not count as traffic
     size: int
     delete_delay_ms: int
     produced: float = 0
@@ -48,7 +48,8 @@ class LoadReporter:
         self._controller = controller
         self._live = live
         self._samples: dict[tuple[bytes, int], _Sample] = {}
-        self._deleted: list[tuple[int, int]] = []  # until when a deleted log's files may exist, and their size
+        # For each deleted log: the time until which its files may exist, and their size.
+        self._deleted: list[tuple[int, int]] = []
         self._cycle: Iterator[None] | None = None
         self._now_ms = 0
         self._began_ms: int | None = None
@@ -97,7 +98,8 @@ class LoadReporter:
         report.replicas, report.deleted_bytes = b"".join(rows), sum(size for _, size in self._deleted)
         report.disk_bytes, report.used_bytes, report.disks = disk_usage(self._spaces())
         self._unsent = report
-        if self._controller.writer.active:  # a single node sends no heartbeats
+        # Record the report directly, because a single node sends no heartbeats that could carry it.
+        if self._controller.writer.active:
             self._controller.membership.loads.record(self._controller.broker_id, self._controller.broker_epoch, report)
 
     def _sample(self, log: PartitionLog, before: _Sample | None, *, is_in_sync: bool) -> _Sample:
@@ -118,6 +120,7 @@ class LoadReporter:
         self._deleted += [(self._now_ms + log.delete_delay_ms + DELETION_SLACK_MS, log.size) for log in logs]
 
     def _spaces(self) -> Iterator[tuple[int, int]]:
+        """Yield the disk space figures of each available log directory."""
         for directory in self._directories.available:
-            with contextlib.suppress(OSError):  # the next write takes a failed disk offline
+            with contextlib.suppress(OSError):  # skip a failed disk; the next write will take it offline
                 yield directory.space()

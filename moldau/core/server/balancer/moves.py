@@ -84,7 +84,8 @@ class Moves:
     def cancel_hopeless(self, states: Mapping[int, BrokerState]) -> None:
         """Cancel moves to a broker that is gone, so that they can be planned again.
 
-        New replicas that are in sync stay, because one of them may lead, and the ISR would shrink without them.
+        If a move has another new replica that is already in sync, only the broker that is gone is removed from the
+        move. The new replica may be the leader, and the ISR would shrink without it.
         """
         cancelled, shortened = [], []
         for place, state in list(self._partitions()):
@@ -177,7 +178,7 @@ class Moves:
     def _fits(
         self, move: PartitionMove, copying: Iterable[tuple[tuple[int, ...], int]], config: BalancerConfig
     ) -> bool:
-        """Return whether the target disks still have room for a move, as they may have filled since planning.
+        """Return whether the target disks still have room for a move. They may have filled up since planning.
 
         Required moves are not checked, because they are planned again in each interval.
         """
@@ -201,6 +202,7 @@ class Moves:
                 yield place, state
 
     def _note(self, event: MoveEvent, place: Place, move: LastMove) -> None:
+        """Count and log that a move has started, finished or been cancelled, and call `on_event`."""
         self.counters[event] += 1
         log.info("%s-%d from %s to %s %s: %s", *place, list(move.before), list(move.after), event, move.reason)
         self.on_event(event, place, move)

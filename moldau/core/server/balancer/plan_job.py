@@ -76,7 +76,7 @@ def _with_loads(job: PlanJob) -> tuple[list[Broker], list[Partition]]:
                 arriving[broker_id] += size - copies.pop(broker_id, (0, 0))[0]
             for broker_id, (size, _) in copies.items():
                 leaving[broker_id] += size
-    for copies in loads.values():  # of topics that were deleted meanwhile
+    for copies in loads.values():  # the remaining loads belong to topics that have since been deleted
         leaving.update({broker_id: size for broker_id, (size, _) in copies.items()})
     brokers = []
     for broker in job.brokers:

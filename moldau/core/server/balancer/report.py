@@ -159,5 +159,6 @@ def _started(place: Place, move: LastMove, replica_size: int, left: int) -> Move
 
 
 def _planned(move: PartitionMove) -> MoveStatus:
+    """Describe a planned move for the status report."""
     size, goal = move.copied_bytes, goal_name(move.goal)
     return MoveStatus(move.topic, move.partition, move.before, move.after, "planned", goal, move.reason, size, size)

@@ -27,7 +27,7 @@ from moldau.core.protocol.messages.broker_heartbeat import BrokerLoadReport
 from moldau.core.server.balancer.plan_job import PlanJob
 from moldau.security.tenants.tenant import owner_of
 
-PARTITIONS_PER_SLICE = 500  # about two milliseconds
+PARTITIONS_PER_SLICE = 500  # scanning one slice takes about two milliseconds
 
 
 @dataclass(slots=True)
@@ -47,11 +47,14 @@ class Survey:
     side_by_side: bool
     wall_ms: int
     holders: set[int] = field(default_factory=set)  # the brokers that have replicas
-    stranded: Counter[int] = field(default_factory=Counter)  # leaderless partitions, by broker that is gone
-    lost: Counter[int] = field(default_factory=Counter)  # stranded partitions that have no running replica
-    blocked: dict[int, list[str]] = field(default_factory=dict)  # operators' moves, by target that is gone
+    # For each broker that is gone: how many of its partitions have no leader.
+    stranded: Counter[int] = field(default_factory=Counter)
+    # Like `stranded`, but counts only the partitions that have no running replica.
+    lost: Counter[int] = field(default_factory=Counter)
+    # For each broker that is gone: the partitions that an operator is moving to it.
+    blocked: dict[int, list[str]] = field(default_factory=dict)
     held_back: int = 0  # partitions that an operator has recently moved
-    short_tenants: set[str] = field(default_factory=set)  # whose internal topics lack replicas
+    short_tenants: set[str] = field(default_factory=set)  # tenants whose internal topics have too few replicas
     _chunks: list[bytes] = field(default_factory=list)
 
     def scan(self) -> Iterator[None]:
@@ -192,12 +195,12 @@ class Survey:
         notes = [f"load is not evened out while broker {id} is down" for id in self._with_replicas(BrokerState.DOWN)]
         if self.held_back:
             notes.append(
-                f"it leaves {count_text(self.held_back, 'partition')} alone for moldau.balancer.cooldown.ms, after an "
-                "operator's reassignment or a cancelled move"
+                f"the balancer leaves {count_text(self.held_back, 'partition')} alone for moldau.balancer.cooldown.ms, "
+                "after an operator's reassignment or a cancelled move"
             )
         if self.short_tenants:
             notes.append(
-                "it adds no replicas to the internal topics of tenants with a storage limit: "
+                "the balancer adds no replicas to the internal topics of tenants with a storage limit: "
                 f"{some_of(sorted(self.short_tenants))}. Use `moldau reassign plan --replication-factor`"
             )
         return notes

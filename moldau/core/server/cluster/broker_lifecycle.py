@@ -31,7 +31,7 @@ RETRY_MS = 250  # short, so that a restarted broker registers soon after its old
 
 
 class BrokerLifecycleState(IntEnum):
-    """The values are those of Kafka's BrokerState metric."""
+    """A stage in a broker's lifecycle. The values match Kafka's BrokerState metric."""
 
     STARTING = 1
     RECOVERY = 2
@@ -61,18 +61,20 @@ class BrokerLifecycleManager:
         self.epoch = -1
         self.on_epoch: Callable[[int], None] = do_nothing  # called after each registration
         self.hint: Callable[[], str] = str  # advice for when this broker lacks a feature of the cluster
-        self.replaced: Callable[[], bool] = _never  # an unknown registration has this broker's id
+        self.replaced: Callable[[], bool] = _never  # whether another registration has taken this broker's id
         self.is_unregistered: Callable[[], bool] = _never  # this broker was unregistered
-        self.predecessor: Callable[[], int] = lambda: -1  # epoch of a dead incarnation that is still registered
-        self.log_ends: Callable[[], list[ReplicaLogEnd]] = list  # of its partitions that have no leader
+        # Returns the epoch of this broker's previous, dead process if that is still registered.
+        self.predecessor: Callable[[], int] = lambda: -1
+        # Returns the log ends of this broker's partitions that have no leader.
+        self.log_ends: Callable[[], list[ReplicaLogEnd]] = list
         self.loads: Callable[[], list[BrokerLoadReport]] = list  # a report that has not been sent yet
-        self.on_duplicate: Callable[[], None] = do_nothing  # another running broker has this id
-        self.on_removed: Callable[[], None] = do_nothing  # the cluster has removed this node, and rejects it
+        self.on_duplicate: Callable[[], None] = do_nothing  # called if another running broker has this id
+        self.on_removed: Callable[[], None] = do_nothing  # called if the cluster has removed this node
         self.registered: Pending[bool] = Pending()
         self.caught_up: Pending[bool] = Pending()
         self.unfenced: Pending[bool] = Pending()
         self.released: Pending[bool] = Pending()
-        self.offline: list[bytes] = []  # directories that failed while it ran
+        self.offline: list[bytes] = []  # the log directories that have failed since startup
         self.cordoned: Sequence[bytes] | None = None
         self._now_ms = now_ms
         self._sent_ms = self._confirmed_ms = LONG_AGO_MS
@@ -90,7 +92,7 @@ class BrokerLifecycleManager:
         self._hurry = False
         self._problem = ""  # why the last request failed
         self._reported = -1  # epoch of the dead incarnation that was reported to the controller
-        self._turn = 0  # only the most recently scheduled heartbeat is sent
+        self._turn = 0  # numbers the scheduled heartbeats, so that only the latest one is sent
 
     # -- called by the broker
 
@@ -151,6 +153,7 @@ class BrokerLifecycleManager:
     # -- heartbeats
 
     def _schedule(self, wait_ms: int) -> None:
+        """Schedule the next request to the controller, replacing any that is already scheduled."""
         self._turn += 1
         turn = self._turn
         if self._hurry:
@@ -265,12 +268,12 @@ class BrokerLifecycleManager:
     def _check_registration(self) -> None:
         """Register again if this process's registration was replaced, or removed by an operator.
 
-        A registration is replaced when a request from a dead predecessor arrives late. A retry from this process can
-        then replace it again, unnoticed if the response is lost. The controller never replaces a broker that sends
-        heartbeats, because two nodes would then have one id.
+        A late registration request from this broker's previous, dead process can replace the current registration. A
+        retried request from this process can replace it too, and goes unnoticed if its response is lost. The controller
+        never replaces a broker that is sending heartbeats, because two nodes would then have the same id.
         """
         if self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN and self.is_unregistered():
-            self.stop()  # it has nothing to hand over
+            self.stop()  # an unregistered broker has no partitions to hand over
         elif self._registration is None or self._registers:
             return
         elif self.replaced():
@@ -291,7 +294,8 @@ class BrokerLifecycleManager:
         else:
             problem = ""
         if problem and problem != self._problem:
-            if self.epoch < 0 and outcome is RequestFailure.TIMED_OUT:  # the nodes of a new cluster start one by one
+            # A timeout before the first registration is normal, because the nodes of a new cluster start one by one.
+            if self.epoch < 0 and outcome is RequestFailure.TIMED_OUT:
                 log.info("waiting for an active controller")
             else:
                 log.warning("%s; trying again", problem)

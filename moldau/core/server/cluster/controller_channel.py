@@ -1,8 +1,8 @@
 """Sends a broker's requests to the active controller, wherever it is.
 
-If that is this node, the handler is called directly. If there is no active controller, or it responds with
-NOT_CONTROLLER, the request is retried until its timeout, as in Kafka. It may already have been applied, so requests
-must be idempotent.
+If this node is the active controller, the handler is called directly. If there is no active controller, or the response
+is NOT_CONTROLLER, the request is retried until its timeout, as in Kafka. An earlier attempt may already have been
+applied, so requests must be idempotent.
 """
 
 from __future__ import annotations

@@ -26,7 +26,7 @@ from moldau.core.server.config.cluster_config import REJOIN
 log = logging.getLogger("moldau.server")
 
 LEFT_FILE = "left-cluster"
-NOTICED_FILE = "removal-noticed"  # until the next registration
+NOTICED_FILE = "removal-noticed"  # this file exists until the node registers again
 
 
 def left_notice(node_id: int, directory: str) -> str:
@@ -52,7 +52,7 @@ class Departure:
     def image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
         """Track the request to leave, and leave once this broker has been unregistered."""
         if self._has_left or self._lifecycle.epoch < 0 or before.offset < self._lifecycle.epoch:
-            return  # older metadata is about an earlier process
+            return  # metadata from before this registration concerns an earlier process
         if self._node_id not in image.brokers:
             if self.is_requested:
                 self._leave(has_noticed=True)
@@ -60,7 +60,7 @@ class Departure:
             self.is_requested = request is not None
 
     def registration_rejected(self) -> None:
-        """Leave, because the cluster has removed this node without telling it."""
+        """Stop this node, because it was removed from the cluster while it was down."""
         log.warning(
             "node %d was removed with `moldau cluster leave` while it was down. It can return only with %s=true",
             *(self._node_id, REJOIN),
@@ -69,7 +69,7 @@ class Departure:
 
     @property
     def asks_to_return(self) -> bool:
-        """Whether this node has left while it ran, and an operator has deleted LEFT_FILE since."""
+        """Whether this node wants to rejoin: it was running when it was removed, and has been started again."""
         return self._files.exists(f"{self._directory}/{NOTICED_FILE}")
 
     def registered(self) -> None:
@@ -78,12 +78,13 @@ class Departure:
             self._files.unlink(f"{self._directory}/{NOTICED_FILE}")
 
     def _request(self, image: MetadataImage) -> str | None:
+        """Return the value of this broker's LEAVE_REQUESTED setting, or None if it is not set."""
         return image.config(ResourceType.BROKER, str(self._node_id)).get(LEAVE_REQUESTED)
 
     def _leave(self, *, has_noticed: bool) -> None:
         """Record on disk that this node has left the cluster, and stop the node."""
         self._has_left = True
-        self._lifecycle.stop()  # before it registers again
+        self._lifecycle.stop()  # otherwise the broker would register again
         path = f"{self._directory}/{LEFT_FILE}"
         try:
             self._files.write_file(path, b"This node has left its cluster. Delete this file to add it again.\n")

@@ -1,7 +1,7 @@
 """Reports to the controller which log directory holds each replica (KIP-858), retrying until it is committed.
 
-When a directory fails, the controller treats a replica with an unknown directory as if it were there. One request is in
-flight at a time; changes that arrive meanwhile go with the next.
+The controller needs this information when a directory fails: it assumes that every replica with an unknown directory
+was in the failed one. One request is in flight at a time. Changes that arrive meanwhile are sent with the next request.
 """
 
 from __future__ import annotations

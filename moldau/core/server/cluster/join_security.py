@@ -42,7 +42,7 @@ class JoinSecurity(NamedTuple):
     settings: dict[str, str]
     secrets: list[str]
     listeners: list[str]
-    is_audited: bool = False  # the broker keeps an audit log, in a directory of its machine
+    is_audited: bool = False  # whether the broker writes an audit log to a local directory
     unreadable: tuple[str, ...] = ()  # the TLS and SASL listeners whose own settings the broker does not reveal
 
 

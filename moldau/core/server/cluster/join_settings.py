@@ -20,7 +20,7 @@ class ExistingCluster(NamedTuple):
     levels: Mapping[str, int]
     brokers: Mapping[int, HostPort]
     controllers: Mapping[int, HostPort]
-    listener: str  # of the controllers
+    listener: str  # the name of the controller listener
     former_max_id: int = 0  # the highest id of a node that is gone
 
 

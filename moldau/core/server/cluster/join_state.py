@@ -20,7 +20,7 @@ from moldau.core.log.file_names import LOCK_FILE, META_FILE, parse_partition_dir
 from moldau.core.log.recovery.checkpoint_files import decode_meta_properties, encode_meta_properties
 from moldau.core.metadata.formatter import JOIN_PENDING_FILE, JOINED_FILE, METADATA_DIRECTORY
 
-STATE_FILE = JOINED_FILE  # for the command line, which may not import core.metadata
+STATE_FILE = JOINED_FILE  # re-exported for the command line, which may not import core.metadata
 
 
 class NodeIdTaken(ConfigError):
@@ -30,8 +30,8 @@ class NodeIdTaken(ConfigError):
 class JoinState(NamedTuple):
     """The settings that a node took over from the cluster when it joined.
 
-    `secrets` names the settings whose values brokers do not reveal. `repeated` names the shared settings that the user
-    also specified, with the same value as is stored.
+    `secrets` names the settings whose values brokers do not reveal. `repeated` names the settings that the user
+    specified explicitly, with the same value that the cluster has.
     """
 
     settings: dict[str, str]

@@ -130,9 +130,10 @@ class ClusterMembership:
         return image.offset >= self.lifecycle.epoch >= 0 and self._configs.broker.node_id not in image.brokers
 
     def _predecessor(self) -> int:
-        """Return the epoch of this broker's dead predecessor if it still shares an ISR, and -1 otherwise.
+        """Return the epoch of this broker's previous, dead process if it is still in an ISR with other brokers.
 
-        A registered process that used one of our log directories must be dead, because we now hold their locks.
+        Otherwise return -1. A registered process that used one of our log directories must be dead, because we now hold
+        their locks.
         """
         image = self._controller.image
         known = image.brokers.get(self._configs.broker.node_id)
@@ -186,7 +187,8 @@ class ClusterMembership:
     def _active(self) -> NodeAddress | LocalController | None:
         """Return the location of the active controller, or None if it is unknown."""
         if self._controller.writer.active:
-            return None if self._ctx is None else LocalController.HERE  # it can be active before its handlers exist
+            # This node can become the active controller before its handlers exist.
+            return None if self._ctx is None else LocalController.HERE
         leader = self._controller.quorum.leadership.at(self._listener)
         if leader is None or leader[0] == self._configs.broker.node_id:
             return None
@@ -247,7 +249,7 @@ class ClusterMembership:
     # -- the broker
 
     def leader_lease(self) -> LeaderLease:
-        """Create the broker's lease. It assumes that the active controller has this node's timeouts."""
+        """Create the broker's leader lease, assuming that the active controller uses the same timeout settings."""
         duration_ms = lease_duration_ms(
             heartbeat_interval_ms=self._configs.cluster.heartbeat_interval_ms,
             session_timeout_ms=self._configs.controller.session_timeout_ms,
@@ -287,7 +289,8 @@ class ClusterMembership:
         self.lifecycle.register(self.registration_request(registration, directories.metadata.last_broker_epoch))
         timeout_ms = self._configs.cluster.registration_timeout_ms
         try:
-            async with asyncio.timeout(timeout_ms / 1000):  # in Python 3.11, `wait_for` can lose a cancellation
+            # Avoid `wait_for`, which can lose a cancellation in Python 3.11.
+            async with asyncio.timeout(timeout_ms / 1000):
                 await wait_for_pending(self.lifecycle.registered)
         except TimeoutError:
             raise ConfigError(
@@ -309,7 +312,8 @@ class ClusterMembership:
     async def _confirm_id(self) -> None:
         """Make a joining node's proposed id permanent, or raise NodeIdTaken.
 
-        This waits for accepted heartbeats, because until then another node with the id can replace the registration.
+        First wait until the controller accepts this broker's heartbeats. Until then, another node that proposed the
+        same id can still replace the registration.
         """
         if not await wait_for_pending(self.lifecycle.caught_up):
             raise join_state.NodeIdTaken(f"another node has just joined with the id {self._configs.broker.node_id}")
@@ -333,10 +337,11 @@ class ClusterMembership:
                 )
 
     async def unfence_broker(self) -> None:
-        """Ask to be unfenced, and wait until this broker's own metadata shows that.
+        """Ask to be unfenced, and wait until this broker's own metadata shows it as unfenced.
 
-        The controller's response can arrive before the record, and until then clients are not told of this broker.
-        The wait for the record ends after one heartbeat interval, because the broker may have been fenced again.
+        The controller's response can arrive before the metadata record does. Until the record arrives, Metadata
+        responses do not list this broker. The wait ends after one heartbeat interval, because the broker may have been
+        fenced again.
         """
         self.lifecycle.ready()
         await wait_for_pending(self.lifecycle.unfenced)
@@ -353,7 +358,7 @@ class ClusterMembership:
             released = asyncio.ensure_future(wait_for_pending(self.lifecycle.released))
             left_ms = allowed_ms
             while not released.done() and left_ms > 0:
-                if not self.knows_controller:  # the other nodes may be stopping too
+                if not self.knows_controller:  # shorten the wait, because the other nodes may be stopping too
                     left_ms = min(left_ms, NO_CONTROLLER_MS)
                 await asyncio.wait([released], timeout=CONTROLLED_SHUTDOWN_POLL_MS / 1000)
                 left_ms -= CONTROLLED_SHUTDOWN_POLL_MS

@@ -28,7 +28,7 @@ from moldau.core.server.config.cluster_config import (
 from moldau.core.server.config.node_config import NodeConfig
 from moldau.core.server.node.environment import NodeEnvironment
 
-CHOICE_BYTES = 8  # random bytes for one choice of timeout jitter
+CHOICE_BYTES = 8  # the number of random bytes used to pick each timeout jitter
 
 
 def make_controller(

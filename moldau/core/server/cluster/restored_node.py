@@ -1,8 +1,11 @@
-"""Finds the replicas that a restored node lacks, because a reassignment ended between the backups of its cluster.
+"""Finds the replicas that are incomplete on a node that was restored from a backup.
 
-`moldau restore` leaves RESTORED_FILE. At the next start, the node compares the metadata in its backup with the
-cluster's metadata. If only the cluster counts a replica as complete, the backup holds at most a part of it. If that
-replica cannot be copied again, the node stops, and RESTORED_FILE keeps the reason for later starts.
+The nodes of a cluster are backed up at slightly different times. If a reassignment finishes in between, the cluster
+counts a replica as complete although the node's backup has only a part of it, or nothing.
+
+`moldau restore` creates RESTORED_FILE. At the next start, the node compares the metadata in its backup with the
+cluster's metadata to find such replicas. If one of them cannot be copied from another broker, the node stops. It writes
+the reason into RESTORED_FILE, so that later starts report it too.
 """
 
 from __future__ import annotations

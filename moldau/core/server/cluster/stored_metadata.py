@@ -1,6 +1,6 @@
 """Reads the cluster metadata from a directory without starting a node or changing anything.
 
-Unlike a starting node, it tolerates damage and uses the intact prefix.
+Unlike a starting node, this reader tolerates a damaged log: it uses the records before the damage.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ BROKER, CONTROLLER = "broker", "controller"
 PLAINTEXT = "PLAINTEXT"
 STANDARD_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 DEFAULT_LISTENER = "PLAINTEXT://127.0.0.1:9092"
-WILDCARDS = ("", "0.0.0.0", "::")  # hosts of a listener on every address
+WILDCARDS = ("", "0.0.0.0", "::")  # hosts that mean "listen on every address"
 SSL, SASL_PLAINTEXT, SASL_SSL = "SSL", "SASL_PLAINTEXT", "SASL_SSL"
 _PROTOCOLS = (PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL)  # indexed by Kafka's protocol id
 _DEFAULT_PROTOCOL_MAP = tuple(f"{name}:{name}" for name in _PROTOCOLS)
@@ -105,7 +105,7 @@ class BrokerConfig:
         "listener.security.protocol.map",
         _DEFAULT_PROTOCOL_MAP,
         doc="The security protocol of each listener name, as NAME:PROTOCOL. A listener that is named like a protocol "
-        "uses it.",
+        "uses that protocol.",
     )
     inter_broker_listener_name: str = option(
         "inter.broker.listener.name",
@@ -238,7 +238,7 @@ class BrokerConfig:
         1000,
         at_least=1,
         at_most=100_000,
-        doc="The maximum number of records that the stream queries of one Fetch look up. Each query counts.",
+        doc="The maximum number of records that all stream queries of one Fetch look up together.",
     )
     fetch_session_cache_bytes: int = option(
         "moldau.fetch.session.cache.bytes",
@@ -322,7 +322,7 @@ class BrokerConfig:
         "moldau.metrics.principal",
         "User:ANONYMOUS",
         doc="While an authorizer is set, the metrics contain the topics and groups that this principal may describe. "
-        "Only ACLs for all hosts count.",
+        "ACLs for specific hosts are ignored.",
     )
     metrics_partitions_max: int = option(
         "moldau.metrics.partitions.max",
@@ -476,7 +476,8 @@ class BrokerConfig:
         protocols = {name: name for name in _PROTOCOLS}
         names = {*self._controller_names, *(text.partition(":")[0].upper() for text in self.listeners)}
         if self.listener_security_protocol_map == _DEFAULT_PROTOCOL_MAP and names.isdisjoint(_PROTOCOLS[1:]):
-            protocols |= dict.fromkeys(self._controller_names, PLAINTEXT)  # as in Kafka, if no listener is secured
+            # As in Kafka, controller listeners default to PLAINTEXT if no listener is secured.
+            protocols |= dict.fromkeys(self._controller_names, PLAINTEXT)
         for pair in self.listener_security_protocol_map:
             name, colon, protocol = pair.partition(":")
             if not colon or protocol.strip().upper() not in _PROTOCOLS:

@@ -65,7 +65,7 @@ class ClusterConfig:
         PLAINTEXT,
         choices=(PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
         doc="The security protocol between brokers. It selects the listener of that name, unless "
-        "inter.broker.listener.name does.",
+        "inter.broker.listener.name is set.",
     )
     inter_broker_mechanism: str = option(
         "sasl.mechanism.inter.broker.protocol",
@@ -103,7 +103,7 @@ class ClusterConfig:
         DEPARTED,
         (),
         update=CLUSTER_WIDE,
-        doc="The nodes that `moldau cluster leave` has removed. Repeating it for one of them succeeds.",
+        doc="The nodes that `moldau cluster leave` has removed. Removing such a node again is not an error.",
     )
     departed_directories: tuple[str, ...] = option(
         DIRECTORIES,
@@ -151,7 +151,7 @@ def _is_local_host(host: str, config: BrokerConfig) -> bool:
     names = {endpoint.host for endpoint in (*config.controller_endpoints(), *config.advertised_endpoints())}
     names |= {"localhost", "127.0.0.1", "::1", socket.gethostname()}
     if host in names or host.partition(".")[0] == socket.gethostname().partition(".")[0]:
-        return True  # even if the name does not resolve yet
+        return True  # accept the name even if it does not resolve yet
     if host == socket.getfqdn():  # checked late, because on macOS this lookup can take many seconds
         return True
     try:

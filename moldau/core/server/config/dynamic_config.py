@@ -160,7 +160,10 @@ def _settings_problem(settings: Mapping[str, str], options: Mapping[str, Option]
 
 
 def _is_dynamic(options: Mapping[str, Option], key: str) -> bool:
-    """Return whether a setting can change at runtime. Unknown keys can, as Kafka stores them for plugins."""
+    """Return whether a setting can change at runtime.
+
+    Unknown keys count as dynamic, because Kafka stores them for plugins.
+    """
     option = options.get(key)
     if option is not None:
         return option.update != READ_ONLY

@@ -5,10 +5,10 @@ A key is written in upper case, with `_` for `.`, `__` for `_` and `___` for `-`
     KAFKA_LOG_DIRS=/data          log.dirs=/data
     MOLDAU_DURABILITY=synced      moldau.durability=synced (the leading `moldau.` of our own keys may be left out)
 
-The image writes each KAFKA_ variable as KEY=VALUE into server.properties, so its value is parsed as in that file: `\n`
-and `\"` are escapes, a trailing backslash continues the line, and a further line is a further setting. As an extension,
-several lines that are not settings, such as PEM text, are taken literally as one value. The value of a MOLDAU_ variable
-is always taken literally.
+Kafka's image writes each KAFKA_ variable as KEY=VALUE into server.properties, so the value is parsed like text in that
+file. `\n` and `\"` are escapes, a trailing backslash continues the line, and each additional line is another setting.
+Moldau adds one rule: if the additional lines are not settings, as in PEM text, the whole text is one literal value. The
+value of a MOLDAU_ variable is always literal.
 
 Variables that Kubernetes and Docker set for a service named `moldau` or `kafka` are ignored.
 """
@@ -34,8 +34,8 @@ NOT_SETTINGS = frozenset(
     }
 )
 
-# For the JVM and the start script of Kafka's image. They are silently ignored, except for the JAAS file that KAFKA_OPTS
-# may name.
+# These variables configure the JVM and the start script of Kafka's image. They are silently ignored, except that
+# KAFKA_OPTS may name a JAAS file.
 _JVM_VARIABLES = frozenset(
     {
         *("KAFKA_GC_LOG_OPTS", "KAFKA_HEAP_OPTS", "KAFKA_JMX_HOSTNAME", "KAFKA_JMX_OPTS", "KAFKA_JMX_PORT"),
@@ -44,7 +44,8 @@ _JVM_VARIABLES = frozenset(
     }
 )
 
-# The service may have a longer name: `moldau-metrics` has MOLDAU_METRICS_SERVICE_HOST.
+# Matches the variables that Kubernetes sets for a service of any name, such as MOLDAU_METRICS_SERVICE_HOST for the
+# service `moldau-metrics`.
 _SERVICE_VARIABLE = re.compile(
     r"\w+_(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT_\d+_(?:TCP|UDP|SCTP)(?:_(?:PROTO|PORT|ADDR))?)", re.ASCII
 )
@@ -77,7 +78,7 @@ def from_kafka(
             continue
         try:
             lines = _lines(known, key, text)
-        except ValueError:  # its message quotes the value, which may be a secret
+        except ValueError:  # do not show the exception: it quotes the value, which may be a secret
             problems.append(
                 f"variable {name}: \\u must be followed by four hexadecimal digits; write \\\\ for a backslash, as in "
                 "a properties file"

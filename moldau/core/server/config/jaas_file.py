@@ -2,8 +2,9 @@
 
     KafkaServer { org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret"; };
 
-Compose files often use one in place of `listener.name.NAME.plain.sasl.jaas.config`. Its entries become those settings,
-with the lowest precedence. As in Kafka, a section `name.KafkaServer` applies to one listener.
+Compose files often use a JAAS file instead of `listener.name.NAME.plain.sasl.jaas.config`. The file's entries are
+converted to such settings, with the lowest precedence. As in Kafka, a section `name.KafkaServer` applies to one
+listener.
 """
 
 from __future__ import annotations

@@ -165,7 +165,7 @@ DYNAMIC = _names(
     """
 )
 
-# Read by the plug-ins that come with Kafka (its authorizer, its metrics over JMX), not by the broker's own table.
+# Settings of the plugins that ship with Kafka: its authorizer and its JMX metrics.
 PLUGINS = _names(
     """
     allow.everyone.if.no.acl.found metrics.jmx.exclude metrics.jmx.include super.users
@@ -200,7 +200,7 @@ ALIASES = {"log.dir": "log.dirs", "broker.id": "node.id"}
 
 PROVIDERS = "config.providers"
 
-# Plug-ins choose the rest of these names themselves.
+# Prefixes of plugin settings. Any name is accepted after them, because each plugin defines its own.
 _PREFIXES = (f"{PROVIDERS}.", "rlmm.config.", "rsm.config.", "remote.log.metadata.", "remote.log.storage.")
 _LISTENER_PREFIX = "listener.name."
 

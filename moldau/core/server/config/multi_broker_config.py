@@ -128,6 +128,7 @@ def _broker_settings(
 
 
 def _reachable(config: BrokerConfig, endpoint: ListenerAddress) -> str:
+    """Return the host to advertise for an endpoint, replacing a wildcard with the default host."""
     return default_advertised_host(config) if endpoint.host in WILDCARDS else endpoint.host
 
 
@@ -167,7 +168,7 @@ class OmittedBroker(NamedTuple):
 
 
 def find_omitted_broker(config: BrokerConfig, count: int) -> OmittedBroker | None:
-    """Find the highest broker after the first `count` that still owns partitions, if there is one.
+    """Return the broker with the highest id that owns partitions but is not among the first `count`, or None.
 
     This reads the metadata, because directories are unreliable: an empty partition has no directory yet, and a moved
     partition may have left its directory behind.

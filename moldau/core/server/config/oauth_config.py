@@ -89,7 +89,7 @@ class OAuthConfig:
         "",
         nullable=True,
         check=_prefix_problem,
-        doc="Put before the user name of every token, such as oidc-, so that no token can pose as a local user.",
+        doc="A prefix, such as oidc-, for the user name of every token, so that no token can pose as a local user.",
     )
     tenant_claim: str = option(
         "moldau.oauthbearer.tenant.claim.name",
@@ -168,7 +168,7 @@ def _check_url(url: str, listener: str) -> None:
             f"listener {listener} has OAUTHBEARER enabled, but {JWKS_URL_KEY} is not set (for development, "
             f"{CALLBACK_HANDLER_KEY}={UNSIGNED_HANDLER} accepts unsigned tokens)"
         )
-    from urllib.parse import urlsplit  # keeps startup fast without OAUTHBEARER
+    from urllib.parse import urlsplit  # imported late, so that a node without OAUTHBEARER starts faster
 
     parts = urlsplit(url)
     if parts.scheme == "file" and parts.path and parts.netloc in ("", "localhost"):

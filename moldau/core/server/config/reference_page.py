@@ -76,19 +76,23 @@ def _table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> Iterator[s
 
 
 def _broker_row(option: Option) -> tuple[str, ...]:
+    """Return the cells of a broker setting's row in the settings reference."""
     return (_key(option), option.kind, _default(option), _valid(option), option.update, option.doc)
 
 
 def _topic_row(option: Option) -> tuple[str, ...]:
+    """Return the cells of a topic setting's row in the settings reference."""
     names = "<br>".join(f"`{name}`" for name, _ in TOPIC_CONFIG_SYNONYMS.get(option.key, ()))
     return (_key(option), names, option.kind, _default(option), _valid(option), option.doc)
 
 
 def _row(option: Option) -> tuple[str, ...]:
+    """Return the cells of a group or client metrics setting's row in the settings reference."""
     return (_key(option), option.kind, _default(option), _valid(option), option.doc)
 
 
 def _key(option: Option) -> str:
+    """Format a setting's key as Markdown, in italics if the setting has no effect."""
     return f"`{option.key}`" if option.acted_on else f"*`{option.key}`*"
 
 
@@ -122,7 +126,10 @@ def _keys_without_effect() -> dict[str, list[str]]:
 
 
 def _listed(keys: list[str]) -> str:
-    """Format keys as a list, shortening a large family to `prefix.*` if no supported key has that prefix."""
+    """Format keys as a Markdown list.
+
+    Many keys with a common prefix are shortened to `prefix.*`, unless a supported setting has that prefix too.
+    """
     known = [*options(), *kafka_keys.ALIASES]
     families: dict[str, list[str]] = {}
     for key in keys:

@@ -1,7 +1,8 @@
 """SASL settings, under Kafka's names, and the per-listener overrides of SASL and TLS settings.
 
-A key can be set for one listener (`listener.name.inside.sasl.enabled.mechanisms`), and some for one of its mechanisms
-(`listener.name.inside.plain.sasl.jaas.config`). The most specific one wins.
+A setting can be overridden for one listener (`listener.name.inside.sasl.enabled.mechanisms`). Some can also be
+overridden for one mechanism of a listener (`listener.name.inside.plain.sasl.jaas.config`). The most specific value
+wins.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ class SaslConfig:
         "connection.failed.authentication.delay.ms",
         100,
         at_least=0,
-        doc="The delay of the response to a failed login, against password guessing.",
+        doc="The delay of the response to a failed login, which slows down password guessing.",
     )
     reauth_max_ms: int = option(
         REAUTH,
@@ -77,7 +78,7 @@ class SaslSettings:
     reauth_max_ms: Mapping[str, int]
     token_bytes_max: int
     failure_delay_ms: int
-    bearer: OAuthListenerSettings | None = None  # where OAUTHBEARER is enabled
+    bearer: OAuthListenerSettings | None = None  # None unless OAUTHBEARER is enabled
 
     def __repr__(self) -> str:
         return f"SaslSettings(mechanisms={self.mechanisms})"

@@ -1,7 +1,7 @@
 """Defines and compares the static settings that all nodes of a cluster should have in common.
 
-A joining node takes them over, and `moldau doctor` compares them. Every setting is shared unless it is listed here as
-being about one machine, so a new setting is shared by default.
+A joining node copies these settings, and `moldau doctor` compares them. Every setting counts as shared unless it
+matches a pattern in `OF_ONE_MACHINE`, so a newly added setting is shared by default.
 """
 
 from __future__ import annotations

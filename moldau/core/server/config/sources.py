@@ -5,9 +5,9 @@
 Files are Java properties, or TOML if their name ends in .toml. In TOML, a key that is a prefix of another must be
 quoted: "max.connections.per.ip" = 5.
 
-Unknown keys and invalid values are errors, and are all reported together. A Kafka setting without effect causes only a
-warning. In a properties file, a key that resembles no setting also causes only a warning, because Kafka plugins keep
-their settings there.
+Unknown keys and invalid values are errors, and are all reported together. A Kafka setting that has no effect causes
+only a warning. Kafka plugins keep their own settings in properties files, so an unknown key in such a file is an error
+only if it looks like a misspelled setting.
 """
 
 from __future__ import annotations
@@ -167,7 +167,7 @@ def _from_jaas_file(
 ) -> dict[str, RawSetting]:
     """Return the settings from the JAAS file that KAFKA_OPTS names, or warn if it cannot be read."""
     path = jaas_file.path_in(environment)
-    # Includes the listeners that this node connects to on other nodes.
+    # Collect this node's own listeners, and the listeners that it connects to on other nodes.
     keys = "listeners", "controller.listener.names", "inter.broker.listener.name"
     values = (next((layer[key].text for layer in reversed(layers) if key in layer), "") for key in keys)
     listeners = ",".join(filter(None, values))

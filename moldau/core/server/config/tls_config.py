@@ -108,7 +108,7 @@ class TlsConfig:
         CLIENT_AUTH,
         "none",
         choices=("none", "requested", "required"),
-        doc="Whether clients need a certificate. On SASL_SSL listeners it needs the listener's prefix.",
+        doc="Whether clients need a certificate. For a SASL_SSL listener, set this with the listener's prefix.",
     )
     principal_rules: str = option(
         "ssl.principal.mapping.rules",
@@ -137,7 +137,7 @@ class TlsLimits:
         "moldau.tls.handshakes.max",
         1000,
         at_least=1,
-        doc="The maximum number of TLS handshakes at the same time. One more closes the oldest.",
+        doc="The maximum number of concurrent TLS handshakes. At the limit, a new handshake aborts the oldest.",
     )
     look_interval_ms: int = option(
         "moldau.tls.look.interval.ms",
@@ -202,7 +202,8 @@ def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSett
     own_prefix = f"{LISTENER_PREFIX}{listener.lower()}."
     texts = {key: given[key] for key in table(TlsConfig) if key in given}
     if sasl:
-        texts.pop(CLIENT_AUTH, None)  # as in Kafka, on SASL listeners it applies only with the listener prefix
+        # As in Kafka, a SASL listener ignores ssl.client.auth unless it has the listener prefix.
+        texts.pop(CLIENT_AUTH, None)
     texts.update({key: given[own_prefix + key] for key in table(TlsConfig) if own_prefix + key in given})
     config = parse(TlsConfig, texts)
     own = _store(listener, "keystore", config.keystore_type, config.keystore_location, config.keystore_password)
@@ -249,7 +250,8 @@ def _store(listener: str, kind: str, form: str, location: str, password: str) ->
     if not location:
         return ""
     if form.upper() != PEM:
-        if form == "JKS" and location.lower().endswith(_PEM_FILES):  # the default, so no type was set
+        # JKS is the default type, so the user has probably forgotten to set the type.
+        if form == "JKS" and location.lower().endswith(_PEM_FILES):
             raise ConfigError(f"listener {listener}: {location} looks like PEM: set ssl.{kind}.type=PEM")
         raise ConfigError(
             f"listener {listener}: ssl.{kind}.type is {form}, and this broker reads PEM. Convert it: "

@@ -71,7 +71,9 @@ class ApiEndpoint:
         self.request_flexible = api.flexible_request(version)
         self.response_flexible = api.flexible_response(version)
         self.counts: ResponseCounters | None = None
-        self.shared = self  # a tenant's copy points to the original, to share its `requests` and `sampling`
+        # A tenant gets a copy of this endpoint. Through `shared`, the copy updates the original's `requests` and
+        # `sampling`.
+        self.shared = self
         self.requests = 0
         self.sampling = False  # the next request is to be timed
         self.times: deque[int] = deque(maxlen=0)
@@ -166,7 +168,8 @@ class DispatchTable:
         self.apis = load(kind)
         self._handlers = dict(_HANDLERS[kind])
         self.ready: dict[int, ApiEndpoint] = {}
-        self.on_handler_replaced: Callable[[], None] | None = None  # for tables that copy these endpoints
+        # Notifies the tables that hold copies of these endpoints.
+        self.on_handler_replaced: Callable[[], None] | None = None
         fetches = FetchCounters()
         by_topic = {FETCH: fetches, SHARE_FETCH: ShareFetchCounters(fetches)}
         self.counts = {key: by_topic.get(key) or ResponseCounters() for key in self.apis}

@@ -54,7 +54,7 @@ class RequestContext(ClientIdentity):
     def __init__(self, services: BrokerServices, listener_name: str, client_host: str, local: tuple[str, int]) -> None:
         super().__init__(services, listener_name, client_host)
         self.local_address = local
-        self.authentication: SaslAuthenticator | None = None  # on SASL listeners
+        self.authentication: SaslAuthenticator | None = None  # None unless the listener uses SASL
         self.forwarded = False  # the request came in an Envelope from another broker
         self.token_login = False  # the forwarded principal used a delegation token
         self.denials: list[Denial] | None = None  # collected for the current request if denials are audited
@@ -164,7 +164,10 @@ class RequestContext(ClientIdentity):
         return None if endpoint is None else (endpoint.host, endpoint.port)
 
     def live_nodes(self) -> list[tuple[int, str, int, str | None]]:
-        """Return the unfenced brokers that have this client's listener, or this broker if there are none."""
+        """Return the unfenced brokers that this client can reach on its listener.
+
+        If there are none, return only this broker.
+        """
         brokers = self.image.brokers
         serving = [node for id in sorted(brokers) if not brokers[id].fenced for node in self.nodes(id)]
         return serving or self.nodes(self.services.config.node_id)

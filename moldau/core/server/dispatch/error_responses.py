@@ -104,7 +104,8 @@ def _entries(field: FieldSpec, asked: Any, version: int, why: Refusal) -> list[A
         return None
     requested = _requested_items(asked, _kind_of_struct(item.struct, version), version)
     if requested is None:
-        return [_error_struct(item.struct, item.struct(), version, why)[0]]  # keys not in the request (log directories)
+        # The request does not list these items (log directories, for example), so return a single entry.
+        return [_error_struct(item.struct, item.struct(), version, why)[0]]
     return [_entry(item.struct, key, version, why, is_struct=is_struct) for key, is_struct in requested]
 
 

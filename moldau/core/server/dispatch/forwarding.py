@@ -47,7 +47,11 @@ _VERSION = struct.Struct(">h")
 
 
 def install_forwarding(table: DispatchTable) -> None:
-    """Wrap the handlers of forwarded APIs. Call after adding guards and audit, which run on the controller."""
+    """Wrap the handlers of the APIs that are forwarded to the active controller.
+
+    Call this after adding the ACL guards and the audit log. A forwarded request then skips them here, and passes
+    through them on the controller.
+    """
     for key, api in table.apis.items():
         if api.forwarded and key not in PARTLY_FORWARDED:
             table.set_handler(key, forwarding_handler(api, table.handler(key)))
@@ -154,7 +158,8 @@ def handle_envelope(
 def _handle(endpoint: ApiEndpoint, ctx: RequestContext, request: Any) -> Any:
     """Run the handler of a forwarded request, and turn a KafkaError into an error response."""
     try:
-        if problem := leftover_problem(ctx, ctx.principal):  # from a broker that has not seen the deletion yet
+        # Reject a deleted tenant's user, because the forwarding broker may not know of the deletion yet.
+        if problem := leftover_problem(ctx, ctx.principal):
             raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, problem)
         return endpoint.handle(ctx, request, endpoint.version)
     except KafkaError as error:
@@ -164,6 +169,7 @@ def _handle(endpoint: ApiEndpoint, ctx: RequestContext, request: Any) -> Any:
 def _envelope_response(
     endpoint: ApiEndpoint, correlation_id: int, answer: Any
 ) -> EnvelopeResponse | Pending[EnvelopeResponse]:
+    """Wrap a handler's response in an Envelope response, now or once it is complete."""
     if not isinstance(answer, Pending):
         return _pack(endpoint, correlation_id, answer)
     response: Pending[EnvelopeResponse] = Pending()
@@ -201,6 +207,7 @@ def _principal(data: bytes | None) -> tuple[str, bool, frozenset[str]]:
 
 
 def _host(address: bytes) -> str:
+    """Decode the client's IP address from an Envelope. Raise CorruptData if it is invalid."""
     try:
         return str(ipaddress.ip_address(address))
     except ValueError:

@@ -11,7 +11,7 @@ from collections.abc import Hashable
 from moldau.core.base.options import KIB, MIB
 from moldau.core.metadata.image.metadata_image import MetadataImage
 
-# Clients must not be able to fill the memory with one-off requests.
+# These limits keep clients from filling the memory with responses that are never reused.
 ENTRIES_MAX = 5000
 ENTRY_BYTES_MAX = 128 * KIB
 BYTES_MAX = 32 * MIB

@@ -77,7 +77,7 @@ class BrokerServices:
     controller_table: DispatchTable | None = None  # the guarded handlers of the controller listeners
     tenant_table: Callable[[Tenant], DispatchTable] | None = None  # for a tenant's connection
     tenant_limits: TenantLimiter | None = None  # set when the node is assembled
-    remote: RemoteStatus | None = None  # with tiered storage
+    remote: RemoteStatus | None = None  # None without tiered storage
     of_clients: BrokerServices | None = None  # on controller listeners: the services for forwarded client requests
 
 
@@ -94,7 +94,7 @@ class ClientIdentity:
         self.listener_name = listener_name
         self.client_host = client_host
         self.client_id: str | None = None
-        self.account: TenantAccount | None = None  # of the tenant that this connection counts for
+        self.account: TenantAccount | None = None  # tracks the limits of this connection's tenant
         self.principal = ANONYMOUS  # as Kafka writes principals: "User:alice"
         self.principal_groups: frozenset[str] = frozenset()  # from an OAuth token: "Group:devs"
 

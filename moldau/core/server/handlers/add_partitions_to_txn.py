@@ -1,9 +1,10 @@
 """AddPartitionsToTxn v0-5: registers the partitions that a transaction is about to write to.
 
-v0-3: one transaction, from a client. All partitions are added or none: if one does not exist, the others get
-OPERATION_NOT_ATTEMPTED. v2: PRODUCER_FENCED where older versions say INVALID_PRODUCER_EPOCH. v4-5: several
-transactions, from a broker, which can also just verify that partitions are in them.
-Deviations: a broker may send a topic's id in a tagged field. If the topic of that name has another id here, its
+In v0-3, a client sends one transaction. Either all its partitions are added, or none: if one does not exist, the others
+get OPERATION_NOT_ATTEMPTED. From v2, PRODUCER_FENCED replaces INVALID_PRODUCER_EPOCH. In v4-5, a broker sends several
+transactions, and may ask only to verify that the partitions were already added.
+
+Deviations: a broker may send a topic's id in a tagged field. If the topic has a different id on this broker, its
 partitions get UNKNOWN_TOPIC_OR_PARTITION, which producers retry.
 """
 
@@ -84,7 +85,7 @@ def problem_of(
     """Return the error code for a partition that cannot be added to any transaction, or NONE."""
     name, index = partition
     if of_client and name in INTERNAL_TOPICS:
-        return ErrorCode.TOPIC_AUTHORIZATION_FAILED  # groups are added by AddOffsetsToTxn
+        return ErrorCode.TOPIC_AUTHORIZATION_FAILED  # clients must use AddOffsetsToTxn for the offsets topic
     topic = ctx.image.topics_by_name.get(name)
     exists = topic is not None and topic_id in (topic.id, ZERO_UUID) and 0 <= index < len(topic.partitions)
     return ErrorCode.NONE if exists else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION

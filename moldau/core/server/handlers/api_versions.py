@@ -1,9 +1,11 @@
 """ApiVersions v0-4: lists the supported API versions and features.
 
-v3: the client's software name and version; features. v4: features from level 0 (KIP-1022).
+v3 adds the client's software name and version, and the features. v4 also lists features whose lowest level is 0
+(KIP-1022).
 
-Only supported APIs are advertised. Produce is advertised from version 0 although supported from 3, because old
-librdkafka disables compression otherwise (KAFKA-18659). The session itself responds to an unsupported version.
+Only supported APIs are advertised. Produce is supported from version 3 but advertised from version 0, because old
+librdkafka versions would otherwise disable compression (KAFKA-18659). An ApiVersions request of an unsupported version
+never reaches this handler: the network session responds to it.
 """
 
 from __future__ import annotations
@@ -39,7 +41,8 @@ def api_versions(ctx: RequestContext, request: ApiVersionsRequest, version: int)
     if version >= SOFTWARE_SINCE:
         image = ctx.image
         finalized = {**image.features, KRAFT_VERSION: ctx.controller.quorum.voters.kraft_version}
-        supported = NODE_FEATURES if image.tenants else SUPPORTED  # UpdateFeatures cannot enable tenants
+        # List the tenants feature only once tenants exist, because UpdateFeatures cannot enable it.
+        supported = NODE_FEATURES if image.tenants else SUPPORTED
         response.supported_features = [
             SupportedFeatureKey(name, low, high)
             for name, (low, high) in supported.items()

@@ -1,8 +1,9 @@
 """BrokerRegistration v0-4: a broker joins the cluster.
 
-v1: brokers that migrate from ZooKeeper, which are rejected. v2: log directories. v3: the epoch before a clean shutdown.
-v4: features whose lowest level is 0.
-Deviations: a restarted broker that has a log directory of its previous process is registered at once, without waiting
+v1 can describe a broker that migrates from ZooKeeper, which is rejected. v2 adds the log directories, v3 the broker's
+epoch before a clean shutdown, and v4 the features whose lowest level is 0.
+
+Deviations: a restarted broker is registered at once if it uses one of the same log directories as before. Kafka waits
 for the old session to expire.
 """
 

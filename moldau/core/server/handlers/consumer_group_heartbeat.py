@@ -83,6 +83,7 @@ def _problem(request: ConsumerGroupHeartbeatRequest, version: int) -> Refusal | 
 
 
 def _partitions(topics: list[TopicPartitions]) -> Partitions:
+    """Return a member's owned partitions as sets of indexes by topic id."""
     owned: dict[bytes, frozenset[int]] = {}
     for topic in topics:
         if topic.partitions:

@@ -1,9 +1,10 @@
 """DeleteRecords v0-2: deletes the records below an offset; -1 means all. v2: flexible.
 
 A partition that is named twice gets one result, for its last entry.
+
 Deviations: the handler waits for uncommitted records, so that an acks=1 producer can delete its own records. It
 responds only once the new log start offsets are on disk, so that no restart brings the records back. The request's
-timeout, which is raised to at least half a second, covers that write. Results are in request order.
+timeout also applies to that write, and is raised to at least half a second. Results are in request order.
 """
 
 from __future__ import annotations
@@ -144,6 +145,7 @@ class LogStartOffsetsSaved(Pending[bool]):
         self._end(ErrorCode.NONE if saved else ErrorCode.KAFKA_STORAGE_ERROR)
 
     def _end(self, code: ErrorCode) -> None:
+        """Complete the wait. If `code` is an error, set it on all partitions."""
         if self.done:
             return
         for part in self._parts if code else ():

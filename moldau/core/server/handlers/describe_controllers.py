@@ -35,7 +35,8 @@ def describe_controllers(ctx: RequestContext, request: DescribeClusterRequest, v
         return DescribeClusterResponse(0, ErrorCode.UNSUPPORTED_ENDPOINT_TYPE, text)
     quorum = ctx.controller.quorum
     places = {voter.key.id: voter.endpoints for voter in quorum.voters.voters}
-    for controller in registered_controllers(ctx.image):  # static voters are known by one address only
+    # Prefer the registered endpoints, because a static voter's entry has only one address.
+    for controller in registered_controllers(ctx.image):
         endpoints = tuple(VoterEndpoint(point.name, point.host, point.port) for point in controller.end_points)
         places[controller.controller_id] = endpoints
     return DescribeClusterResponse(

@@ -49,7 +49,7 @@ def _may_see(ctx: RequestContext, token: Token) -> bool:
     if tenant is not None:
         if tenant.own_principal(token.owner) is None:
             return False
-        name = tenant.stored_name(name)  # as in the tenant's ACLs
+        name = tenant.stored_name(name)  # the tenant's ACLs store the token id with the tenant's prefix
     ask = AccessCheck(ctx)
     return ask.may(AclOperation.DESCRIBE, AclResourceType.DELEGATION_TOKEN, name) or ask.may(
         AclOperation.DESCRIBE_TOKENS, AclResourceType.USER, token.owner

@@ -2,9 +2,11 @@
 
 v3: top-level error. v4: disk space. v5: cordoning.
 
-Null topics mean all. Partitions without a replica here are omitted, as in Kafka, and so is the metadata log.
-Deviations: tagged fields have the traffic of each replica, and the sizes and errors of tiered storage. A replica's
-size is that of its local segments.
+A null topic list means all topics. As in Kafka, the response omits the metadata log and partitions without a replica on
+this broker.
+
+Deviations: tagged fields add each replica's traffic, and the sizes and errors of tiered storage. A replica's size
+counts only its local segments.
 """
 
 from __future__ import annotations
@@ -33,8 +35,9 @@ from moldau.core.server.monitoring.remote_status import read_problem
 log = logging.getLogger("moldau.server")
 
 SPACE_SINCE = 4
-ERROR_BYTES_MAX = 4000  # a store may respond with a whole page
-FOR_TENANTS = "remote storage has a problem: tell the cluster's operator"  # the real errors can hold paths and tokens
+ERROR_BYTES_MAX = 4000  # error texts are truncated, because an object store may return a whole web page
+# Tenants get this text instead of the real errors, which can contain paths and tokens.
+FOR_TENANTS = "remote storage has a problem: tell the cluster's operator"
 
 Wanted = dict[str, set[int]] | None  # partitions by topic; None: all
 
@@ -50,7 +53,8 @@ def describe_log_dirs(ctx: RequestContext, request: DescribeLogDirsRequest, vers
     results = [_directory(ctx, directory, wanted, version) for directory in ctx.replicas.directories.all]
     response = DescribeLogDirsResponse(results=results)
     if (remote := ctx.services.remote) is not None and ctx.tenant is None:
-        store_problem = "" if remote.tasks else remote.ownership.problem  # tiered partitions report it themselves
+        # If there are tiered partitions, each of them already reports the store's problem.
+        store_problem = "" if remote.tasks else remote.ownership.problem
         response.remote_errors = _remote_errors(ctx, {REMOTE_PURGE: remote.purge.problem, REMOTE_UPLOAD: store_problem})
     return response
 

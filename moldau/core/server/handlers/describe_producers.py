@@ -1,6 +1,7 @@
 """DescribeProducers v0: lists the active producers of partitions, each with its last batch.
 
-Deviations: none known. Transactions in a log directory taken over from Apache Kafka are shown as far as they are known.
+Deviations: none known. For a log directory that was taken over from Apache Kafka, the transaction details may be
+incomplete.
 """
 
 from __future__ import annotations
@@ -71,5 +72,6 @@ def _producers(states: ProducerStateManager) -> list[ProducerState]:
         producer.coordinator_epoch = known.coordinator_epoch
         producer.current_txn_start_offset = max(known.first_offset, UNKNOWN)
         if known.first_offset < 0:
-            producer.last_timestamp = max(producer.last_timestamp, known.timestamp)  # the marker may be the newest
+            # The transaction marker may be newer than the producer's last batch.
+            producer.last_timestamp = max(producer.last_timestamp, known.timestamp)
     return list(producers.values())

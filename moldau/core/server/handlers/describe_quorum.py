@@ -2,7 +2,8 @@
 
 v1: fetch times. v2: directories, messages, endpoints.
 
-A request for anything but the one metadata partition fails for each partition, as in Kafka. Deviations: none known.
+The request must name exactly the metadata partition. Otherwise every requested partition gets an error, as in Kafka.
+Deviations: none known.
 """
 
 from __future__ import annotations

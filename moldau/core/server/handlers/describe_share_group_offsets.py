@@ -2,10 +2,11 @@
 
 A null topic list means all topics of the group.
 
-Deviations: the start offset includes the latest acknowledgement, where Kafka's is one write behind. An unavailable
-share coordinator is an error of the partition, where Kafka returns -1.
-Extension: with the tagged field 10000, a leader returns the records in flight and the delivery counters of the named
-partitions, and no offsets.
+Deviations: the start offset includes the latest acknowledgement, whereas Kafka's lags by one write. If the share
+coordinator is unavailable, the partition gets an error, whereas Kafka returns the offset -1.
+
+Extension: if the request sets the tagged field 10000, the partition leader returns the in-flight records and the
+delivery counters instead of offsets.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 An empty topic list means all topics. A page begins at the request's cursor, and includes the cursor for the next page.
 Topics are sorted by name.
 
-Deviations: an empty name is reported as an invalid topic. Kafka fails the whole request with error -1 instead, unless
-the cursor has that name.
+Deviations: an empty topic name gets INVALID_TOPIC_EXCEPTION. Kafka fails the whole request with UNKNOWN_SERVER_ERROR,
+except when the cursor's topic name is empty too.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def _topic(
 
 def _partition(image: MetadataImage, index: int, state: PartitionImage) -> DescribeTopicPartitionsResponsePartition:
     return DescribeTopicPartitionsResponsePartition(
-        ErrorCode.NONE,  # also without a leader, unlike Metadata
+        ErrorCode.NONE,  # unlike in Metadata, a missing leader is not an error
         index,
         state.leader,
         state.leader_epoch,

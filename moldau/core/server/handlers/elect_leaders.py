@@ -1,7 +1,7 @@
 """ElectLeaders v0-2: elects partition leaders. v1: unclean elections, a top-level error. v2: flexible.
 
-Null partitions mean all; partitions that needed no election are then omitted, but their topics are not. Responds once
-the new leaders are committed. Deviations: none known.
+A null partition list means all partitions. In that case the response lists every topic, but only the partitions that
+needed an election. The response is sent once the new leaders are committed. Deviations: none known.
 """
 
 from __future__ import annotations

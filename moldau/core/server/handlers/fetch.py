@@ -2,16 +2,17 @@
 
 v7: sessions. v9: leader epochs. v12: flexible, diverging epochs. v13: topics by id. v16: leader hints.
 
-Responses hold stored batches as file slices. The first batch is returned whole whatever the limits, so that no consumer
-gets stuck; later data may end mid-batch. A response with fewer than `min_bytes` waits until a watermark moves or
-`max_wait_ms` expires. A partition with an error ends the wait; an unknown one does not.
+Responses hold stored batches as file slices. The first batch is returned whole even if it exceeds the size limits, so
+that no consumer gets stuck. Later data may end in the middle of a batch. A request waits until `min_bytes` are
+available or `max_wait_ms` expires. An error in a partition ends the wait, except when the error is that the partition
+does not exist.
 
 Session epoch 0 opens a session, later epochs name only what changed, and epoch -1 uses no session.
 
 A follower reads up to the log end offset, and its fetch offset reports its progress. A consumer that names its rack may
 be redirected to another replica, which it can read up to that replica's high watermark (KIP-392).
 
-With the tagged field `stream_queries` it reads single streams of a conditional topic: see `stream_fetch`.
+A request with the tagged field `stream_queries` reads individual event streams: see `stream_fetch`.
 
 Deviations: see docs/internals/deviations.md.
 """

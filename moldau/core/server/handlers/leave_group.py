@@ -1,7 +1,9 @@
 """LeaveGroup v0-5: removes members without waiting for their sessions to expire.
 
-Before v3: one member, whose result is the top-level error. v3: a list with one error each; an instance id without a
-member id is a removal by an admin client. v4: flexible. v5: a reason, which Kafka only logs.
+Before v3, a request names one member, and the top-level error code is its result. From v3, it lists members, and each
+gets its own error code. An admin client removes a static member by giving its instance id without a member id. v4:
+flexible. v5: a reason, which Kafka only logs.
+
 Deviations: none known.
 """
 

@@ -42,6 +42,7 @@ def list_config_resources(
 
 
 def _names(image: MetadataImage, kind: ResourceType) -> Iterator[str]:
+    """Yield the names of the config resources of one type."""
     if kind == ResourceType.TOPIC:
         yield from image.topics_by_name
     elif kind in (ResourceType.BROKER, ResourceType.BROKER_LOGGER):

@@ -41,17 +41,17 @@ EARLIEST_LOCAL = -4
 LATEST_TIERED = -5
 EARLIEST_PENDING_UPLOAD = -6
 
-# The version that brought each special timestamp.
+# The first API version that supports each special timestamp.
 SINCE = {LATEST: 1, EARLIEST: 1, MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIEST_PENDING_UPLOAD: 11}
 
-UNCHECKED = -1  # a client that does not know the leader's epoch
+UNCHECKED = -1  # the leader epoch that a client sends if it does not know the epoch
 READ_COMMITTED = 1
 ISOLATION_LEVELS = (0, READ_COMMITTED)
 DEFAULT_WAIT_MS = 30_000
 WEIGHT_EACH = 400  # bytes of memory for one partition of a request and its part of the response
 EPOCHS_SINCE = 4
 TIMEOUT_SINCE = 10
-NOT_AVAILABLE_SINCE = 5  # of OFFSET_NOT_AVAILABLE
+NOT_AVAILABLE_SINCE = 5  # the first version with the error OFFSET_NOT_AVAILABLE
 REPLICAS_WAIT_MS = 500
 SEARCH_WAIT_MS = 2000
 
@@ -163,7 +163,7 @@ class ListOffsetsQuery(NamedTuple):
             self.pending.remaining += 1
             self._answer_after_search(topic, part, answer)
         elif timestamp == LATEST and self._is_follower(partition):
-            answer.offset = partition.log.written_offset  # up to where it may fetch
+            answer.offset = partition.log.written_offset  # a follower may fetch up to this offset
             answer.leader_epoch = _epoch(partition.leader_epoch, self.version)
         elif timestamp == LATEST:
             epoch = _epoch(partition.leader_epoch, self.version)

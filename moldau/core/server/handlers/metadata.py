@@ -37,7 +37,8 @@ from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.forwarding import forward_to_controller, is_active_controller
 
-TOPIC_OPERATIONS = 3576  # all operations, without an authorizer (one bit per AclOperation code)
+# All operations on a topic, one bit per AclOperation code. This value is reported if there is no authorizer.
+TOPIC_OPERATIONS = 3576
 CLUSTER_OPERATIONS = 8096
 LOOKUP_BY_ID_SINCE = 12
 WHOLE_ERROR_SINCE = 13
@@ -48,7 +49,8 @@ CREATED_MAX = 1000  # topics created per request; the rest are reported as unkno
 # Called with the context, the request and its response.
 Look = Callable[[RequestContext, MetadataRequest, MetadataResponse], None]
 
-CACHED_TOPICS_MAX = 100  # per request: longer topic lists are unlikely to be shared by clients
+# Responses for more topics are not cached, because other clients are unlikely to ask for the same list.
+CACHED_TOPICS_MAX = 100
 
 
 @handles(MetadataRequest)
@@ -129,6 +131,7 @@ def answer(
 def build(
     ctx: RequestContext, image: MetadataImage, request: MetadataRequest, *, asks_for_all: bool
 ) -> MetadataResponse:
+    """Build a Metadata response with the live brokers and the requested topics."""
     brokers = [MetadataResponseBroker(*node) for node in ctx.live_nodes()]
     operations = TOPIC_OPERATIONS if request.include_topic_authorized_operations else -(1 << 31)
     if asks_for_all:

@@ -18,7 +18,7 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import (
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 
-UNCHECKED = -1  # a reader that does not know the leader's epoch
+UNCHECKED = -1  # the leader epoch that a reader sends if it does not know the epoch
 
 
 @handles(OffsetForLeaderEpochRequest)
@@ -34,6 +34,7 @@ def offset_for_leader_epoch(
 
 
 def _answer(ctx: RequestContext, topic: str, part: OffsetForLeaderPartition) -> EpochEndOffset:
+    """Return the offset at which the requested leader epoch ends in one partition, or an error."""
     answer = EpochEndOffset(partition=part.partition)
     partition = ctx.replicas.get(topic, part.partition)
     if partition is None:

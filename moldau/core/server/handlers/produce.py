@@ -59,7 +59,7 @@ from moldau.core.server.transactions.partition_verification import (
     VerificationFailure,
 )
 
-ATTRIBUTES_LOW_BYTE = 22  # of a batch header: the byte that holds the codec
+ATTRIBUTES_LOW_BYTE = 22  # the position of the byte in a batch header that holds the compression codec
 WEIGHT_EACH = 200  # bytes of memory for one partition's part of a response
 CODEC_MASK = 0x07
 ZSTD = 4
@@ -68,7 +68,7 @@ RECORD_ERRORS_SINCE = 8
 LEADER_HINTS_SINCE = 10
 TOPIC_IDS_SINCE = 13
 
-# Errors from the validator or the log include the log start offset; earlier errors do not.
+# The response includes the log start offset with these errors, which come from validating or appending a batch.
 _WITH_LOG_START = frozenset(
     {
         ErrorCode.INVALID_RECORD,
@@ -108,7 +108,8 @@ def _produce_single(ctx: RequestContext, single: SingleBatchProduce, version: in
         if claimed is None or not isinstance(appends := partition.appends, ConditionalLog):
             return _produce(ctx, single.whole(), version)
         result = appends.append(claimed, partition.leader_epoch, may_block=False)
-        if isinstance(result, Refusal):  # nothing has changed; the general path builds the error, or waits
+        # Nothing was appended. The general path will build the error or wait for the disk.
+        if isinstance(result, Refusal):
             return _produce(ctx, single.whole(), version)
     if type(result) is int:
         end_offset = log.end_offset
@@ -136,6 +137,7 @@ def _produce_single(ctx: RequestContext, single: SingleBatchProduce, version: in
 
 
 def _response_of(single: SingleBatchProduce) -> ProduceResponse:
+    """Create an empty Produce response for the partition of a single-batch request."""
     topic = TopicProduceResponse(single.topic, ZERO_UUID if single.topic else single.key)
     topic.partition_responses.append(PartitionProduceResponse(single.index))
     return ProduceResponse([topic])
@@ -227,7 +229,10 @@ def _note_refusal(
 
 
 def _original_error(partition: Partition, refusal: Refusal, records: Any) -> Refusal:
-    """Return the previous batch's error if its rejection made this batch out of order, or else `refusal`."""
+    """Return the error to report for a rejected batch, which is normally `refusal`.
+
+    If the batch is out of order only because an earlier batch was rejected, return that earlier batch's error.
+    """
     if refusal.code != ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER or partition.refused is None:
         return refusal
     return partition.refused.cause(records, partition.log.producers) or refusal
@@ -262,7 +267,7 @@ def _refused_early(records: Any, answer: PartitionProduceResponse, acks: int, ve
     size = single_batch_size(records) if records is not None else Refusal(ErrorCode.INVALID_RECORD)
     if isinstance(size, Refusal):
         if size.code != ErrorCode.INVALID_RECORD:
-            return False  # the log reports it
+            return False  # appending to the log will report this error
         _refuse(answer, size.code, size.message)
     elif version < ZSTD_SINCE and records[ATTRIBUTES_LOW_BYTE] & CODEC_MASK == ZSTD:
         _refuse(answer, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "zstd requires Produce version 7 or later")
@@ -302,7 +307,8 @@ def _append(
         partition.count_failure(ErrorCode.NOT_ENOUGH_REPLICAS)
         return
     if partition.gate is not None and not passed:
-        if acks != -1 and partition.log.config.conditional:  # the producer must learn of a version conflict
+        # Conditional topics require acks=all, so that the producer always learns of a version conflict.
+        if acks != -1 and partition.log.config.conditional:
             _refuse(answer, ErrorCode.INVALID_REQUIRED_ACKS, CONDITIONAL_ACKS)
             partition.count_failure(ErrorCode.INVALID_REQUIRED_ACKS)
             return

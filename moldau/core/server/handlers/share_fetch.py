@@ -30,7 +30,8 @@ from moldau.core.server.share.share_partition import SharePartition
 from moldau.core.server.tenant_limits.share_sessions import admits_share_session
 
 RECORD_LIMIT = 1  # Kafka's ShareAcquireMode
-UNKNOWN_PARTITIONS_MAX = 1000  # in a session; a client can hear of a partition before this broker does
+# A session may name this many unknown partitions, because a client can learn of a partition before this broker does.
+UNKNOWN_PARTITIONS_MAX = 1000
 
 
 @handles(ShareFetchRequest)
@@ -188,14 +189,15 @@ class ShareFetch(Pending[ShareFetchResponse]):
                         records_left -= offsets.last_offset - offsets.first_offset + 1
                     bytes_left -= len(acquired[0])
                     self._session.partitions[place] = self._session.partitions.pop(place)  # read it last next time
-                    if self._timer is None:  # the weight of a waiting response is fixed
+                    if self._timer is None:  # a response's memory weight cannot change once it waits
                         self.weight += len(acquired[0])
         return records_left < request.max_records
 
     def _may_acquire(self, share_partition: SharePartition) -> bool:
         """Return whether this broker is still certain to lead the partition, and the client may read it.
 
-        A replaced leader could otherwise deliver records that were already accepted at its successor.
+        Without this check, a former leader could deliver records that consumers have already accepted at the new
+        leader.
         """
         services, partition = self._ctx.services, share_partition.partition
         if self._timer is not None and led_partition(self._ctx, share_partition.key[1:]) is not partition:
@@ -204,6 +206,7 @@ class ShareFetch(Pending[ShareFetchResponse]):
         return lease is None or lease.covers(partition, services.fetch_sessions, services.clock.monotonic_ms())
 
     def _part(self, place: TopicIdPartition) -> PartitionData:
+        """Return the response entry of a partition, creating it if needed."""
         part = self._parts.get(place)
         if part is None:
             part = self._parts[place] = PartitionData(place[1], records=b"")
@@ -220,7 +223,7 @@ class ShareFetch(Pending[ShareFetchResponse]):
         self._respond()
 
     def _end_fetch(self) -> None:
-        """Stop acquiring records, and list the partitions that are new or had an error in the response."""
+        """Stop acquiring records. Add a response entry for each partition that is new or previously failed."""
         self._stop_waiting()
         must_list = self._session.partitions
         for place in self._watched:

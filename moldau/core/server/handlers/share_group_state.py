@@ -1,9 +1,11 @@
 """Handles the five APIs through which other brokers access the share coordinator's state.
 
-InitializeShareGroupState v0, ReadShareGroupState v0, WriteShareGroupState v0-1, DeleteShareGroupState v0, and
-ReadShareGroupStateSummary v0-1. v1: the number of finished records, for the lag.
+The APIs are InitializeShareGroupState v0, ReadShareGroupState v0, WriteShareGroupState v0-1, DeleteShareGroupState v0,
+and ReadShareGroupStateSummary v0-1. v1 adds the number of finished records, which is needed to compute the lag.
+
 Deviations: a write never lowers the start offset or reopens a finished record, and needs the exact state epoch.
-Tagged fields of ReadShareGroupStateSummary ask when a backup last took the state, or tell a leader of a change.
+ReadShareGroupStateSummary has two extensions in tagged fields. One asks how long ago the state was last backed up. The
+other notifies a partition leader that the state has changed.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """TxnOffsetCommit v0-5: stores a group's offsets in a transaction; they take effect when it commits.
 
-v2: leader epoch; COORDINATOR_LOAD_IN_PROGRESS where older versions say COORDINATOR_NOT_AVAILABLE, since their clients
-may crash on it. v3: the consumer's member id, which is validated. v4: TRANSACTION_ABORTABLE where older versions say
-INVALID_TXN_STATE. v5 (KIP-890): the group is added to the transaction implicitly.
+v2 adds the leader epoch. Older clients may crash on COORDINATOR_LOAD_IN_PROGRESS, so they get COORDINATOR_NOT_AVAILABLE
+instead. v3 adds the consumer's member id, which is validated. From v4, TRANSACTION_ABORTABLE replaces
+INVALID_TXN_STATE. From v5 (KIP-890), the group is added to the transaction implicitly.
+
 Deviations: none known.
 """
 
@@ -87,7 +88,7 @@ def _commit(
     def let_in(answer: ErrorCode | dict[TopicPartition, ErrorCode]) -> None:
         error = answer if isinstance(answer, ErrorCode) else answer[partition]
         if error is ErrorCode.NONE and not transactions.is_open(name, caller, partition):
-            error = ErrorCode.CONCURRENT_TRANSACTIONS  # it ended meanwhile
+            error = ErrorCode.CONCURRENT_TRANSACTIONS  # the transaction has ended in the meantime
         elif version < ADDS_SINCE and local is not None and ended_since(local.log.producers, caller, known):
             error = ErrorCode.CONCURRENT_TRANSACTIONS
         if error is not ErrorCode.NONE:
@@ -106,7 +107,7 @@ def _error_for_client(error: ErrorCode, version: int) -> ErrorCode:
     """Translate a coordinator's error to a code that clients of this API version understand."""
     if error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and version < KNOWS_LOADING_SINCE:
         return ErrorCode.COORDINATOR_NOT_AVAILABLE
-    if error is ErrorCode.STALE_MEMBER_EPOCH:  # of a KIP-848 group, which this API does not know
+    if error is ErrorCode.STALE_MEMBER_EPOCH:  # clients of this API do not know this KIP-848 error
         return ErrorCode.ILLEGAL_GENERATION
     if error is ErrorCode.PRODUCER_FENCED:
         return ErrorCode.INVALID_PRODUCER_EPOCH

@@ -1,7 +1,7 @@
 """UnregisterBroker v0: removes a broker for good, and responds once that is committed.
 
-Deviations: the active controller does not unregister the broker in its own process (INVALID_REQUEST). With a
-tagged field, it rejects a broker that has replicas (POLICY_VIOLATION).
+Deviations: the active controller refuses to unregister the broker that runs in the same process (INVALID_REQUEST). If
+the request sets the tagged field `only_if_drained`, a broker that still has replicas is not removed (POLICY_VIOLATION).
 """
 
 from __future__ import annotations

@@ -29,7 +29,8 @@ def update_features(
         if isinstance(outcome, Refusal):
             return UpdateFeaturesResponse(0, outcome.code, outcome.message)
         names = dict.fromkeys(update.feature for update in request.feature_updates)
-        results = [UpdatableFeatureResult(name, ErrorCode.NONE, "NONE") for name in names]  # as in Kafka
+        # Kafka also sends "NONE" as the message of a successful update.
+        results = [UpdatableFeatureResult(name, ErrorCode.NONE, "NONE") for name in names]
         return UpdateFeaturesResponse(error_message=None, results=results)
 
     updates = [_update(update, version) for update in request.feature_updates]

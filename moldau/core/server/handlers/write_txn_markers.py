@@ -1,8 +1,9 @@
 """WriteTxnMarkers v1-2: writes commit or abort markers to this broker's partitions.
 
-Transaction coordinators send this request. `kafka-transactions abort` also sends it, to end a hanging transaction. v2:
-the transaction version; a KIP-890 marker must have a newer epoch than the transaction.
-Deviations: a coordinator may send a topic's id in a tagged field. If the topic of that name has another id here, its
+Transaction coordinators send this request. `kafka-transactions abort` also sends it, to end a hanging transaction. v2
+adds the transaction version. Under KIP-890, a marker must have a newer epoch than its transaction.
+
+Deviations: a coordinator may send a topic's id in a tagged field. If the topic has a different id on this broker, its
 partitions get NOT_LEADER_OR_FOLLOWER.
 """
 

@@ -110,7 +110,7 @@ class ResponseCounters:
 class TopicFetchCounters:
     answers: int = 0
     sent: int = 0  # bytes of records
-    failed: int = 0  # partitions
+    failed: int = 0  # partitions that returned an error
 
     def add(self, other: TopicFetchCounters) -> None:
         self.answers += other.answers
@@ -125,9 +125,9 @@ class FetchCounters(ResponseCounters):
 
     def __init__(self) -> None:
         super().__init__()
-        self.failed_unknown = 0  # partitions of unknown topics
+        self.failed_unknown = 0  # failed partition fetches from unknown topics
         self.topics: dict[bytes | str, TopicFetchCounters] = {}
-        self.gone = TopicFetchCounters()  # deleted topics, so that totals never decrease
+        self.gone = TopicFetchCounters()  # the counts of deleted topics, kept so that totals never decrease
 
     def counting_chunks(self, encode: Callable[[Any], list[Any]], *, by_id: bool) -> Callable[[Any], list[Any]]:
         """Wrap the Fetch encoder to count responses."""
@@ -231,7 +231,7 @@ class EventLoopMeter:
 
     @property
     def busy_s(self) -> float:
-        """CPU time of the calling thread, which is the loop's."""
+        """The CPU time of the event loop's thread, in seconds. Read this only on that thread."""
         return self._thread_time() / 1e9
 
     def tick(self, now_ms: int) -> None:

@@ -230,7 +230,7 @@ SHARE_GROUPS = gauge(
     "kafka_server_group_coordinator_metrics_share_group_count", "Share groups, by their state.", ("state",)
 )
 SHARE_MEMBERS = gauge("moldau_sharegroup_members", "Members of the share group.", ("group",))
-SHARE_LAG = gauge("moldau_sharegroup_lag", "An upper bound of unfinished records; it can include markers.", _SHARE)
+SHARE_LAG = gauge("moldau_sharegroup_lag", "Unfinished records; may also count transaction markers.", _SHARE)
 SHARE_SESSIONS = gauge("kafka_server_sharesessioncache_sharesessionscount", "Open share sessions.")
 SHARE_SESSION_PARTITIONS = gauge("kafka_server_sharesessioncache_sharepartitionscount", "Partitions in share sessions.")
 SHARE_ACKNOWLEDGEMENTS = counter(
@@ -240,8 +240,8 @@ SHARE_ACKNOWLEDGEMENTS = counter(
 )
 SHARE_IN_FLIGHT = gauge(
     "kafka_server_sharepartitionmetrics_inflightmessagecount",
-    "Offsets from the group's first unfinished record to its last fetched one. At share.partition.max.record.locks, "
-    "no new records are delivered, unless the group has a retry backoff.",
+    "The number of offsets between the group's first unfinished and last fetched record. When this reaches "
+    "share.partition.max.record.locks, no new records are delivered, unless the group has a retry backoff.",
     _SHARE,
 )
 SHARE_LOCKED = gauge("moldau_sharegroup_locked_records", "Records that members hold now.", _SHARE)
@@ -266,7 +266,7 @@ SHARE_DROPPED = counter(
 )
 SHARE_DELETED = counter(
     "moldau_sharegroup_deleted_records_total",
-    "Offsets that were deleted before a group had finished them; counted at its next fetch.",
+    "Offsets that were deleted before a group had finished them; counted when the group next fetches.",
 )
 SHARE_DEAD_LETTERS = counter("moldau_sharegroup_dead_letters_total", "Dead letters written.")
 SHARE_BLOCKED = gauge(
@@ -400,11 +400,11 @@ BALANCER_STATE = gauge(
     ("state",),
 )
 BALANCER_RUNNING = gauge("moldau_balancer_running_moves", "Partitions that the balancer is moving.")
-BALANCER_PLANNED = gauge("moldau_balancer_planned_moves", "Moves that wait for their turn; 0 while it is off.")
+BALANCER_PLANNED = gauge("moldau_balancer_planned_moves", "Moves waiting to start; 0 while the balancer is off.")
 BALANCER_STALLED = gauge("moldau_balancer_stalled_moves", "Running moves that have made no progress for five minutes.")
 BALANCER_BYTES_LEFT = gauge("moldau_balancer_remaining_bytes", "Bytes that the running and planned moves have to copy.")
 BALANCER_ENDED = counter("moldau_balancer_moves_total", "Moves that have ended: done or cancelled.", ("outcome",))
-BALANCER_PROBLEMS = gauge("moldau_balancer_problems", "Problems that need an operator; 0 while it is off.")
+BALANCER_PROBLEMS = gauge("moldau_balancer_problems", "Problems that need an operator; 0 while the balancer is off.")
 BALANCER_MAINTENANCE = gauge("moldau_balancer_maintenance_nodes", "Nodes that are marked for maintenance.")
 
 # -- the process

@@ -1,8 +1,8 @@
 """Generates the `/metrics` response in Prometheus' text format.
 
-Values are read from the components that already keep them. The response is generated in pieces of a fraction of a
-millisecond, so that the broker keeps working during a scrape of ten thousand partitions. The values of one scrape are
-therefore not from a single instant.
+Values are read from the components that already keep them. The response is generated in small pieces, each taking a
+fraction of a millisecond, so that the broker keeps serving clients during a scrape of ten thousand partitions. The
+values of one scrape are therefore not from a single instant.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ if TYPE_CHECKING:
     from moldau.core.server.network.connections import ConnectionManager
     from moldau.core.server.network.tls_listeners import TlsListeners
 
-# Lines per piece: about a tenth of a millisecond.
+# Generating this many lines takes about a tenth of a millisecond.
 LINES_PER_PIECE = 100
-QUANTILES = (0.5, 0.75, 0.95, 0.98, 0.99, 0.999)  # Kafka's
+QUANTILES = (0.5, 0.75, 0.95, 0.98, 0.99, 0.999)  # the same quantiles that Kafka reports
 RUNNING, STOPPING = 3, 6  # values of Kafka's BrokerState
 
 FETCH, PRODUCE = 1, 0
@@ -153,6 +153,7 @@ class MetricsExporter:
     # -- the broker
 
     def _transactions(self) -> Iterator[str]:
+        """Yield the metrics of the transaction coordinator and of overdue transactions."""
         services = self._sources.services
         coordinator, now_ms = services.transactions, services.clock.monotonic_ms()
         yield from family(names.TRANSACTIONS, list(coordinator.counts().items()))
@@ -324,6 +325,7 @@ def _topic_lines(
 
 
 def _batches(partition: Partition) -> int:
+    """Return how many batches were produced to a partition, including rejected batches."""
     return partition.log.writes.batches + sum(partition.failures.values())
 
 

@@ -1,4 +1,4 @@
-"""Writes a metric with labels in pieces that each take well under a millisecond."""
+"""Formats a labelled Prometheus metric a few lines at a time, so that the event loop is never blocked long."""
 
 from __future__ import annotations
 

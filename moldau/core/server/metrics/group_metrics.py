@@ -1,6 +1,6 @@
 """Consumer group metrics, under kafka_exporter's names: states, members, committed offsets and lag.
 
-They are read from the coordinator's current state, which may be slightly ahead of what is committed.
+The values come from the coordinator's memory, so they can include changes that are not yet committed to its log.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ class GroupMetrics:
                 yield ""
             committed = shard.offsets.get(group_id, topic, index)
             if committed is None:
-                continue  # it was removed since
+                continue  # the offset was deleted while the event loop ran
             image = self._image.topics_by_name.get(topic)
             place = (
                 None if image is None or index >= len(image.partitions) else MetricsPartition(topic, image.id, index)

@@ -3,9 +3,9 @@
 A lookup reads one batch header from the local log, or asks the leader if this broker does not have the record. Results
 are cached, so a stalled group costs one lookup, and a group that has caught up costs nothing.
 
-A scrape looks up at most `LOOK_UPS_MAX` changed offsets, in rotation. The other series report the age at their previous
-offset, which is too high. An offset in remote storage needs a download, so its lookup may succeed only in the next
-scrape.
+One scrape looks up at most `LOOK_UPS_MAX` changed offsets, and the next scrape continues with the rest. Until its turn
+comes, a series reports the age of the record at its previous offset, which overstates the lag. An offset in remote
+storage needs a download, so its lookup may succeed only in the next scrape.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from moldau.core.server.metrics.families import LINES_PER_PIECE
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
 from moldau.core.server.monitoring.http_server import BodyPiece
 
-LOOK_UPS_MAX = 100  # per scrape; each takes well under a millisecond
+LOOK_UPS_MAX = 100  # lookups per scrape; each takes well under a millisecond
 
 
 class GroupOffset(NamedTuple):
@@ -129,7 +129,9 @@ def _is_local(position: GroupOffset) -> bool:
     if replica is None or replica.closed or replica.log.offline:
         return False
     if max(position.offset, replica.log.earliest_offset) < replica.log.start_offset:
-        return isinstance(replica, Partition)  # the leader has probably downloaded it for the group
+        # The record is in remote storage. Only the leader reads it, because it has probably downloaded it for the
+        # group.
+        return isinstance(replica, Partition)
     return position.offset < replica.log.end_offset
 
 

@@ -14,7 +14,8 @@ PARTITIONS_PER_PIECE = 100
 
 class LateTransactions:
     def __init__(self) -> None:
-        self._watches: dict[tuple[bytes, int], TransactionWatch] = {}  # of the partitions with an open transaction
+        # One entry for each partition with an open transaction, by topic id and partition index.
+        self._watches: dict[tuple[bytes, int], TransactionWatch] = {}
 
     def pieces(self, led: Iterable[Partition], timeout_max_ms: int, now_ms: int) -> Iterator[str]:
         """Yield the metric that counts partitions with an overdue transaction. `now_ms` is monotonic."""

@@ -3,8 +3,8 @@
 A scrape sends ListOffsets to each leader for the high watermarks, and one small Fetch per committed offset for its
 timestamp. It waits at most `TIMEOUT_MS` for each of these two phases.
 
-Leaders may be Moldau or Apache Kafka brokers. The requests are those of a consumer, so with ACLs the broker's principal
-needs DESCRIBE and READ on the topics.
+Leaders may be Moldau or Apache Kafka brokers. This broker sends the requests as an ordinary consumer, so with ACLs its
+principal needs DESCRIBE and READ on the topics.
 """
 
 from __future__ import annotations
@@ -40,11 +40,12 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("moldau.server")
 
-PURPOSE = "metrics"  # of the connections
+PURPOSE = "metrics"  # names the connections to other brokers that this module uses
 TIMEOUT_MS = 2_000  # per phase of a scrape; Prometheus waits 10 s by default
-PARTITIONS_AT_ONCE = 500  # in one request
-BYTES_MAX = 4 << 20  # fetched per scrape for timestamps; each response is a whole batch
-DOWNLOAD_WAIT_MS = 100  # for a remote record; the leader would extend a shorter wait to one second
+PARTITIONS_AT_ONCE = 500  # partitions per ListOffsets request
+BYTES_MAX = 4 << 20  # the most that one scrape fetches; each timestamp lookup returns a whole batch
+# How long a Fetch waits for a record in remote storage. The leader would extend a shorter wait to one second.
+DOWNLOAD_WAIT_MS = 100
 LATEST, EARLIEST, CONSUMER = -1, -2, -1
 
 _AUTHORIZATION_ERRORS = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED})

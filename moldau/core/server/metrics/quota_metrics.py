@@ -47,7 +47,7 @@ class QuotaMetrics:
                 continue
             labels = (resource, user or "", client_id or "")
             throttles.append((*labels, round(held_ms, 3)))
-            if key != REQUEST:  # its rate is not in bytes
+            if key != REQUEST:  # the request quota measures time, so it has no byte rate
                 rates.append((*labels, round(rate, 3)))
         yield from family(names.QUOTA_RATE, rates)
         yield from family(names.QUOTA_THROTTLE, throttles)

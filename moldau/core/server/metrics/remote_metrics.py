@@ -11,7 +11,7 @@ from moldau.core.replication.partition import Partition
 from moldau.core.server.metrics import definitions as names
 from moldau.core.server.monitoring.remote_status import RemoteStatus, read_problem, waiting_for_upload
 
-PER_PIECE = 100  # replicas or lines
+PER_PIECE = 100  # replicas to examine, or lines to format, before the event loop gets to run
 BY_TOPIC = (names.REMOTE_BYTES, names.REMOTE_LAG_BYTES, names.REMOTE_LAG_SEGMENTS)
 BY_BROKER = (
     names.REMOTE_UPLOADED,
@@ -42,7 +42,8 @@ def pieces(manager: RemoteStatus | None, hidden: Collection[str]) -> Iterator[st
             log = task.replica.log
             blocked += bool(task.remote.problem)
             unreadable += bool(read_problem(log))
-            if isinstance(task.replica, Partition):  # so that a sum over the brokers counts each object once
+            # Only leaders count, so that a sum over all brokers includes each remote object once.
+            if isinstance(task.replica, Partition):
                 waiting = waiting_for_upload(log)
                 if task.remote.manifest is None:
                     unsized.add(log.topic)

@@ -1,4 +1,7 @@
-"""Share group metrics. They are read from the current state, which may be slightly ahead of what is committed."""
+"""Exports the metrics of share groups.
+
+The values come from memory, so they can include changes that are not yet committed to the coordinators' logs.
+"""
 
 from __future__ import annotations
 
@@ -53,6 +56,7 @@ class ShareMetrics:
     left_out: int = 0
 
     def pieces(self) -> Iterator[BodyPiece]:
+        """Yield all share group metrics as Prometheus text."""
         yield from self._groups()
         yield from self._totals()
         yield from self._in_flight()
@@ -60,6 +64,7 @@ class ShareMetrics:
         yield from self._lag()
 
     def _groups(self) -> Iterator[str]:
+        """Yield the number of share groups in each state, and the member count of each group."""
         groups = [group for shard in self.services.groups.shards() for group in shard.shares.by_id.values()]
         states = Counter(group.state for group in groups)
         yield names.SHARE_GROUPS.head()
@@ -71,6 +76,7 @@ class ShareMetrics:
             yield "".join(names.SHARE_MEMBERS.line(len(group.members), group.group_id) for group in visible)
 
     def _totals(self) -> Iterator[str]:
+        """Yield this broker's totals of share sessions, acknowledgements and delivery outcomes."""
         share = self.services.share
         sessions = [session for group in share.sessions.groups.values() for session in group.sessions.values()]
         yield names.SHARE_SESSIONS.alone(len(sessions))

@@ -38,7 +38,8 @@ log = logging.getLogger("moldau.server")
 CONNECTIONS_MAX = 4
 LINE_MAX = 1024
 HOLD_S = 600.0
-CHECKPOINT_S = 30.0  # without a checkpoint, a restored backup only takes longer to start
+# How long a backup waits for a checkpoint. It then continues without one, which only slows the start after a restore.
+CHECKPOINT_S = 30.0
 
 
 class ControlSocket:
@@ -67,7 +68,7 @@ class ControlSocket:
                 os.unlink(path)  # left by a broker that was killed
             with socket_address(path) as address:
                 listener.bind(address)
-            os.chmod(path, 0o600)  # before listening
+            os.chmod(path, 0o600)  # restrict access before any client can connect
             self._server = await asyncio.start_unix_server(self._serve, sock=listener, limit=LINE_MAX)
         except OSError as error:
             listener.close()

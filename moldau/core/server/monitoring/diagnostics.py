@@ -35,7 +35,7 @@ def process_diagnostics(
         "threads": _threads(),
         "tasks": _tasks(loop),
         "directories": [_directory(directory) for directory in directories.opened],
-        # `moldau backup` reads these two.
+        # `moldau backup` depends on the next two keys.
         "nodes": len({*controller.image.brokers, *controller.quorum.voters.ids}),
         "has_share_state": SHARE_STATE in controller.image.topics_by_name,
     }
@@ -75,6 +75,7 @@ def _tasks(loop: asyncio.AbstractEventLoop) -> dict[str, int]:
 
 
 def _directory(directory: Any) -> dict[str, object]:
+    """Describe a log directory's state, size and free space for the diagnostics."""
     try:
         total, free = directory.space()
     except OSError:

@@ -5,7 +5,8 @@
     /readyz             200 while the broker can serve clients, otherwise 503
     /readyz/replicas    like /readyz, but 503 until all of the broker's replicas have caught up
 
-`/readyz/replicas` is meant for rolling restarts, so falling behind later does not make a broker unready.
+`/readyz/replicas` is meant for rolling restarts. It checks the replicas only until they have caught up once, so a
+replica that falls behind later does not make the broker unready.
 """
 
 from __future__ import annotations
@@ -92,7 +93,8 @@ class MonitoringEndpoints:
         if self._connections.quiescing:
             reasons.append("it is stopping")
         homes = self._services.replicas.directories
-        if homes.metadata.offline or not homes.online:  # other directory failures show only in the metrics
+        # A failed data directory does not make the broker unready while another one still works.
+        if homes.metadata.offline or not homes.online:
             reasons += [f"the log directory {home.path} is offline" for home in homes.opened if home.offline]
         node_id = self._services.config.node_id
         registered = self._services.controller.image.brokers.get(node_id)

@@ -36,7 +36,7 @@ BodyPiece = str | Pending[Any]
 
 
 class MonitoringResponse(NamedTuple):
-    """An HTTP response. `body` is text, or an iterator whose pieces each take well under a millisecond."""
+    """An HTTP response. `body` is text, or an iterator that generates the text in small, quick steps."""
 
     status: int
     body: str | Iterator[BodyPiece]
@@ -115,7 +115,8 @@ class MonitoringHttpConnection(asyncio.Protocol):
             self._send(MonitoringResponse(431, "the request is too long\n"))
 
     def eof_received(self) -> bool:
-        return self._pieces is not None or self._transport.is_closing()  # a client may half-close after its request
+        # Keep the connection open for the response, because a client may half-close it after sending its request.
+        return self._pieces is not None or self._transport.is_closing()
 
     def connection_lost(self, _error: Exception | None) -> None:
         for handle in (self._timeout, self._next):

@@ -7,7 +7,7 @@ import logging
 import time
 from typing import TextIO
 
-# log4j's names, which Kafka's configs use.
+# The level names are log4j's, because Kafka's configs use them.
 LEVELS = {
     "DEBUG": logging.DEBUG,
     "ERROR": logging.ERROR,

@@ -36,7 +36,7 @@ class StatusLog:
             return
         else:
             status = self._look()
-            new = max(0, status.appended - self._appended)  # a write that failed gives its offsets back
+            new = max(0, status.appended - self._appended)  # the count can decrease after a failed write
             self._appended = status.appended
             log.info(
                 "%d connections, %d partitions, %d records in the last %g s",

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.server")
 
 REJECTION_LOG_INTERVAL_MS = 10_000
-DUAL_STACK_HOSTS = ("", "::")  # bind both IPv4 and IPv6, as Kafka does; an asyncio socket has only one family
+# These hosts bind both IPv4 and IPv6, as in Kafka. That takes two sockets, because an asyncio socket has one family.
+DUAL_STACK_HOSTS = ("", "::")
 # Timeout checks are spread over this many ticks, so that ten thousand connections do not stall the loop.
 TICKS_PER_SWEEP = 5
 CHECKED_PER_TICK_MIN = 250
@@ -117,7 +118,7 @@ class ConnectionManager:
         self._unchecked: list[ManagedSession] = []
         self.accepted = 0
         self.refused = 0
-        self.requests = 0  # received so far
+        self.requests = 0  # the number of requests received so far
 
     @property
     def count(self) -> int:
@@ -161,7 +162,7 @@ class ConnectionManager:
     def admit(self, session: ManagedSession, descriptor: int = 0) -> bool:
         """Register a new connection. Return False if a limit or a lack of file descriptors rejects it."""
         if self.quiescing:
-            return False  # it arrived just before the shutdown, which would not close it
+            return False  # a shutdown has begun, and would not close a connection that is added now
         config = self.services.config
         host = session.peer_host
         from_host = self._by_host.get(host, 0)

@@ -82,11 +82,11 @@ class RepeatedProduce(DelayedSingleProduce):
         `request.topic` is already the stored name, including any tenant prefix.
         """
         super().__init__(b"", 0)
-        self.weight = 0  # there is at most one for each connection
-        self.outdated = False  # later requests are unlikely to match
+        self.weight = 0  # not charged to the memory budget: a connection has only one such object
+        self.outdated = False  # set once the template is unlikely to match later requests
         self._counter = counter
         self.request_number = -1  # the node's request count right after the last request handled here
-        self._writer: DirectoryWriter  # of that request's partition
+        self._writer: DirectoryWriter  # the writer for the partition of the last request
         services = ctx.services
         self._ctx, self._responses, self._mute = ctx, responses, mute
         self._endpoint, self._handle = endpoint, endpoint.handle
@@ -109,7 +109,8 @@ class RepeatedProduce(DelayedSingleProduce):
         """
         ctx, endpoint, stop = self._ctx, self._endpoint, end - 3
         account = ctx.account
-        began_ns = 0 if account is None else perf_counter_ns()  # the general path's sampled time would be too high
+        # Time this request for its tenant. The times sampled on the slower general path would overcharge it.
+        began_ns = 0 if account is None else perf_counter_ns()
         read, template, at, pack_response, response_size, response_head = self._layout
         frame_size, api, correlation, common, index, size, more = read(view)
         if size > 127:
@@ -170,12 +171,12 @@ class RepeatedProduce(DelayedSingleProduce):
     def take_and_write(self, view: memoryview, end: int, table: DispatchTable) -> bool:
         """Handle a request with `take`, and write its batch at once instead of after the loop iteration.
 
-        This is for the only active client, because no other batch could share the write.
+        Use this when no other client is active, because there is then no other batch to combine the write with.
         """
         return self._writer.write_at_once(partial(self.take, view, end, table))
 
     def settled(self, part: Any, code: ErrorCode) -> None:  # noqa: ARG002 - required by the protocol
-        """Send the prepared response. After an error, or if others are queued, use the general path."""
+        """Send the prepared response. If the write failed or other responses are queued, use the general path."""
         if (code or not self._responses.send_only(self._frame)) and not self.done:
             pending = self._ordinary_response()
             self._responses.replace_first(pending)

@@ -1,8 +1,8 @@
 """Sends one connection's responses in request order.
 
-A pending response holds back later ones, which are kept encoded, with counted references to file slices. Responses that
-complete in the same loop iteration are written together, because a system call costs more than a response. Pending and
-held responses count against the send budget.
+A pending response holds back all later responses. These are encoded while they wait, and keep the files open whose
+slices they refer to. Responses that complete in the same loop iteration are written together, because a system call
+costs more than a response. Pending and held responses count against the send budget.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class ResponseQueue:
         weight = answer.weight
         self.waiting_bytes += weight
         if weight < LARGE_RESPONSE_BYTES:
-            self._budget.used += weight  # `charge`, without the call: this is the hot path
+            self._budget.used += weight  # an inlined `charge`, because this is the hot path
         else:
             self._budget.charge(weight)
         answer.then(self._on_completed)
@@ -126,7 +126,10 @@ class ResponseQueue:
         self._on_fewer_waiting = self._on_broken = self._on_completed = do_nothing
 
     def _completed(self, value: Any) -> None:
-        """Handle a completed response. Send it now if it is alone, and otherwise with the others later."""
+        """Handle a response that has completed.
+
+        If it is the only queued response, send it now. Otherwise it is sent later, together with the others.
+        """
         if self.closed:
             return
         queue = self.queue

@@ -117,9 +117,10 @@ class SaslSession(ClientSession):
     def _session_expired(self) -> None:
         """Allow only SASL requests, because the client did not re-authenticate in time.
 
-        Earlier requests still get their responses, as in Kafka: a SaslHandshake may be queued after a waiting
-        JoinGroup. A waiting Fetch or ShareFetch would keep reading without valid credentials, so it closes the
-        connection. That never hits a client that re-authenticates in time, because its waits are capped.
+        As in Kafka, earlier requests still get their responses, because the client's SaslHandshake may be queued after
+        a waiting JoinGroup. But if a Fetch or ShareFetch is waiting, close the connection, because it would deliver
+        records without valid credentials. This never affects a client that re-authenticates in time, because its
+        fetches end before the session does.
         """
         self._shut_gate()
         if any(endpoint and endpoint.api.key in (FETCH, SHARE_FETCH_KEY) for _, _, endpoint in self._responses.queue):
@@ -136,7 +137,8 @@ class SaslSession(ClientSession):
     def _reject_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
         """Reject a request that is not supported or not allowed yet.
 
-        A client may retry an ApiVersions request of an unsupported version, although only one is normally allowed.
+        Only one ApiVersions request is allowed before the login, but a request of an unsupported version does not
+        count.
         """
         gated = self._table is self._gate
         if gated and key == API_VERSIONS_KEY and not self._gate.api_versions_allowed:

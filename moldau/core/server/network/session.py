@@ -43,11 +43,11 @@ ALTER_USER_SCRAM_CREDENTIALS_KEY = 51
 SIZE_BYTES = SIZE.size
 HEAVY_MS = 20  # after a request blocks the loop this long, its connection is muted for the same time
 TURN_MAX = 256  # requests handled for one connection before yielding to the others
-# Building a Produce template (`RepeatedProduce`) costs as much as it saves on a few requests. So a client whose
-# requests never match gets a new template only after this many requests.
+# Building a Produce template (`RepeatedProduce`) pays off only after a few matching requests. So if a client's requests
+# never match, a new template is built only once in this many requests.
 TEMPLATE_INTERVAL = 64
 FIRST_TEMPLATE_AFTER = 4
-TEMPLATE_HEADER_MAX = 512  # bytes; a client chooses the size of its headers
+TEMPLATE_HEADER_MAX = 512  # no template is built for a larger header, because it would stay in memory
 _unpack_size = SIZE.unpack_from
 _unpack_head = HEAD.unpack_from
 HEAD_BYTES = HEAD.size
@@ -104,7 +104,7 @@ class ClientSession(asyncio.BufferedProtocol):
         self._after_large_frame = False
         self._headers = HeaderReader()
         self._repeated: RepeatedProduce | None = None
-        self._until_template = FIRST_TEMPLATE_AFTER  # single batches that take the general path first
+        self._until_template = FIRST_TEMPLATE_AFTER  # single-batch requests to go until a template is built
         self._mutes = 0  # active throttle timers
         self._paused = False
         self._admitted = False
@@ -147,7 +147,8 @@ class ClientSession(asyncio.BufferedProtocol):
     def handshake_succeeded(self, ends_ms: int, principal: str | None = None, tenant: str | None = None) -> None:
         """Apply the expiry and identity of the client's TLS certificate. Raise PermissionError to reject it."""
         self.login.accept_certificate(ends_ms, principal, tenant)
-        if principal is not None and self._ctx.authentication is None:  # else SASL decides who the client is
+        # With SASL, the login determines the principal instead of the certificate.
+        if principal is not None and self._ctx.authentication is None:
             self._use_principals_table()
 
     def _use_principals_table(self) -> None:
@@ -191,7 +192,8 @@ class ClientSession(asyncio.BufferedProtocol):
         partial = self._unhandled.partial
         if partial is not None:
             return partial.view()
-        if self._after_large_frame:  # another large frame is likely, so keep the part that must be copied small
+        # Another large request is likely. Read only a little into the shared buffer, because that part must be copied.
+        if self._after_large_frame:
             return self._connections.pool.small_room
         return self._connections.pool.room
 

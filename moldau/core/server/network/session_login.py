@@ -20,7 +20,7 @@ class SessionLogin:
     def __init__(self, ctx: RequestContext) -> None:
         self._ctx = ctx
         self._tenant_id: str | None = None
-        self._certificate_ends_ms = 0  # by the wall clock; 0 without a client certificate
+        self._certificate_ends_ms = 0  # wall-clock expiry of the client certificate; 0 if there is none
 
     def accept_certificate(self, ends_ms: int, principal: str | None, tenant: str | None) -> None:
         """Record a client certificate's expiry, and log in as its principal if it names one."""
@@ -45,7 +45,10 @@ class SessionLogin:
         return 0 < self._certificate_ends_ms < self._ctx.clock.wall_ms()
 
     def enter_tenant(self, mute: Callable[[int], None]) -> DispatchTable | None:
-        """Return the dispatch table of the tenant whose principal has just logged in, or None if it has no tenant."""
+        """Bind the connection to its principal's tenant after a login, and return the tenant's dispatch table.
+
+        Return None if the principal has no tenant.
+        """
         ctx = self._ctx
         tenant, table_of, authorizer = ctx.tenant, ctx.services.tenant_table, ctx.services.authorizer
         if tenant is None:
@@ -82,7 +85,8 @@ class SessionLogin:
         authentication, tenant = self._ctx.authentication, self._ctx.tenant
         if authentication is not None and not authentication.authenticated:
             return ""
-        if (None if tenant is None else tenant.id) != self._tenant_id:  # its resource names would now map differently
+        # With a different tenant, the same topic and group names would now refer to other resources.
+        if (None if tenant is None else tenant.id) != self._tenant_id:
             return f"the tenant of {self._ctx.principal} was created or deleted"
         if tenant is not None and tenant.suspended:
             return f"the tenant {tenant.name} is suspended"

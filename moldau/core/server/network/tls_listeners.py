@@ -30,7 +30,7 @@ from moldau.security.tls.reloading import file_stamps
 
 log = logging.getLogger("moldau.server")
 
-WARN_DAYS = 30  # warn daily from this long before a certificate expires
+WARN_DAYS = 30  # a daily warning starts this many days before a certificate expires
 
 
 class PendingHandshakes:
@@ -52,7 +52,8 @@ class PendingHandshakes:
         self._since[transport] = self._clock.monotonic_ms()
         if len(self._since) > self._limits.handshakes_max:
             oldest = next(iter(self._since))
-            del self._since[oldest]  # it closes later, and more connections may arrive before then
+            # Remove it now, because it closes only later, and more connections may arrive before then.
+            del self._since[oldest]
             oldest.abort()
 
     def ended(self, transport: TlsTransport, host: str, problem: str) -> None:
@@ -94,7 +95,8 @@ class TlsListener:
 
     def load(self, settings: TlsSettings) -> None:
         """Load keys and certificates. If they are unusable, keep the old context and raise ConfigError."""
-        self._seen = _file_fingerprints(settings)  # before reading, so that a concurrent change is seen next time
+        # Take the fingerprints before reading the files, so that the next check notices a concurrent change.
+        self._seen = _file_fingerprints(settings)
         try:
             own = read(settings.own)
             context = make_context(settings, own, read(settings.trusted))
@@ -191,7 +193,8 @@ class TlsListeners:
             ends_ms = 0 if der is None else x509.certificate(der).ends_at * 1000
         except ValueError as error:
             raise PermissionError(str(error)) from None
-        if ends_ms and self._clock.wall_ms() > ends_ms:  # OpenSSL does not check it again for a resumed session
+        # Check the expiry here, because OpenSSL does not check it for a resumed TLS session.
+        if ends_ms and self._clock.wall_ms() > ends_ms:
             raise PermissionError("the client certificate has expired")
         return ends_ms
 

@@ -1,6 +1,6 @@
 """Provides a node with its event loop, clock, disk, randomness, threads and sockets.
 
-The cluster simulation replaces this class, and runs everything else as it is.
+The cluster simulation replaces `NodeEnvironment` with a simulated one, and runs all other code unchanged.
 """
 
 from __future__ import annotations
@@ -76,7 +76,8 @@ class NodeEnvironment:
 
     def remote_jobs(self, config: RemoteConfig) -> RemoteProcesses:
         """Create the pool of child processes that runs the jobs of tiered storage."""
-        from moldau.core.server.subprocesses.remote_processes import RemoteProcesses  # most brokers never need it
+        # Imported late, because most brokers do not use tiered storage.
+        from moldau.core.server.subprocesses.remote_processes import RemoteProcesses
 
         self._remote_jobs = RemoteProcesses(self.loop, config)
         return self._remote_jobs

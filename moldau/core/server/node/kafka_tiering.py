@@ -20,7 +20,8 @@ KAFKA_SEGMENTS_TOPIC = "__remote_log_metadata"
 def kafka_tiering_problem(image: MetadataImage) -> str | None:
     """Return an error message if the cluster has topics that Apache Kafka has tiered, and None otherwise.
 
-    Moldau's controllers allow no tiered topics while Kafka brokers are present, so such topics must be Kafka's.
+    A Moldau controller does not allow tiering while the cluster has Apache Kafka brokers. So in such a cluster, any
+    tiered topic must have been tiered by Kafka.
     """
     topics = sorted(tiered_topics(image))
     if not topics or all(map(is_moldau_broker, image.brokers.values())):

@@ -36,10 +36,11 @@ class Listeners:
         services = handling.services
         self._env = env
         self._directories = services.replicas.directories.opened
-        self.endpoints: list[ListenerAddress] = []  # for clients; on a controller-only node, for controllers
+        # The addresses of the client listeners, or of the controller listeners on a controller-only node.
+        self.endpoints: list[ListenerAddress] = []
         self.clients = ConnectionManager(services, handling.table, ClientQuotaManager(env.configs.quotas))
         self.clients.apply_quotas(services.controller.image.quotas)
-        self.all = [self.clients]  # also the connections of the controller listeners, once those are open
+        self.all = [self.clients]  # `open_for_controllers` adds the controllers' connection manager
         for directory in self._directories:
             directory.writer.on_backpressure = self._pace_clients
             directory.writer.durable_rounds.inline_policy = InlineSyncPolicy(self.clients)

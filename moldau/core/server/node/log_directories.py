@@ -84,6 +84,7 @@ def _why_not_format(config: BrokerConfig, files: Files) -> str:
 
 
 def _format_marker(config: BrokerConfig) -> str:
+    """Return the path of the marker file which records that this node has been formatted before."""
     return os.path.abspath(f"{config.format_marker_dir}/node-{config.node_id}")
 
 

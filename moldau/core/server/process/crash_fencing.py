@@ -1,7 +1,7 @@
 """Lets the supervisor fence a crashed broker at once, by sending a last heartbeat in its name.
 
-Apache Kafka's controller would otherwise wait for the session timeout. For this purpose each supervised broker keeps a
-note with the supervisor: its broker epoch and the address of the active controller.
+Apache Kafka's controller would otherwise wait for the session timeout. Each supervised broker sends the supervisor a
+"note" with what that heartbeat needs: its broker epoch and the address of the active controller.
 """
 
 from __future__ import annotations

@@ -63,7 +63,8 @@ def _has_left(config: BrokerConfig) -> bool:
     notice = left_notice(config.node_id, directory)
     log.warning("%s", notice)
     with contextlib.closing(notifier()) as tell:
-        tell.send(READY, f"STATUS={notice}")  # systemd restarts a service that exits before it is ready
+        # Report READY anyway, because systemd restarts a service that exits before it is ready.
+        tell.send(READY, f"STATUS={notice}")
     return True
 
 
@@ -110,10 +111,11 @@ def _print_ready(config: BrokerConfig, addresses: str) -> None:
     ready = f"moldau is ready: {addresses}"
     if config.log_format == "json":
         ready = log_format.json_line("INFO", ready, broker=config.node_id)
-    print(ready, file=sys.stderr, flush=True)  # noqa: T201 - see above
+    print(ready, file=sys.stderr, flush=True)  # noqa: T201 - must not depend on the log level
 
 
 def _run(configs: NodeConfig, report: Callable[[str], None] | None) -> int:
+    """Tune the process's limits, run the broker on a new event loop, and return the exit code."""
     raise_open_files_limit()
     keep_freed_memory()
     with asyncio.Runner(loop_factory=loop_factory(configs.broker.loop)) as runner:

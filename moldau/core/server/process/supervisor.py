@@ -3,7 +3,8 @@
 A broker that dies is restarted, and the controller is notified at once. A stop signal stops all of them. If a broker
 fails before it was ever ready, all are stopped, just as a single broker would exit.
 
-The brokers are forked, so there is no event loop or thread here, and no `ProcessSupervisor`.
+The brokers are started with `fork`, which is unsafe once threads or an event loop exist. This module therefore uses
+neither, and cannot use `ProcessSupervisor`.
 """
 
 from __future__ import annotations
@@ -49,12 +50,12 @@ class _BrokerProcess:
         self.broker = broker
         self.pid = 0
         self.ready = False
-        self.was_ready = False  # at any time, including before a restart
+        self.was_ready = False  # whether it has ever been ready, even before a restart
         self.started = 0.0
         self.due = 0.0
         self._backoff = RestartBackoff(0.2, 10.0, stable_s=60.0)
         self._reports = -1
-        self._received = b""  # its last complete note, and any partial next one
+        self._received = b""  # the broker's last complete note, followed by any incomplete next note
 
     def fork(self) -> bool:
         """Fork the broker's process. Return True in the child and False in the supervisor."""
@@ -68,7 +69,8 @@ class _BrokerProcess:
             return False
         os.close(reading)
         self._reports = writing
-        if not signal_when_orphaned(parent):  # an orphaned broker would block the next start
+        # Stop when the supervisor dies, because an orphaned broker would block the next start.
+        if not signal_when_orphaned(parent):
             os.kill(os.getpid(), signal.SIGTERM)
         return True
 
@@ -149,7 +151,7 @@ def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]
             wait_s = child.ended()
             if stopping:
                 status = status or code
-            elif not child.was_ready:  # it has printed the cause
+            elif not child.was_ready:  # the broker could not start, and has already printed why
                 stopping, first_signalled, status = True, True, code or 1
                 _send_signal(children, signal.SIGTERM)
             else:
@@ -176,4 +178,4 @@ def _send_signal(children: Sequence[_BrokerProcess], number: int) -> None:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(child.pid, number)
                 if number == signal.SIGTERM:
-                    os.kill(child.pid, signal.SIGCONT)  # a suspended process handles no signal
+                    os.kill(child.pid, signal.SIGCONT)  # wake a suspended process, so that it handles SIGTERM

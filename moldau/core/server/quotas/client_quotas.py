@@ -34,7 +34,7 @@ from moldau.core.server.quotas.rates import QuotaConfig, TokenBucket, WindowedRa
 from moldau.security.tenants.tenant import Tenant, tenant_of_principal
 
 METERS_MAX = 10_000  # above this, idle meters are dropped; if most are active, all meters are dropped
-CLIENT_ID_MAX = 1000  # quotas track thousands of client ids, so their length is capped
+CLIENT_ID_MAX = 1000  # client ids are truncated to this length, because thousands of them are kept in memory
 UNLIMITED = float(1 << 62)
 
 K = TypeVar("K")
@@ -44,7 +44,7 @@ QuotaIdentity = tuple[str, str]  # the user's name, and the client id
 MeteredLimit = tuple[float, WindowedRate]  # a limit, and the meter that counts for it
 RequestStart = tuple[int, int]  # a request's throttle time so far in ms, and its start time in ns
 QuotaLimit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and the key of its meter
-# An entity, and its meter's owner.
+# One level of quota precedence: the entity to look up, and the user and client id that identify its meter.
 QuotaLevel = tuple[tuple[tuple[str, str | None], ...], tuple[str | None, str | None]]
 
 EXCEEDED = Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED)
@@ -58,8 +58,8 @@ def identity_of(principal: str, client_id: str | None) -> QuotaIdentity:
 class MutationQuota:
     """The controller mutation quota of one request, counted in partitions (KIP-599).
 
-    A strict quota rejects mutations while the bucket is overdrawn. A permissive one, for API versions without that
-    error, accepts them and throttles the client.
+    A strict quota rejects mutations while the token bucket is overdrawn. A permissive quota accepts them and throttles
+    the client instead. It is for old API versions, which lack the error THROTTLING_QUOTA_EXCEEDED.
     """
 
     __slots__ = ("_bucket", "_now_ms", "_rate", "_strict", "wait_ms")
@@ -247,7 +247,8 @@ class ClientQuotaManager:
     def max_fetch_bytes(self, who: QuotaIdentity) -> int | None:
         """Return the size limit of one Fetch under the client's quota, or None if it has no quota.
 
-        The limit is the quota of all windows but one, because a larger response would always be throttled.
+        The limit is what the quota allows in `quota.window.num - 1` windows. A larger response would always be
+        throttled.
         """
         limit = self.limit(FETCH, *who)
         return None if limit is None else int(limit[0] * max(1, self._config.samples - 1) * self._config.window_s)
@@ -336,6 +337,9 @@ def _finite_limit(limit: float) -> float:
 
 
 def _active_meters(meters: dict[K, M], is_busy: Callable[[M], bool]) -> dict[K, M]:
-    """Return the busy meters of a full table, or none if they fill over half, so that eviction stays rare."""
+    """Return the meters to keep when the table of meters is full, which are normally the busy ones.
+
+    If more than half are busy, keep none. Otherwise the table would be full again at once.
+    """
     kept = {whose: meter for whose, meter in meters.items() if is_busy(meter)}
     return kept if len(kept) <= METERS_MAX // 2 else {}

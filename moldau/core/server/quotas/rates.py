@@ -29,7 +29,7 @@ class QuotaConfig:
         "controller.quota.window.num",
         11,
         at_least=1,
-        doc="The number of time windows whose controller_mutation_rate can be used at once.",
+        doc="For controller_mutation_rate: how many windows of unused quota a client can save up for a burst.",
     )
     mutation_window_s: int = int32_option(
         "controller.quota.window.size.seconds",
@@ -50,7 +50,7 @@ class WindowedRate:
         self._span_ms = (samples - 1) * window_ms
         self._windows: deque[list[float]] = deque()  # [start, amount], oldest first
         self._sum = 0.0
-        self._window = [0.0, 0.0]  # the newest one
+        self._window = [0.0, 0.0]  # the newest window
         self._fresh_until_ms = 0.0  # until then no window starts or expires
         self._held: WindowedStat | None = None  # recent throttle times; None if never throttled
 
@@ -67,10 +67,11 @@ class WindowedRate:
     def record_if_below(self, amount: float, limit: float, lately_ms: int) -> bool:
         """Record the amount only if the rate certainly stays below the limit, and return whether it did.
 
-        `lately_ms` may be slightly stale: this far below the limit, counting into the previous window does no harm.
+        `lately_ms` may be slightly stale. The amount may then count for the previous window, which is harmless while
+        the rate is below the limit.
         """
         used = self._sum + amount
-        # The rate is measured over at least all windows but one.
+        # `_span_ms` is the shortest time over which the rate is measured, so this tests the highest possible rate.
         if lately_ms >= self._fresh_until_ms or used * 1000 > limit * self._span_ms:
             return False
         self._window[1] += amount
@@ -108,7 +109,7 @@ class WindowedRate:
         return self._sum <= 0
 
     def _elapsed_ms(self, now_ms: int) -> float:
-        """Return the time over which the rate is measured, which is at least all windows but one."""
+        """Return the time over which the rate is measured, which is at least `samples - 1` windows."""
         elapsed = now_ms - self._windows[0][0]
         missing = self.samples - 1 - elapsed // self.window_ms
         if missing > 0:

@@ -36,13 +36,13 @@ def apply_quotas(
     client = ctx.client(quotas)  # looked up again: the request may have changed the principal
     decided_ms = client.record_request_time(held_ms, perf_counter_ns() - began_ns)
     if not decided_ms and endpoint.api.key == PRODUCE:
-        return answer  # its records were counted before
+        return answer  # `ClientMeters.begin` has already charged the produced bytes
     mute(decided_ms)
 
     def with_throttle_time(value: Any) -> Any:
         if not endpoint.has_throttle_time(value):
             return value
-        # Handlers set the throttle time of mutations; an already encoded response has none.
+        # A handler may have set a throttle time for the mutation quota. An already encoded response never has one.
         wait_ms = decided_ms if type(value) is bytes else max(decided_ms, value.throttle_time_ms)
         if endpoint.api.key == FETCH:
             wait_ms = quotas.read(client.quota_identity, bytes_read(value), wait_ms, clock.monotonic_ms())

@@ -1,4 +1,7 @@
-"""An object store in a folder, which several machines may share. It needs working POSIX locks, as NFS 4 has."""
+"""An object store in a folder, which several machines may share.
+
+The file system must support POSIX locks. NFS 4 does.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,7 @@ class FolderStore:
             self._make_folder(os.path.dirname(path))
             self._files.write_file(path, content)
             with writing(self._files, path) as handle:
-                self._files.drop_cached(handle)  # so that the comparison sees the disk
+                self._files.drop_cached(handle)  # so that the next read comes from the disk, not the page cache
                 is_equal = self._files.pread(handle, len(content) + 1, 0) == content
                 self._files.drop_cached(handle)
         if not is_equal:
@@ -74,7 +77,7 @@ class FolderStore:
             if _exists(folder):
                 shutil.rmtree(folder)
             if "/" in path:
-                with suppress(OSError):  # only the folder of a topic's name can be empty now
+                with suppress(OSError):  # also remove the parent folder if it is now empty
                     os.rmdir(os.path.dirname(folder))
 
     def _make_folder(self, path: str) -> None:

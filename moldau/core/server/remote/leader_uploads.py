@@ -69,7 +69,7 @@ class LeaderUploads:
         self._retry = retry
         self._log = replica.log
         self._epoch = replica.leader_epoch
-        self.sweep_ms = 0  # when the manifest is written even without a change
+        self.sweep_ms = 0  # the time at which the manifest is rewritten even if it is unchanged
         self._transaction = TransactionWatch()
         self._needed = 0, 0
         self._warnings = LogLimiter(logger)
@@ -87,6 +87,7 @@ class LeaderUploads:
         )
 
     def _hanging_problem(self, now_ms: int) -> str:
+        """Return a message if an overdue transaction blocks the uploads, and "" otherwise."""
         return hanging_problem(self._log, self._transaction, self._context.transaction_timeout_max_ms, now_ms)
 
     def write(self, stored: Manifest, version: str | None, claim: Claim) -> Generator[Job, Any, bool]:
@@ -130,7 +131,8 @@ class LeaderUploads:
                 continue
             if offsets[0] < manifest.tiered_at and self._awaits_removal(manifest):
                 return False
-            if log.synced_offset < self._needed_offset(offsets[1]):  # a power loss must not undo uploaded records
+            # Sync before uploading, so that a power loss cannot leave the local log without records that were uploaded.
+            if log.synced_offset < self._needed_offset(offsets[1]):
                 log.writer.request_sync(log)
                 return False
             segment = yield from self._upload(offsets, version, claim)
@@ -146,7 +148,7 @@ class LeaderUploads:
         return self._needed[1]
 
     def _awaits_removal(self, manifest: Manifest) -> bool:
-        """Return whether uploads must wait for the stream index, to check for deleted streams.
+        """Return whether uploads must wait until the stream index is loaded and can show which streams were deleted.
 
         The events of streams that were deleted before the topic was tiered must not be uploaded. Raise RemoteError if
         the cleaner has yet to remove such events.
@@ -163,8 +165,8 @@ class LeaderUploads:
     def _continued(self, stored: Manifest, claim: Claim) -> tuple[Manifest, Manifest | None]:
         """Check that the stored manifest matches the local log, and adopt it for this leader.
 
-        Return the adopted manifest, and the stored manifest if a takeover abandons it. Raise RemoteError if they
-        diverge without a takeover, or if offsets are missing between the manifest and the log.
+        Return a pair: the adopted manifest, and the old manifest if a takeover has set it aside (otherwise None). Raise
+        RemoteError if the manifest and the log diverge without a takeover, or if offsets are missing between them.
         """
         log, manifest, abandoned = self._log, stored, None
         is_takeover = stored.generation < claim.generation
@@ -190,11 +192,11 @@ class LeaderUploads:
         return replace(manifest, generation=claim.generation, leader_epoch=self._epoch), abandoned
 
     def _described(self, manifest: Manifest) -> Manifest:
-        """Return the manifest with the topic's current description and the id of the topic that uses it."""
+        """Return the manifest, updated with the topic's current partition count, configs, tenant and id."""
         log, used_by = self._log, manifest.used_by
         if log.committed_offset:
             used_by = uuid_text(log.topic_id)
-        elif not log.end_offset:  # as after an accepted loss
+        elif not log.end_offset:  # the log is empty, for example after an operator accepted a data loss
             used_by = ""
         topic = self._context.describe(log.topic)
         return replace(

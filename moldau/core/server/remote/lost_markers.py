@@ -64,7 +64,7 @@ def write_marker(partition: Partition, lost: LostMarker, now_ms: int) -> None:
     """Append a lost transaction marker, unless the producer has moved on. Raise KafkaError on failure."""
     log, (producer_id, state, commit) = partition.log, lost
     if log.producers.transactions.get(producer_id) != state or _has_written(partition, producer_id):
-        return  # the producer's next marker ends both transactions
+        return  # the producer's next marker will also end the transaction whose marker was lost
     partition.append(build_marker((producer_id, state.epoch), state.coordinator_epoch, now_ms, commit=commit))
     logger.warning(
         "%s-%d had lost the end of the transaction at offset %d, which was %s",

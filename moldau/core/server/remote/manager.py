@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 SCAN_MS = 1000
 SCAN_SLICE = 500  # tasks per tick
-LOADS_MAX = 4  # concurrent manifest loads, so that readers do not queue behind thousands after a start
+LOADS_MAX = 4  # Limits concurrent manifest loads. After a start, readers would otherwise wait behind thousands of them.
 
 
 class RemoteLogManager:
@@ -51,7 +51,7 @@ class RemoteLogManager:
         )
         self.purge = TopicPurge(controller, self._runner.run, self.ownership)
         home = f"{(directories.online or [directories.metadata])[0].path}/{REMOTE_CACHE_DIRECTORY}"
-        if config.cache_directory:  # the folder is emptied, so it must be this node's own
+        if config.cache_directory:  # The cache empties its folder, so each node needs a separate one.
             home = f"{config.cache_directory}/{REMOTE_CACHE_DIRECTORY}-{replicas.node_id}"
         self.cache = ChunkCache(env.files, env.clock, self._runner.run, env.worker("remote-cache"), home, config)
         self.context = TaskContext(
@@ -79,7 +79,7 @@ class RemoteLogManager:
         replicas.on_log_replaced = self._log_replaced
 
     def start(self) -> None:
-        """Begin to use the store, once it is known whether the node was restored."""
+        """Start using the remote store. Call this only once it is known whether the node was restored from a backup."""
         self._is_running = True
         self.ownership.publish()
 

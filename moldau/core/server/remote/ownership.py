@@ -1,13 +1,16 @@
 """Keeps a restored cluster from writing to a remote store that the original cluster may still use.
 
-Restored backups: at its first start, a restored node records the value of the takeover setting in a file. The active
-controller copies that value into the metadata, for nodes that are added later. The cluster writes to the store again
-only once the setting has a different value.
+An operator lets a restored cluster write again by a "takeover", which means giving the takeover setting a new value.
+Three situations must be detected.
 
-Wrong stores: the active controller writes a claim into the store, and records in the metadata that it has seen the
-claim. From then on, a store without a claim counts as wrong (for example, an empty mount point) instead of new. A copy
-of the store contains the claim too, so the controller also records the store's URL. Nodes with a different URL change
-nothing.
+Restored backups: at its first start, a restored node records the current value of the takeover setting in a file. The
+active controller copies that value into the metadata, for nodes that are added later. The cluster does not write to the
+store while the setting still has that value.
+
+Wrong stores: the active controller writes a marker object, the "claim", into the store, and records in the metadata
+that it has seen the claim. From then on, a store without a claim is treated as the wrong store (for example, an empty
+mount point), and not as a new one. A copy of the store contains the claim too, so the controller also records the
+store's URL. A node with a different URL neither uploads nor deletes.
 
 Disk snapshots: a node cannot tell that it was started from a snapshot. The controller therefore keeps writing a
 timestamp (a "stamp") into the claim, after first committing that stamp to the metadata. A cluster that finds a later
@@ -37,7 +40,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.server")
 
 STAMPS = "stamps"
-FIRST_STAMP_INTERVALS = 3  # a delay after a start, so that a running original stamps before its copy does
+# A controller waits this many claim intervals before its first stamp. If it runs on a snapshot and the original cluster
+# is still running, the original then writes a stamp first.
+FIRST_STAMP_INTERVALS = 3
 STAMP_WAIT = "the cluster has made sure that it does not run on a disk snapshot, a few minutes after a start"
 
 
@@ -49,13 +54,14 @@ class Ownership:
     ) -> None:
         """Read this node's restore marker from `directory`. Raise OSError if it exists but is unreadable."""
         self._clock = clock
-        self._started_ms = clock.monotonic_ms()  # the wall clock may be corrected after a start
+        self._started_ms = clock.monotonic_ms()  # monotonic, because the wall clock may be corrected after a start
         self._url = url
         self._controller = controller
         self._run = run
         self._is_claiming = False
         self._claim_ms = 0
-        self._claimed_for: str | None = None  # the takeover of the last attempt, while this node is active
+        # The value of the takeover setting at the last claim attempt. None unless this node is the active controller.
+        self._claimed_for: str | None = None
         self._active_ms = 0
         self.problem = ""  # why this node, as the active controller, cannot use the store
         self._files = files

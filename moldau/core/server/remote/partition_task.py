@@ -42,9 +42,10 @@ from moldau.core.server.remote.task_context import Round, TaskContext
 
 logger = logging.getLogger("moldau.server")
 
-UNCLEAN = "unclean.leader.election.enable"  # Kafka's way to prefer a partition's availability to its records
+# The setting with which an operator accepts losing records to keep a partition available.
+UNCLEAN = "unclean.leader.election.enable"
 FIRST_RETRY_MS = 500
-HOLD_MS = 5000  # how long a log that never had a record waits for the bucket to confirm that
+HOLD_MS = 5000  # how long an unused, empty log blocks appends while it waits for the store to respond
 _HELD = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The leader is looking for this partition in remote storage")
 
 
@@ -77,7 +78,7 @@ class PartitionTask:
         self._due_ms = self._retry_ms = self._reread_ms = self._failures = 0
         self._job_deadline_ms = 0
         self._is_problem_of_job = False
-        self._is_unsettled = True  # a round is needed whatever the log looks like
+        self._is_unsettled = True  # forces a round even if the log shows no work to do
         self._leader_start = -1  # the leader's local start offset, if this follower must skip ahead to it
         # After a lost disk or in a restored topic, new records must not reuse the offsets of remote records.
         is_new = not log.config.remote_restore_id and (is_new or not self._epoch)
@@ -87,11 +88,13 @@ class PartitionTask:
         self._has_lost_records = False
         if self.holds_appends:
             self._hold_clients()
-        elif self._is_leader and self._may_lack_marker():  # a new batch would join that transaction
+        # Block appends, because a new batch would become part of the transaction whose marker may be lost.
+        elif self._is_leader and self._may_lack_marker():
             self.holds_appends = True
             log.hold_appends(_HELD)
         elif is_new or (context.writer().is_restored and not log.config.remote_restore_id):
-            self._note_if_unused()  # a restored empty follower is elected only if its leader is empty too
+            # This is safe for an empty follower in a restored cluster: it is elected only if its leader is empty too.
+            self._note_if_unused()
 
     def _hold_clients(self) -> None:
         """Block clients until remote storage has shown where this empty log continues."""
@@ -156,6 +159,7 @@ class PartitionTask:
         return manifest.end_offset > 0 or manifest.used_by == uuid_text(self._log.topic_id)
 
     def _has_work(self, now_ms: int) -> bool:
+        """Return whether a round is needed, to load the manifest, delete local copies, or do the leader's work."""
         log, manifest, wall_ms = self._log, self.remote.manifest, self._context.clock.wall_ms()
         if self._is_unsettled or manifest is None or retention.expired_local_copies(log, wall_ms):
             return True
@@ -168,7 +172,7 @@ class PartitionTask:
             self.start()
 
     def _offset_moved(self, leader_start: int) -> None:
-        """Start a round because this follower's next offset is only in remote storage on its leader."""
+        """Start a round, because the leader no longer has this follower's next offset in its local log."""
         self._leader_start = leader_start
         self._hurry()
 
@@ -278,6 +282,7 @@ class PartitionTask:
         self._context.replicas.in_background(log.topic, log.partition, write, do_nothing)
 
     def _release_appends(self) -> None:
+        """Accept appends again, if this task was blocking them."""
         if self.holds_appends:
             self.holds_appends = False
             self._log.hold_appends(None)
@@ -329,7 +334,7 @@ class PartitionTask:
         """
         log, config = self._log, self._log.config
         if config.remote_restore_id and self._epoch == config.remote_restore_epoch:
-            return  # the first leader of a restored topic, which has had no readers
+            return  # nothing to accept: a newly restored topic has had no readers yet
         loss = f"{log.topic}-{log.partition} has lost its local records, and the store ends before offset {offset}"
         if config.unclean_leader_election_enable:
             logger.warning(
@@ -339,7 +344,8 @@ class PartitionTask:
             )
             return
         if not self._has_lost_records:
-            self._has_lost_records, self.remote.problem = True, ""  # log this even if an outage was logged
+            # Clear the current problem, so that the loss is logged even if an outage was already logged.
+            self._has_lost_records, self.remote.problem = True, ""
         self._hold_clients()
         raise RemoteError(
             f"{loss}. It serves no clients, because readers that were further would skip new records. Bring its disk "
@@ -350,14 +356,16 @@ class PartitionTask:
 
     def _committed(self, manifest: Manifest) -> None:
         """Adopt a manifest that the leader has just written."""
-        if self._is_problem_of_job:  # the store works again; other problems may recur in this round
+        # A successful write clears only a problem with the store. Other problems may recur in this round.
+        if self._is_problem_of_job:
             self._report(None)
         self._use(manifest)
 
     def _was_backed_up_empty(self, loaded: LoadedManifest) -> bool:
         """Return whether this log is empty because it was restored from a backup in which it was unused.
 
-        Its remote records are then newer than the backup, to which the other partitions have been reset.
+        The remote records are then newer than the backup. They must not be adopted, because the other partitions have
+        been reset to the time of the backup.
         """
         stored, claim = loaded.stored, loaded.claim
         is_takeover = stored is not None and claim is not None and stored.manifest.generation < claim.generation

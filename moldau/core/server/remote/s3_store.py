@@ -3,8 +3,8 @@
 Each object is uploaded with a single PUT, so a crash leaves no multipart uploads behind. A PUT can hold 5 GB, which is
 more than any chunk or batch.
 
-This module retries requests itself, because obstore does not retry everything that S3 expects, such as a 409 for a new
-object. Folder listings are the exception, because only obstore can retry a single page.
+This module retries requests itself, because obstore does not retry all errors that S3 considers temporary, such as a
+409 when creating an object. Only folder listings use obstore's retries, because only obstore can retry a single page.
 """
 
 from __future__ import annotations
@@ -36,7 +36,8 @@ T = TypeVar("T")
 
 FIRST_PAUSE_S, PAUSE_MAX_S = 0.1, 5.0
 DELETE_KEYS_MAX = 1000  # S3's limit for one request
-WRITE_ID = "moldau-write"  # object metadata that identifies one conditional write, even among equal contents
+# Object metadata with a random id for each conditional write. It tells apart writes that have the same content.
+WRITE_ID = "moldau-write"
 _WRONG_CHECKSUM = {"x-amz-checksum-sha256": "A" * 43 + "="}
 _CHECKSUM_MISMATCHES = ("BadDigest", "XAmzContentChecksumMismatch")
 
@@ -121,7 +122,8 @@ class BucketStore:
 
         Raise Conflict if another writer has changed it.
         """
-        if version is not None and self._read(key, _etag) is None:  # some releases of MinIO would create it
+        # Check that the object exists, because some MinIO releases ignore If-Match for a missing object and create it.
+        if version is not None and self._read(key, _etag) is None:
             raise Conflict(f"{self._url}/{key} was deleted")
         if version is not None and not self._config.etag_quotes:
             version = version.strip('"')
@@ -155,7 +157,8 @@ class BucketStore:
             return [entry["path"] for entry in page]
 
         keys = self._request("list", path, partial(page_after, None))
-        if not keys and not self._has_confirmed_listing:  # only once, because each sweep revisits deleted folders
+        # Confirm only once, because every cleanup lists folders that are already deleted.
+        if not keys and not self._has_confirmed_listing:
             self._confirm_empty_listing()
         while keys:
             self._delete(path, keys)
@@ -196,7 +199,7 @@ class BucketStore:
                     raise
                 digest = following
             else:
-                self._digest = max(self._digest, digest)  # another thread may have raised it
+                self._digest = max(self._digest, digest)  # another thread may have switched to a stronger digest
                 return etag or ""
 
     def _uploader(self, digest: Digest, content: bytes) -> S3Store:
@@ -251,7 +254,7 @@ class BucketStore:
 
 
 def _is_transient(failure: Failure) -> bool:
-    # A 409 says that another request was running, not that the condition is false.
+    # Status 409 means that a concurrent request interfered, not that the write's condition failed.
     return (failure.kind is Kind.UNAVAILABLE and failure.status != 501) or failure.status == 409
 
 

@@ -25,7 +25,8 @@ class StoreCheck:
     def run(self, is_in_use: bool = False) -> None:
         """Test the store, unless it has passed before. Raise RemoteError with the first fault.
 
-        Moldau 0.4 required only If-None-Match. So for a prefix that `is_in_use`, other faults are only logged.
+        `is_in_use` means that the cluster already keeps data in this store. Only a failure of If-None-Match is then
+        raised, and other faults are logged, because Moldau 0.4 accepted stores with those faults.
         """
         with self._lock:
             if self._has_passed:
@@ -45,7 +46,7 @@ class StoreCheck:
 
     def _test_creation(self, key: str) -> str:
         """Test that a conditional write creates an object but does not overwrite it. Return its version."""
-        self._replace(key, None)  # a failed attempt may have left the object
+        self._replace(key, None)  # ignore a conflict, because an earlier test may have left the object behind
         if (first := self._store.get(key)) is None:
             raise _unsuitable("does not create an object by a conditional write (If-None-Match)")
         if self._replace(key, None):

@@ -36,7 +36,7 @@ class TaskContext:
     writer: Callable[[], Writer]
     url_problem: Callable[[], str]
     describe: Callable[[str], Manifest]
-    on_loaded: Callable[[], None]  # a task has its manifest, or has failed or ended
+    on_loaded: Callable[[], None]  # called when a task is no longer loading its manifest
     transaction_timeout_max_ms: int
     uploaded_bytes: int = 0
     failures: int = 0

@@ -30,16 +30,17 @@ class TopicPurge:
         self._controller = controller
         self._run = run
         self._ownership = ownership
-        self._last_pass_ms: dict[str, int] = {}  # by folder, once the first pass has succeeded
+        # For each folder that was deleted once: when to delete it the second time.
+        self._last_pass_ms: dict[str, int] = {}
         self._is_running = False
         self._retry_ms = 0
         self._delayed = ""  # the folder whose delay was logged
         self._strays: set[str] = set()  # the folders that are being deleted in another store
-        self._seen_ms: dict[str, int] = {}  # by folder, on the other nodes
+        self._seen_ms: dict[str, int] = {}  # when a node that is not the controller first saw each deletion
         self.problem = ""
 
     def tick(self, now_ms: int, config: RemoteConfig) -> None:
-        """Start deleting the next folder that is due. On other nodes than the active controller, only warn."""
+        """Start deleting the next folder that is due. A node that is not the active controller only logs warnings."""
         controller = self._controller
         # Only committed deletions count.
         folders = controller.image.config(*DELETIONS) if controller.writer.active else {}
@@ -98,7 +99,8 @@ class TopicPurge:
                 log.info("the objects of the deleted topic %s stay until %s", folder, STAMP_WAIT)
             self._delayed, self._retry_ms = folder, now_ms + config.task_interval_ms
             return
-        if failure is not None:  # a later takeover must not delete what another cluster has written
+        # This cluster does not own the store. Give up for good, or a later takeover would delete the owner's objects.
+        if failure is not None:
             log.warning(
                 "the objects of the deleted topic %s stay in the store, even after a takeover: this cluster does not "
                 "own the prefix. To delete them later, run `moldau remote restore`, and delete the topic again",

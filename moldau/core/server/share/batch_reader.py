@@ -45,7 +45,7 @@ class Batches(NamedTuple):
 
 
 class _ReadAhead:
-    """Committed batches that were read in advance. They stay valid, though compaction may remove some."""
+    """Committed batches that were read in advance. They remain usable even if compaction removes them from the log."""
 
     __slots__ = ("batches", "committed", "data", "ends", "first", "last_offsets", "ticks")
 
@@ -84,9 +84,10 @@ class BatchReader:
         self._partition = partition
         self._pool = pool
         self._on_warm = on_warm
-        self._chunk = FIRST_CHUNK  # follows the size of the last read
+        self._chunk = FIRST_CHUNK  # how many bytes to read first; set to the size of the previous read
         self.is_warming = False
-        self._is_warm = False  # the next read skips the page cache check, so it cannot be postponed forever
+        # After warming, the next read skips the page cache check. It could otherwise be postponed forever.
+        self._is_warm = False
         self._failure: BaseException | None = None
         self._ahead: _ReadAhead | None = None
 
@@ -166,7 +167,7 @@ class BatchReader:
         Raise NotCached while the download is pending, and KafkaError if it has failed.
         """
         remote = self._partition.log.remote
-        if remote is None:  # the replica's task is about to start
+        if remote is None:  # tiered storage has not started for this replica yet
             raise NotCached
         try:
             return remote.read(first, max_bytes, at_least_one=True)
@@ -197,7 +198,7 @@ class BatchReader:
     def _parse(
         self, piece: FileSlice, last: int, aborted: list[AbortedTransaction], ahead_bytes: int
     ) -> Batches | None:
-        """Read and split a file slice into batches, through offset `last` and about `ahead_bytes` in all.
+        """Read a file slice and split it into batches. Stop once offset `last` and about `ahead_bytes` are covered.
 
         Return None if reading would block.
         """

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from moldau.core.metadata.controller.quorum_controller import QuorumController
     from moldau.core.replication.replica_manager import ReplicaManager
 
-PURPOSE = "dead-letters"  # of the connections
+PURPOSE = "dead-letters"  # names the connections to other brokers that this module uses
 TIMEOUT_MS = 5000
 ACKS_ALL = -1
 NEW_TOPIC_CONFIGS = ((ENABLE, "true"), ("cleanup.policy", "delete"))
@@ -85,7 +85,7 @@ class DeadLetterTopics:
         config = self.view.log_config(image, topic.name)
         max_bytes = min(config.max_message_bytes, config.segment_size)
         if config.compression_type not in ("producer", "uncompressed"):
-            max_bytes -= max_bytes // 100 + 64  # a codec enlarges what it cannot compress
+            max_bytes -= max_bytes // 100 + 64  # leave room, because compression can enlarge random data
         index, group_id = key.partition % len(topic.partitions), key.group_id.removeprefix(prefix)
         source_name = source.name if tenant is None else tenant.own_topic(source.name) or ""
         return Destination(topic, index, max_bytes, policy.config.copy_bytes_max, group_id, source_name)
@@ -102,7 +102,10 @@ class DeadLetterTopics:
         return KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, "the topic is being created")
 
     def append(self, to: Destination, batch: bytes, then: Callable[[KafkaError | None], None]) -> None:
-        """Append a batch of dead letters at the leader. Call `then` with None once committed, or the error."""
+        """Append a batch of dead letters at the partition's leader.
+
+        `then` is called with None once the batch is committed, or with the error if the append fails.
+        """
 
         def finish(code: int, message: str | None = None) -> None:
             then(KafkaError(ErrorCode(code), message) if code else None)

@@ -1,7 +1,8 @@
 """Writes the records that a share group has given up on to its dead-letter topic (KIP-1191).
 
 A record is archived only after its dead letter is committed. So a crash can write a dead letter twice, but cannot lose
-one. While the topic cannot be written, the records stay in flight, and the partition stops at its limit of locks.
+one. While the topic cannot be written, the records stay in flight. Delivery from the partition then stops once it
+reaches its limit of in-flight records.
 
 `moldau group retry` needs three headers that the KIP does not have: `topic.id`, the record's `checksum`, and
 `transaction` if the record's transaction was aborted or is still open. If the failed record is itself a dead letter,
@@ -42,10 +43,12 @@ TOO_LARGE = "The record is too large for this topic's max.message.bytes."
 BATCH_TOO_LARGE = f"The record's batch exceeds {COPY_BYTES}."
 MALFORMED = "The record's batch is malformed."
 RECORD_OVERHEAD = 100  # bytes
-# The work of one loop iteration.
+# Limits on the work that is done in one loop iteration.
 READ_BYTES, DECODED_BYTES, LETTERS_AT_ONCE = 64 * KIB, MIB, 500
 RETRY_MS = 500
-PATIENCE_MS = 10_000  # long enough for a change of leader; after it, acknowledgements fail instead of waiting
+# If dead letters cannot be written for this long, acknowledgements fail instead of waiting. The time is long enough for
+# a change of leader.
+PATIENCE_MS = 10_000
 
 
 class _Original(NamedTuple):
@@ -93,7 +96,7 @@ class DeadLetterQueue:
         if self._is_writing or now_ms < self._retry_at_ms or not (failed := _first(records.failed())):
             return
         settings = records.settings
-        if not settings.dead_letter_topic:  # it was removed meanwhile
+        if not settings.dead_letter_topic:  # the setting has been removed since these records failed
             self._written(records, failed, 0, None)
             return
         try:
@@ -131,7 +134,7 @@ class DeadLetterQueue:
         if first >= self._partition.high_watermark:  # a new leader does not know its high watermark yet
             return None
         stable_offset = self._partition.last_stable_offset
-        is_stable = first < stable_offset  # only then is it known which transactions were aborted
+        is_stable = first < stable_offset  # aborted transactions are known only below the last stable offset
         read = self.reader.read(first, failed[-1].last, READ_BYTES, committed=is_stable)
         if read is None:
             return None
@@ -166,7 +169,8 @@ class DeadLetterQueue:
         for offsets in failed:
             reason = REJECTED if offsets.is_rejected else EXHAUSTED
             for offset in range(offsets.first, min(offsets.last, originals.last) + 1):
-                # Locks also cover compaction gaps, which need no dead letter. But a rejected offset had a record.
+                # An offset without a record may be a compaction gap, which needs no dead letter. But if a consumer
+                # rejected the offset, or it is below the log start, its record counts as deleted.
                 had_record = offsets.is_rejected or offset < self._partition.log.earliest_offset
                 original = originals.by_offset.get(offset, _Original(DELETED) if had_record else None)
                 if original is None:

@@ -53,7 +53,8 @@ class ShareGroupStates:
         def end(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
             if error := first_error(results):
                 log.warning("share group %r cannot be initialized: %s %s", group_id, error.code.name, error.message)
-                if error.code is ErrorCode.FENCED_STATE_EPOCH:  # by leftovers of a deleted group of this name
+                # A deleted group with the same name has left state with a higher epoch.
+                if error.code is ErrorCode.FENCED_STATE_EPOCH:
                     heartbeats.bump_epoch(draft, image)
                     _start_at_oldest(draft, image, results)
             _end_initializing(draft, image, results)
@@ -68,7 +69,8 @@ class ShareGroupStates:
                 return NOT_EMPTY
             if offsets:
                 heartbeats.bump_epoch(draft, image)  # fences the leaders that still have the old state
-            # Otherwise the topics' other partitions would later look as if they had been added.
+            # Also initialize the topics' other partitions. They would otherwise be mistaken for newly added partitions
+            # later.
             others = topic_state.missing(draft, image, {topic_id for topic_id, _ in offsets})
             return _begin_initializing(draft, image, others | offsets)
 
@@ -179,7 +181,8 @@ def _begin_initializing(draft: ShareGroup, image: MetadataImage, offsets: StartO
     requests: Requests = {}
     for (topic_id, index), start in offsets.items():
         topic = image.topics_by_id.get(topic_id)
-        has_epoch = start != 0  # without a start offset, `latest` must not skip the records of later leaders
+        # Store the leader epoch, so that a group starting at `latest` does not skip records that later leaders append.
+        has_epoch = start != 0
         log_epoch = LogEpoch(topic.partitions[index].leader_epoch, max(0, start)) if topic and has_epoch else LogEpoch()
         requests[topic_id, index] = initialize.PartitionData(index, draft.metadata.epoch, start, *log_epoch)
     return requests
@@ -188,7 +191,8 @@ def _begin_initializing(draft: ShareGroup, image: MetadataImage, offsets: StartO
 def _start_at_oldest(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
     """Make a group start at the oldest records of the topics whose initialization was fenced.
 
-    The existing state may be the group's own, if the group's metadata was lost. Starting at the oldest skips nothing.
+    The state that fenced it may be this group's own, if the group's metadata was lost. Starting at the oldest records
+    ensures that none are skipped.
     """
     fenced = {topic_id for (topic_id, _), result in results.items() if result.code is ErrorCode.FENCED_STATE_EPOCH}
     names = sorted(image.topics_by_id[topic_id].name for topic_id in fenced if topic_id in image.topics_by_id)
@@ -197,6 +201,7 @@ def _start_at_oldest(draft: ShareGroup, image: MetadataImage, results: Results) 
 
 
 def _end_initializing(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
+    """Mark the topics whose partitions were all initialized successfully as initialized in the group."""
     topic_state.mark_initialized(draft, image, _of_complete_topics(results))
 
 

@@ -1,8 +1,9 @@
-"""Recreates the state of partitions that a share group lists as initialized, but that their coordinator does not know.
+"""Recreates share-partition state that the share coordinator has lost.
 
-This happens when a restored `__share_group_state` is older than `__consumer_offsets`. The group's position is then
-unknown, so it starts at the oldest record. Each group is checked after its shard is loaded. All groups are checked
-again when a share coordinator moves, because the election may have been unclean.
+A group can list a partition as initialized although the share coordinator has no state for it. This happens when a
+restored `__share_group_state` is older than `__consumer_offsets`. The group's position is then unknown, so it starts at
+the oldest record. Each group is checked after its shard is loaded. All groups are checked again when a share
+coordinator moves, because the election may have been unclean.
 """
 
 from __future__ import annotations
@@ -61,7 +62,8 @@ class LostStateCheck:
             shard, key = self._unchecked.popleft()
             if shard in self._shards and self._persister.exists(key):
                 self._running += 1
-                request = read.PartitionData(key.partition, UNSET)  # without an epoch, it fences no leader
+                # Send no leader epoch, so that this read does not fence the partition's leader.
+                request = read.PartitionData(key.partition, UNSET)
                 self._persister.run(READ, key, request).then(partial(self._recreate_if_lost, shard, key))
 
     def _recreate_if_lost(self, shard: GroupShard, key: SharePartitionKey, result: read.PartitionResult) -> None:
@@ -77,7 +79,10 @@ class LostStateCheck:
             self._finish(shard, key, result)
 
     def _initialized_topic(self, shard: GroupShard, key: SharePartitionKey) -> str | None:
-        """Return the topic's name if the group is still coordinated here and has it initialized, else None."""
+        """Return the topic's name if this broker still coordinates the group and the topic is initialized in it.
+
+        Otherwise return None.
+        """
         group = shard.shares.by_id.get(key.group_id) if shard in self._shards else None
         topics = group.topics.initialized_topics if group else []
         return next((topic.topic_name for topic in topics if topic.topic_id == key.topic_id), None)

@@ -1,8 +1,11 @@
 """Makes a partition's new leader load the stored state of share groups, even if no member fetches.
 
-Only the leader can tell whether its log has lost records. Until it checks, new records at the lost offsets count as
-finished, so an idle group would show no lag. When the leader reads the state, the coordinator stores its epoch, which
-stops the notices. The leader also stores the start offset if the partition had no leader when the first member joined.
+A new leader's log may have lost records that a group had already finished. New records then reuse those offsets and
+wrongly count as finished, so an idle group would show no lag. Only the leader can detect this, by comparing the stored
+state with its log.
+
+The share coordinator therefore keeps notifying each new leader until it has read the state. Reading the state also
+makes the leader store the group's start offset, if the partition had no leader when the first member joined.
 """
 
 from __future__ import annotations
@@ -30,11 +33,12 @@ class NewLeaderCheck:
         self._due_ms = 0
 
     def tick(self, now_ms: int) -> None:
+        """Advance the running check by one step, or start a new check when one is due."""
         if next(self._rounds, True) and now_ms >= self._due_ms:
             self._rounds, self._due_ms = self._check(), now_ms + PERIOD_MS
 
     def _check(self) -> Iterator[None]:
-        """Notify the leaders that have not read a share state in their epoch, yielding after each slice."""
+        """Notify each leader that has not read a group's state since its election. Yield after each batch of states."""
         states = [entry for shard in self._coordinator.shards() for entry in shard.states.items()]
         for batch in batched(states, STATES_PER_TICK):
             unchecked: dict[str, list[TopicIdPartition]] = {}

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from moldau.core.metadata.controller.quorum_controller import QuorumController
     from moldau.core.replication.replica_manager import ReplicaManager
 
-PURPOSE = "share-state"  # of the connections
+PURPOSE = "share-state"  # names the connections to other brokers that this module uses
 REQUEST_TIMEOUT_MS = 7000
 UNAVAILABLE = frozenset(
     (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
@@ -79,6 +79,7 @@ class StatePersister:
             peers.send(partition.leader, PURPOSE, request, partial(self._responded, call), REQUEST_TIMEOUT_MS)
 
     def _responded(self, call: _Call, outcome: Any) -> None:
+        """Finish a call with the result from a remote share coordinator, or with an error if there is none."""
         if isinstance(outcome, RequestFailure):
             text = f"The share coordinator cannot be reached: {outcome.value}."
             result = call.operation.failed(call.key, Refusal(ErrorCode.COORDINATOR_NOT_AVAILABLE, text))

@@ -44,7 +44,7 @@ class ShareSession:
     group: ActiveGroup
     member_id: str
     connection: Hashable
-    epoch: int = 1  # of the next request
+    epoch: int = 1  # the epoch that the next request must have
     partitions: dict[TopicIdPartition, bool] = field(default_factory=dict)
     end_wait: Callable[[], None] = do_nothing  # ends its waiting fetch
 
@@ -115,7 +115,8 @@ class ShareSessions:
     def fix_latest(self, group_id: str, partition: Partition) -> None:
         """Determine and store a group's start offset now, if the group starts at `latest`.
 
-        A member's first fetch here may come much later, and the records until then must not be skipped.
+        The group's first fetch may come much later. Resolving `latest` only then would skip the records written in
+        between.
         """
         if self._group(group_id).settings.share_auto_offset_reset == "latest":
             self.load(group_id, partition)

@@ -105,8 +105,10 @@ class SharePartition:
         self._leader_epoch = partition.leader_epoch
         self._stored_start = UNSET
         self._is_current = False  # nothing is acquired until the stored state has been read
-        self._deferred_state: read.PartitionResult | None = None  # it is loaded after a download
-        self._opened_ms = env.clock.wall_ms()  # `by_duration` counts from here, however long downloads take
+        # A state that was read, but can be applied only after a download from remote storage.
+        self._deferred_state: read.PartitionResult | None = None
+        # The reference time for a `by_duration` offset reset. It is fixed now, so that slow downloads do not shift it.
+        self._opened_ms = env.clock.wall_ms()
         self._request: Pending[Any] | None = None
         self._contacted_ms = env.clock.monotonic_ms()
         self._is_scheduled = False
@@ -172,12 +174,13 @@ class SharePartition:
         if offset < partition.log.earliest_offset:
             self._skip_deleted()
             return self.acquire(demand, max_bytes)
-        # A part of a compacted batch may have no record, and librdkafka never acknowledges such a response.
+        # Do not split batches on a compacted topic. The acquired part might contain no records, and librdkafka never
+        # acknowledges such a response.
         if records.settings.share_acquire_mode == "record_limit" and not partition.log.config.compacted:
             demand = demand._replace(is_strict=True)
         last = records.last_wanted(demand.max_records)
         if partition.log.damage is not None:
-            last = offset  # batch by batch, so that missing records are not taken for a gap
+            last = offset  # read one batch at a time, so that lost records are not mistaken for a compaction gap
         fetched = self._reader.read(offset, last, max_bytes, committed=self._reads_committed)
         if fetched is None:
             return None
@@ -234,7 +237,7 @@ class SharePartition:
         """End the locks and backoffs that have expired, and warn about expired locks once a minute."""
         count = self.records.expire(now_ms)
         self._env.counters["expired"] += count
-        self._schedule()  # the end of a backoff changes nothing that is stored, but fetches wait for it
+        self._schedule()  # even if no lock expired, a backoff may have ended that fetches are waiting for
         if count and self._reminders.allow("expired", now_ms):
             lock_ms = self.records.settings.share_record_lock_duration_ms
             self._warn(f"the locks of {count} records expired after {lock_ms} ms. {EXPIRED_LOCKS_HINT}")
@@ -310,7 +313,8 @@ class SharePartition:
         self._request = None
         if result.error_code:
             code = ErrorCode(result.error_code)
-            if code is not ErrorCode.INVALID_REQUEST:  # any client can cause that one, by fetching without joining
+            # INVALID_REQUEST is not logged, because any client can cause it by fetching without joining the group.
+            if code is not ErrorCode.INVALID_REQUEST:
                 self._warn(f"the share coordinator returned {code.name} {result.error_message or ''}".strip())
             self.close(Refusal(_CLIENT_ERRORS.get(code, ErrorCode.UNKNOWN_SERVER_ERROR), result.error_message))
             return
@@ -328,8 +332,8 @@ class SharePartition:
     def _load(self, state: read.PartitionResult) -> None:
         """Apply the state that was read from the share coordinator.
 
-        The first read builds the in-flight records, and cuts back a state that covers records which the log has lost. A
-        later read only checks that nobody else has changed the state.
+        The first read builds the in-flight records. If the state covers records that the log has lost, that part of the
+        state is discarded. A later read only checks that nobody else has changed the state.
         """
         if self._state_epoch is not None:
             if (state.state_epoch, state.start_offset) != (self._state_epoch, self._stored_start):
@@ -358,7 +362,7 @@ class SharePartition:
             self._state_epoch, self._stored_start = state.state_epoch, state.start_offset
         elif self.partition.would_skip_damage(known_end):
             self.close(NOT_LEADER)
-        else:  # otherwise new records would get offsets that count as finished
+        else:  # discard the state of the lost offsets, or new records there would count as finished
             change = "ends at" if known_end == self.partition.end_offset else "has other records from"
             self._warn(f"it was at offset {records.end_offset}, but the log {change} {known_end}; continuing there")
             self._forget_from(known_end, min(start_offset, known_end), state)
@@ -402,7 +406,8 @@ class SharePartition:
             return min(stored.start_offset, partition.end_offset)
         if max(stored.start_offset, partition.log.earliest_offset) < min(end_offset, partition.log.start_offset):
             return stored.start_offset  # remote records of another epoch have these offsets
-        # A replica that was copied after compaction lacks the epochs whose records are all gone.
+        # The stored epoch is missing from the log. That is harmless if compaction removed all its records before this
+        # replica was copied, so check whether other records have taken those offsets.
         others = partition.log.batches(stored.start_offset, min(end_offset, partition.log.written_offset))
         return end_offset if next(others, None) is None else stored.start_offset
 
@@ -433,7 +438,7 @@ class SharePartition:
         partition_log = self.partition.log
         if partition_log.earliest_offset >= partition_log.start_offset:
             return None
-        if partition_log.remote is None:  # the replica's task is about to start
+        if partition_log.remote is None:  # tiered storage has not started for this replica yet
             raise KafkaError(NOT_LEADER.code)
         try:
             match = partition_log.remote.offset_for_timestamp(since_ms)

@@ -16,8 +16,10 @@ class ChildPipes(asyncio.Protocol):
     """Runs a child process and exchanges lines with it over its stdin and stdout.
 
     The child is started with `subprocess`, which takes 3 ms. uvloop would fork the whole broker, which takes 45 ms or
-    more at 800 MB. Both streams use one socket instead of pipes. uvloop closes a pipe's descriptor twice, and another
-    thread may have reused that number in between.
+    more for a broker that uses 800 MB.
+
+    Both streams use one socket instead of pipes, because uvloop closes a pipe's descriptor twice. The second close
+    could hit a file that another thread has opened in the meantime.
     """
 
     def __init__(
@@ -32,9 +34,10 @@ class ChildPipes(asyncio.Protocol):
         self._on_drained = on_drained
         self._on_line = on_line
         self._on_end = on_end
-        self._partial: list[bytes] = []  # a manifest is a line of megabytes
+        self._partial: list[bytes] = []  # the pieces of an incomplete line, which can be megabytes long
         self._transport: asyncio.Transport | None = None
-        environment = {**child_environment(), "PYTHONHASHSEED": "random"}  # record keys are told apart by hashes
+        # The cleaner identifies record keys by their hashes, so the hashes must not be predictable.
+        environment = {**child_environment(), "PYTHONHASHSEED": "random"}
         self._socket, theirs = socket.socketpair()
         try:
             with theirs:

@@ -28,13 +28,14 @@ NICE = 10
 def main() -> None:
     parent = os.getppid()
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.SIG_IGN)  # these are meant for the broker, which then stops this process
+        # Ignore stop signals: the broker handles them, and then stops this process.
+        signal.signal(number, signal.SIG_IGN)
     os.nice(NICE)
     # A killed broker must not leave a process behind that writes to its directories.
     signal_when_orphaned(parent, signal.SIGKILL)
     with contextlib.suppress(BrokenPipeError):
         serve(sys.stdin.buffer, sys.stdout.buffer, parent)
-    os._exit(0)  # skip freeing the offset map
+    os._exit(0)  # exit at once, without spending time on freeing the offset map
 
 
 def serve(jobs: BinaryIO, reports: BinaryIO, parent: int) -> None:

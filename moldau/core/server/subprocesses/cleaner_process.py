@@ -12,7 +12,7 @@ from moldau.core.server.subprocesses.child_pipes import ChildPipes
 
 IDLE_S = 30.0  # a process without a job is ended after this time, which frees its memory
 EXIT_POLL_S = 0.005
-EXIT_POLLS_MAX = 400  # a hung disk can keep a killed process alive
+EXIT_POLLS_MAX = 400  # the wait is limited, because a hung disk can keep a killed process alive
 COMMAND = (sys.executable, "-m", "moldau.core.server.subprocesses.cleaner_child")
 
 OnReport = Callable[[CleanerReport], None]
@@ -26,11 +26,11 @@ class CleanerProcess:
         self._command = command
         self._process: ChildPipes | None = None
         self._on_report: OnReport | None = None
-        self._first_job: bytes | None = None  # for a process that is being started
+        self._first_job: bytes | None = None  # the job to send once the process has started
         self._starting: asyncio.Task[None] | None = None
         self._ending: set[ChildPipes] = set()
         self._idle: asyncio.TimerHandle | None = None
-        self.started = 0  # processes so far
+        self.started = 0  # the number of processes started so far
 
     @property
     def pid(self) -> int | None:
@@ -61,6 +61,7 @@ class CleanerProcess:
             await asyncio.sleep(EXIT_POLL_S)
 
     async def _start(self) -> None:
+        """Start the cleaner's child process and send it the waiting job."""
         try:
             process = ChildPipes(self._command, self._received, self._ended)
             await process.connect(self._loop)
@@ -73,7 +74,7 @@ class CleanerProcess:
         self._process = process
         job, self._first_job = self._first_job, None
         if job is None:
-            self._kill()  # stopped meanwhile
+            self._kill()  # `stop` was called while the process was starting
         else:
             process.send(job)
 

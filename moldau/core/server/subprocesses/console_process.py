@@ -28,7 +28,7 @@ def command(config: BrokerConfig, endpoints: Sequence[ListenerAddress]) -> list[
     """Return the console's command line, for a broker that listens at `endpoints`."""
     chosen = min(endpoints, key=lambda address: _PREFERRED_PROTOCOLS.index(config.protocol(address.name)))
     protocol = config.protocol(chosen.name)
-    if protocol.endswith("SSL"):  # its certificate has the advertised name
+    if protocol.endswith("SSL"):  # use the advertised host name, which the TLS certificate contains
         chosen = config.advertised().get(chosen.name, chosen)
     host = "127.0.0.1" if chosen.host in WILDCARDS else chosen.host
     name = f"[{host}]" if ":" in host else host

@@ -16,10 +16,11 @@ NICE = 10
 def main() -> None:
     parent = os.getppid()
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.SIG_IGN)  # these are meant for the broker, which then stops this process
+        # Ignore stop signals: the broker handles them, and then stops this process.
+        signal.signal(number, signal.SIG_IGN)
     os.nice(NICE)
     signal_when_orphaned(parent, signal.SIGKILL)
-    gc.disable()  # it creates many objects, but no garbage in cycles
+    gc.disable()  # planning creates many objects but no cyclic garbage, so collecting would only waste time
     sys.stdout.buffer.write(run_job(sys.stdin.buffer.read()))
 
 

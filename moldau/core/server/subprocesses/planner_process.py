@@ -1,4 +1,4 @@
-"""Runs each plan of the balancer in a child process, so that it neither holds the GIL nor keeps memory afterwards."""
+"""Computes each balancer plan in a child process, so that planning uses neither the broker's GIL nor its memory."""
 
 from __future__ import annotations
 
@@ -37,6 +37,7 @@ class PlannerProcess:
             self._process.kill()
 
     def _run(self, job: bytes) -> bytes:
+        """Run one planning job in a new child process, and return its output. This blocks the calling thread."""
         pipe = subprocess.PIPE
         with subprocess.Popen(COMMAND, stdin=pipe, stdout=pipe, env=child_environment()) as process:
             self._process = process

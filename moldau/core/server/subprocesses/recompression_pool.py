@@ -55,7 +55,7 @@ class RecompressionPool:
         self._processes: list[_PoolProcess] = []
         self._ending: list[_PoolProcess] = []
         self._closed = False
-        self.started = 0  # processes so far
+        self.started = 0  # the number of processes started so far
 
     @property
     def pids(self) -> list[int]:
@@ -173,7 +173,7 @@ class _PoolProcess(asyncio.SubprocessProtocol):
     def _write(self, frame: bytes) -> None:
         assert self._transport is not None
         stdin = cast("asyncio.WriteTransport", self._transport.get_pipe_transport(0))
-        if not stdin.is_closing():  # otherwise its exit is about to be reported, and the job is reassigned
+        if not stdin.is_closing():  # if it is closing, the process is exiting, and the job will be reassigned
             stdin.write(frame)
 
     def _watch(self) -> None:
@@ -210,7 +210,7 @@ class _PoolProcess(asyncio.SubprocessProtocol):
             self._watch()
 
     def process_exited(self) -> None:
-        if self._transport is not None:  # else `_start` finds out
+        if self._transport is not None:  # if the process is still starting, `_start` notices the exit
             self._terminate(f"exited with code {self._transport.get_returncode()}")
 
 

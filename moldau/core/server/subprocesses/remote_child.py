@@ -1,6 +1,6 @@
 """Main module of tiered storage's child processes. The argument is `write` or `read`.
 
-Jobs arrive on stdin and run on threads; replies leave on stdout in the order in which they end.
+Jobs arrive on stdin and run in threads. Each reply is written to stdout as soon as its job has finished.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Worker:
         failure = ""
         try:
             result = job.run(self._bucket(), self._files)
-        except BaseException as error:  # noqa: BLE001 - the broker awaits a reply, and obstore's panic is no Exception
+        except BaseException as error:  # noqa: BLE001 - always reply, even after a Rust panic in obstore
             if not isinstance(error, MoldauError | OSError):
                 traceback.print_exc()
             failure = next((name for name, kind in FAILURES.items() if isinstance(error, kind)), "RemoteError")
@@ -85,7 +85,8 @@ class Worker:
 def main() -> None:
     parent, writes = os.getppid(), sys.argv[1] == "write"
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.SIG_IGN)  # these are meant for the broker, which then stops this process
+        # Ignore stop signals: the broker handles them, and then stops this process.
+        signal.signal(number, signal.SIG_IGN)
     if writes:
         os.nice(NICE)
     signal_when_orphaned(parent, signal.SIGKILL)
@@ -97,7 +98,7 @@ def main() -> None:
             worker.configure(request.config)
         if request.job is not None:
             worker.submit(request.id, request.job)
-    os._exit(0)  # without waiting for the threads
+    os._exit(0)  # exit without waiting for the threads
 
 
 if __name__ == "__main__":

@@ -89,6 +89,7 @@ class _Child:
         self._stop()
 
     async def _start(self) -> None:
+        """Start the child process and send it the settings and queued jobs. Fail the jobs if it cannot start."""
         process = None
         try:
             process = ChildPipes(self._command, self._received, self._ended, self._drained)

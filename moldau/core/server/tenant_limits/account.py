@@ -40,13 +40,17 @@ MAX_PRODUCER_IDS = "max.producer.ids"
 
 PRODUCE = 0  # the API key
 SMALL_BYTES = 2048  # the maximum size of a "small" Produce request
-UNTIMED = 63  # small Produce requests after each timed one, for a tenant without a request limit
+# For a tenant without a request limit, small Produce requests are sampled: after each timed request, this many are not
+# timed.
+UNTIMED = 63
 NS_PER_PERCENT = 10_000_000  # one percent of a second
-LOG_INTERVAL_MS = 10_000  # for each limit
-UNSIZED_GRACE_MS = 5000  # after every start, leaders need a moment to read their manifests
-BURST_S = 2  # seconds' worth of logins, or of controller requests, that may come at once
-TURN_REQUESTS = 64  # shared by a tenant's connections per loop iteration, if it has a request limit
-TURN_REQUESTS_MIN = 4  # for each connection
+LOG_INTERVAL_MS = 10_000  # each limit is logged at most once in this time
+# Wait this long before warning of unknown remote sizes, because leaders need time to read manifests after a start.
+UNSIZED_GRACE_MS = 5000
+BURST_S = 2  # a burst of logins or controller requests may use this many seconds of the allowed rate
+# A tenant with a request limit gets this many requests per loop iteration, divided among its connections.
+TURN_REQUESTS = 64
+TURN_REQUESTS_MIN = 4  # but each connection gets at least this many
 STORAGE_STEPS = 100  # near the limit, storage is measured again after each 1/100 of the limit is produced
 _unpack_producer_id = struct.Struct(">43xq").unpack_from
 
@@ -113,13 +117,14 @@ class TenantAccount:
         burst_ms = max(1000, 2 * config.usage_interval_ms)  # other brokers report a whole interval's usage at once
         self.produced, self.fetched, self.request_time = (SharedRate(burst_ms) for _ in range(3))
         self.connections = 0
-        self.untimed = 0  # small Produce requests that may skip `begin`: they cannot reach a limit
+        self.untimed = 0  # how many more small Produce requests may skip `begin` without reaching a limit
         self._granted = 0  # the value from which `untimed` counts down
         self.weight = 1  # how many requests the current request's time stands for
         self.usage = TenantUsage()  # as of the last measurement
-        self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None  # with the limit's rejections so far
+        # Called when a rejection is logged, with the limit and its number of rejections so far.
+        self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None
         self.blocked: LimitReached | None = None  # why the batches of the current Produce request are rejected
-        self.mutations: TokenBucket | None = None  # on the active controller
+        self.mutations: TokenBucket | None = None  # used only on the active controller
         self._others = TenantUsage()
         self._held = Holdings()
         self._measured_ms = now_ms
@@ -128,7 +133,7 @@ class TenantAccount:
         self._producer_ids = RecentProducerIds(config.producer_id_window_ms, now_ms)
         self._logins = TokenBucket(config.login_rate, BURST_S, now_ms)
         self._changes = TokenBucket(config.mutation_rate, BURST_S, now_ms)
-        self._storage_free_until: float = -1  # in terms of `produced.used`
+        self._storage_free_until: float = -1  # storage is checked again when `produced.used` reaches this value
         self._storage_refusal: LimitReached | None = None
         self._rejections: dict[str, int] = {}
         self._throttle_ms: dict[str, int] = {}
@@ -164,7 +169,7 @@ class TenantAccount:
         had_traffic = before.produce_bytes_per_second or before.fetch_bytes_per_second or before.request_percentage
         if usage == before and not had_traffic:
             return False
-        # Each rate is the mean of the last interval and of the rate before it.
+        # Smooth each rate: average its previous value with the rate during the last interval.
         produced, fetched = usage.bytes_in - before.bytes_in, usage.bytes_out - before.bytes_out
         usage.produce_bytes_per_second = int((before.produce_bytes_per_second + produced / elapsed_s) / 2)
         usage.fetch_bytes_per_second = int((before.fetch_bytes_per_second + fetched / elapsed_s) / 2)
@@ -283,7 +288,7 @@ class TenantAccount:
     def _take(self, bucket: TokenBucket, setting: str, rate: int) -> int:
         """Charge one event to a token bucket, and return the throttle time."""
         now_ms = self._clock.monotonic_ms()
-        # Cap the debt, so that it ends soon after a flood.
+        # Stop charging once the wait reaches the longest throttle, so that throttling ends soon after a flood.
         if bucket.wait_ms(rate, now_ms) < self.config.throttle_max_ms:
             bucket.take(1, rate, now_ms)
         return self.throttled(setting, rate, bucket.wait_ms(rate, now_ms))
@@ -297,7 +302,7 @@ class TenantAccount:
         try:
             (producer_id,) = _unpack_producer_id(records)
         except (struct.error, TypeError):
-            return True  # the log rejects it
+            return True  # the batch is malformed, and the log will reject it
         ids = self._producer_ids
         return producer_id in ids.current or producer_id < 0 or ids.admit(producer_id, self.tenant.limits.producer_ids)
 

@@ -4,8 +4,8 @@
     response   resource name: the next cursor; one entry for each tenant whose usage has changed since,
                named `TENANT/ID`, with a `TenantUsage` as JSON
 
-Nothing is stored, and no controller is involved. A broker that does not respond counts as using nothing, so brokers
-that cannot reach each other each allow the whole limit.
+Nothing is stored, and no controller is involved. If a broker does not respond, its usage counts as zero. During a
+network split, a tenant can therefore use its whole limit on each side.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def key_of(tenant: Tenant) -> str:
 class _Peer:
     usage: dict[str, TenantUsage] = field(default_factory=dict)
     cursor: str = ""
-    incarnation: str = ""  # of the process that `usage` is from
+    incarnation: str = ""  # identifies the broker process that reported `usage`
     asking: bool = False
     warned: bool = False
 
@@ -72,7 +72,8 @@ class UsageExchange:
         self._send = send
         self._learned = learned
         self._peers: dict[int, _Peer] = {}
-        self._published: dict[str, tuple[int, TenantUsage]] = {}  # with its serial number, oldest change first
+        # By tenant key: the serial number of its last change, and its usage. The oldest change comes first.
+        self._published: dict[str, tuple[int, TenantUsage]] = {}
         self._serial = 0
 
     def others(self, key: str) -> list[TenantUsage]:
@@ -82,7 +83,8 @@ class UsageExchange:
     def retain(self, is_current: Callable[[str], bool]) -> None:
         """Drop the usage of the tenants that do not pass `is_current`.
 
-        The affected brokers are asked for a full report, in case a dropped tenant is only not known here yet.
+        A dropped tenant may really be a new one that this broker does not know yet. The brokers that reported it are
+        therefore asked for a full report next time.
         """
         self._published = {key: entry for key, entry in self._published.items() if is_current(key)}
         for peer in self._peers.values():

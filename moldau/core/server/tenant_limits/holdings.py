@@ -1,8 +1,8 @@
 """Measures what tenants hold on this broker: partitions, stored bytes, groups and transactional ids.
 
-A partition is counted by its leader: its local bytes from the start offset on, times its number of replicas. When a
-broker goes down, new leaders count its partitions. The tenant is therefore not charged for stale data that it cannot
-delete.
+Only a partition's leader counts it. Its size is the leader's local bytes from the log start offset on, multiplied by
+the number of replicas. The data on a broker that is down is not measured, so a tenant is not charged for stale data
+that it cannot delete.
 
 Remote bytes count once per partition, as soon as the leader has read the partition's manifest.
 """
@@ -47,14 +47,15 @@ class _PartitionSize:
             return log.size + log.buffered_bytes
         if log.start_offset >= log.written_offset:
             return log.buffered_bytes
-        # Deleted records do not count. They stay on disk until their whole segment goes, which a tenant cannot force.
+        # Deleted records do not count. They stay on disk until their whole segment is deleted, which a tenant cannot
+        # force.
         if self._start != (log.start_offset, id(first)):
             self._start = log.start_offset, id(first)
             try:
                 segment, position = log.position_of(log.start_offset)
                 self._deleted = position if segment is first else first.size
             except (OSError, CorruptData):
-                self._deleted = 0  # readers report the damage
+                self._deleted = 0  # ignore the error, because a fetch will report the damage
         return log.size + log.buffered_bytes - self._deleted
 
 
@@ -113,7 +114,10 @@ class HoldingsMeter:
         return total, highest
 
     def _size(self, partition: Partition, factor: int) -> _PartitionSize:
-        """Return a partition's size tracker. A partition that may have changed its leader counts only later."""
+        """Return a partition's size tracker, creating it if needed.
+
+        If the partition may have just changed its leader, its size counts only after `SETTLED_AFTER` measurements.
+        """
         size = self._sizes.get(partition)
         if size is None:
             moved = factor > 1 and partition.leader_epoch > 0

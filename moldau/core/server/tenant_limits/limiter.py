@@ -15,7 +15,7 @@ from moldau.security.tenants.limit_reached import LimitReached
 from moldau.security.tenants.tenant import Tenant, owner_of
 
 _NOTHING = Holdings()
-TICK_SLACK_MS = 20  # a tick that comes slightly early still counts
+TICK_SLACK_MS = 20  # the interval is shortened by this much, so that a slightly early tick is not skipped
 
 
 class TenantLimiter:
@@ -41,7 +41,7 @@ class TenantLimiter:
         self.exchange = UsageExchange(*identity, send or (lambda *_: None), self._learned)
         self._accounts: dict[str, TenantAccount] = {}
         self._due_ms = 0
-        self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None  # see `TenantAccount`
+        self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None  # called when a rejection is logged
 
     def account(self, tenant: Tenant) -> TenantAccount:
         """Return a tenant's account, creating it on first use."""

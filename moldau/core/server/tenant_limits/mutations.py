@@ -16,7 +16,8 @@ BURST_S = 10
 class TenantMutationQuota(MutationQuota):
     """Applies both the tenant's and the user's mutation quota to one request.
 
-    Old API versions are throttled instead of rejected, as long as the longest throttle can make up for the excess.
+    Requests of old API versions are throttled instead of rejected. They are rejected only if the required delay would
+    exceed the maximum throttle time.
     """
 
     __slots__ = ("_account", "_of_user")

@@ -1,7 +1,7 @@
 """Spreads out the request bursts of a tenant that has a request limit.
 
 The limit lets a tenant use one second's allowance at once. Without pauses, such a burst would occupy the event loop and
-delay all other clients. The pace of a burst is always above the limit, so only the limit decides the long-term rate.
+delay all other clients. The pauses never slow a tenant to below its limit, so they do not affect its long-term rate.
 """
 
 from __future__ import annotations
@@ -9,9 +9,9 @@ from __future__ import annotations
 from moldau.core.base.clock import Clock
 
 NS_PER_MS = 1_000_000
-PAUSE_MIN_MS = 2  # clocks and timers count whole milliseconds
-PAUSE_MAX_MS = 100  # a longer debt is left to the throttle, which tells the client
-HEADROOM = 1.5  # the least pace, as a multiple of the limit
+PAUSE_MIN_MS = 2  # shorter pauses are skipped, because timers count whole milliseconds
+PAUSE_MAX_MS = 100  # longer delays are left to throttling, which the client is told about
+HEADROOM = 1.5  # a burst may always run at least this many times faster than the limit
 
 # Estimates of the loop time that a tenant causes outside its timed requests.
 LOGIN_NS = 500_000
@@ -22,7 +22,8 @@ PARTITION_NS = 50_000  # opening or deleting a log
 class BurstPacer:
     """Inserts short pauses into a tenant's request bursts.
 
-    The tenant's connections share one pacer. Each pauses for all work charged so far, so they resume in turn.
+    The tenant's connections share one pacer. A connection's pause also covers the work that the others have been
+    charged for, so the connections resume one after another.
     """
 
     __slots__ = ("_clock", "_ns_per_ms", "_paid_at_ms")

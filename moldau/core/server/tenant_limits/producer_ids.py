@@ -5,13 +5,13 @@ Both are counted, because a client can invent ids that were never issued.
 
 from __future__ import annotations
 
-TRACKED_MAX = 100_000  # for a tenant without a limit, whose ids are only counted
+TRACKED_MAX = 100_000  # the most ids that are remembered for a tenant without a limit
 
 
 class RecentProducerIds:
     """Counts a tenant's producer ids in the current and the previous time window.
 
-    An id is forgotten one to two windows after its last use, which needs no timestamp per batch.
+    An id is forgotten one to two windows after its last use. This avoids recording a timestamp for every batch.
     """
 
     __slots__ = ("_due_ms", "_earlier", "_issued", "_window_ms", "current")
@@ -19,9 +19,9 @@ class RecentProducerIds:
     def __init__(self, window_ms: int, now_ms: int) -> None:
         self._window_ms = window_ms
         self._due_ms = now_ms + window_ms
-        self.current: set[int] = set()  # written with in this window
-        self._earlier: set[int] = set()  # in the previous one only
-        self._issued = [0, 0]  # in the previous window, and in this one
+        self.current: set[int] = set()  # the ids that wrote in this window
+        self._earlier: set[int] = set()  # the ids that wrote only in the previous window
+        self._issued = [0, 0]  # how many ids were issued in the previous window and in this one
 
     @property
     def issued(self) -> int:

@@ -4,7 +4,8 @@ Every broker keeps a token bucket for the whole limit. It charges its own usage 
 when they report it. The total is therefore right in the long run, and a load on a single broker gets the whole limit.
 
 With that bucket alone, busy brokers would all run at the full rate until the next report, and then all pause. A second
-bucket paces each broker at its share: what the others leave, but at least an equal part.
+bucket therefore holds each broker to its share of the limit. That share is the part that the other brokers do not use,
+but at least the limit divided by the number of busy brokers.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ class SharedRate:
     __slots__ = ("_at_ms", "_burst_ms", "_paced", "_settled", "_share", "_tokens", "free_until", "limit", "used")
 
     def __init__(self, burst_ms: int) -> None:
-        self.used = 0  # on this broker, ever
+        self.used = 0  # the total usage on this broker since it started
         self.free_until: float = math.inf
         self.limit: int | None = None  # per second
         self._burst_ms = burst_ms
@@ -60,7 +61,7 @@ class SharedRate:
         local, self._settled = self.used - self._settled, self.used
         elapsed_s, self._at_ms = (now_ms - self._at_ms) / 1000, now_ms
         burst_s = self._burst_ms / 1000
-        # After a long pause, the new use may have come all at once.
+        # Cap the refill before charging, because after a long pause the new usage may have come all at once.
         self._tokens = min(limit * burst_s, self._tokens + limit * elapsed_s) - local - elsewhere
         self._paced = min(self._share * burst_s, self._paced + self._share * elapsed_s) - local
         self.free_until = self.used + min(self._tokens, self._paced)

@@ -1,8 +1,8 @@
 """Charges responses to a tenant's rate limits, and throttles its clients as quotas do (KIP-219).
 
-The response carries a throttle time, and the broker does not read from the connection for that long. With many
-connections, a tenant can exceed its rate by more than the longest throttle makes up for. Its fetches then return
-nothing. Share consumers always get the records that they have acquired.
+The response carries a throttle time, and the broker does not read from the connection for that long. A tenant with many
+connections can exceed its rate so far that even the longest throttle is not enough. Its fetches then return no records.
+Share consumers always get the records that they have already acquired.
 """
 
 from __future__ import annotations
@@ -22,14 +22,16 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.quotas.throttling import bytes_read, throttled_fetch_response
 from moldau.core.server.tenant_limits.account import MAX_FETCH, TenantAccount
 
-FETCHES_PER_SECOND = 4  # a response holds at most the rate divided by this, so that consumers take turns
-BATCHES_SCANNED = 32  # with more batches than this in a response, a partial one wastes little
+# One response holds at most a quarter of the tenant's bytes per second, so that its consumers take turns.
+FETCHES_PER_SECOND = 4
+# Stop looking for a trailing partial batch after this many batches. They are then so small that it wastes little.
+BATCHES_SCANNED = 32
 # The keys of the APIs that `apply_tenant_limits` charges, apart from Fetch.
 CHARGED_APIS = frozenset(key for key, api in APIS.items() if api.forwarded or api.request is ShareFetchRequest)
 
 
 def limit_fetch(account: TenantAccount, request: Any) -> None:
-    """Cap a Fetch's `max_bytes` to fit the tenant's rate. The first batch is returned at any size."""
+    """Cap a Fetch's `max_bytes` to fit the tenant's rate. The first batch is still returned even if it is larger."""
     limit = account.fetched.limit
     if limit is not None:
         request.max_bytes = min(request.max_bytes, max(1, limit // FETCHES_PER_SECOND))
@@ -54,7 +56,7 @@ def _bytes_to_charge(response: FetchResponse, size: int, limit: int | None) -> i
         return size
     last = [part.records for topic in response.responses for part in topic.partitions if part.records][-1]
     if isinstance(last, FileSlice):
-        with suppress(OSError):  # sending the slice reports it
+        with suppress(OSError):  # ignore a read error, because sending the slice will report it
             last.drop_partial_batch(BATCHES_SCANNED)
     return bytes_read(response)
 

@@ -12,7 +12,7 @@ from moldau.security.tenants.settings import USAGE
 class TenantUsage(msgspec.Struct, omit_defaults=True):
     """What a tenant uses on one broker or in the whole cluster.
 
-    Counters start at zero with each broker. The other fields are current values, named as in `TenantLimits`.
+    Counters restart at zero when a broker starts. The other fields are current values, named as in `TenantLimits`.
 
     On one broker, `partitions` and both sizes cover the partitions that it leads. `storage_bytes` includes all
     replicas. `rejections` and `throttle_ms` are keyed by the limit's setting, such as `max.partitions`.
@@ -21,11 +21,11 @@ class TenantUsage(msgspec.Struct, omit_defaults=True):
     partitions: int = 0
     storage_bytes: int = 0
     remote_storage_bytes: int = 0
-    unsized_partitions: int = 0  # `remote_storage_bytes` lacks them, because their manifests have not been read
+    unsized_partitions: int = 0  # partitions missing from `remote_storage_bytes`, as their manifests are unread
     connections: int = 0
     groups: int = 0
-    issued_producer_ids: int = 0  # by InitProducerId: recent idempotent producers, and all transactional ids
-    writing_producer_ids: int = 0  # in recent batches; for a cluster, the highest count of any broker
+    issued_producer_ids: int = 0  # ids recently issued to idempotent producers, plus all transactional ids
+    writing_producer_ids: int = 0  # ids seen in recent batches; for a cluster, the highest count of any broker
     produce_bytes_per_second: int = 0
     fetch_bytes_per_second: int = 0
     request_percentage: float = 0.0
@@ -51,7 +51,7 @@ def total_usage(parts: Iterable[TenantUsage]) -> TenantUsage:
         total.connections += part.connections
         total.groups += part.groups
         total.issued_producer_ids += part.issued_producer_ids
-        # A producer writes to several brokers with one id.
+        # Take the maximum instead of the sum, because one producer writes to several brokers with the same id.
         total.writing_producer_ids = max(total.writing_producer_ids, part.writing_producer_ids)
         total.produce_bytes_per_second += part.produce_bytes_per_second
         total.fetch_bytes_per_second += part.fetch_bytes_per_second

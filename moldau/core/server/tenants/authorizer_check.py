@@ -1,7 +1,7 @@
 """Keeps a node without an authorizer out of a cluster with tenants, whose data it would serve to anyone.
 
-The controller rejects such a node's registration. The node also checks itself, because a voter takes part in the quorum
-without registering, and a single node registers with no other node.
+The controller rejects such a node's registration. The node also makes the check itself, for two cases in which no other
+node would: a voter takes part in the quorum without registering, and a single node is its own controller.
 """
 
 from __future__ import annotations

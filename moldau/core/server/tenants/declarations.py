@@ -48,7 +48,7 @@ from moldau.security.acl_text import word
 
 log = logging.getLogger("moldau.server")
 
-# Takes a request to the next step. Returns a response object or a Pending of one, never bytes.
+# Passes a request to the next step. It returns a decoded response or a Pending response, never encoded bytes.
 Serve = Callable[[Any], Any]
 # Called with the scope, the request and the next step. A step may respond by itself. In the next step's response, it
 # may modify only the structs that the mapping has copied.
@@ -92,8 +92,8 @@ def declare(
     """Declare how the API of the request class `message` is served to tenants.
 
     `request` and `response` say how fields are mapped, by their full paths, and override the automatic mapping. `plain`
-    lists the fields that hold no name, in either message. It needs only the ends of their paths, as in "member_id
-    configs.name".
+    is a space-separated list of the fields that need no mapping, in either message. The end of a field's path is enough
+    there, such as "member_id" or "configs.name".
     """
     api = APIS[schema_of(message).key]
     endings = plain.split()
@@ -147,7 +147,7 @@ class MappedResponse(Pending[Any]):
     __slots__ = ("_change", "_scope")
 
     def __init__(self, scope: TenantScope, answer: Pending[Any], change: MessageMapper) -> None:
-        self.weight = answer.weight  # `Pending.__init__`, without the call: this is the hot path
+        self.weight = answer.weight  # an inlined `Pending.__init__`, because this is the hot path
         self.done = False
         self.value = self._listener = None
         self.on_abandoned = answer.abandon
@@ -160,7 +160,7 @@ class MappedResponse(Pending[Any]):
         scope = self._scope
         try:
             value = self._change(scope, value)
-        except Exception:  # whoever completed the response has other waiters to complete
+        except Exception:  # do not raise, because the caller still has other responses to complete
             log.exception("cannot map a response for tenant %s", scope.tenant.name)
             scope.ctx.hang_up("its response could not be mapped")
             value = APIS[schema_of(type(scope.request)).key].response()

@@ -1,4 +1,4 @@
-"""Rewrites error messages so that a tenant sees its own names, without prefixes or others' topics."""
+"""Rewrites error messages for a tenant: removes its prefix from names, and hides topics that it may not see."""
 
 from __future__ import annotations
 
@@ -45,12 +45,15 @@ class ErrorTexts:
         )
 
     def _own_word(self, match: re.Match[str]) -> str:
-        """Rewrite one word of an error message: strip the tenant's prefix, or alias or hide a topic name."""
+        """Rewrite one word of an error message for a tenant.
+
+        The tenant's prefix is removed, a shared topic gets the tenant's alias for it, and other topics are hidden.
+        """
         word, tenant = match[0], self._tenant
         if word == tenant.name + USER_SEPARATOR:
             return ""
         if word == tenant.prefix and not match.string[match.end() : match.end() + 1].strip():
-            return word  # the tenant's name at the end of a sentence
+            return word  # not a prefix, but the tenant's name followed by a full stop
         if word.startswith(tenant.prefix):
             return word[len(tenant.prefix) :]
         name = word.rstrip("./")
@@ -66,7 +69,8 @@ class ErrorTexts:
         """Return whether a word in an error message names another owner's topic and must be hidden.
 
         A word that the client sent is never hidden, because that would let it test which topics exist. Only words with
-        '.' or '_' count, because messages name other topics only when those characters collide.
+        '.' or '_' are checked. The only messages that name another topic are about name collisions, such as `a.b` with
+        `a_b`.
         """
         if ("." not in word and "_" not in word) or word not in self._image.topics_by_name:
             return False

@@ -49,7 +49,7 @@ def _own_topic(scope: TenantScope, stored: str, _holder: Any) -> str | None:
     name = stored.removeprefix(scope.tenant.prefix)
     if name != stored:
         return name.removeprefix(INVALID_MARK)
-    return stored and scope.tenant.aliases.get(stored)  # empty next to an unknown topic id
+    return stored and scope.tenant.aliases.get(stored)  # the name is empty for an unknown topic id, and stays so
 
 
 def _stored_name(scope: TenantScope, name: str, _holder: Any) -> str:
@@ -57,7 +57,7 @@ def _stored_name(scope: TenantScope, name: str, _holder: Any) -> str:
     return scope.tenant.prefix + name if len(name) < ALWAYS_FITS else fitting(scope.tenant.stored_name(name))
 
 
-PLAIN = FieldKind(unchanged, unchanged)  # holds no name
+PLAIN = FieldKind(unchanged, unchanged)  # for a field that needs no mapping
 TOPIC = FieldKind(_stored_topic, _own_topic)
 TOPIC_ID = FieldKind(lambda scope, id, _: scope.stored_topic_id(id), lambda scope, id, _: scope.own_topic_id(id))
 GROUP = FieldKind(_stored_name, lambda scope, name, _: scope.tenant.own_name(name))

@@ -1,7 +1,8 @@
 """Fast paths that add a tenant's prefix in place, for the small requests that consumers repeat.
 
-They suit an API whose response is built for each request, has no error text, and repeats only the request's topic
-names. A name that needs more than the prefix sends the whole request through the general mapping.
+They can be used for an API whose responses are not cached, have no error messages, and name only topics from the
+request. If any name needs more than the prefix, such as a shared topic's alias, the whole request goes through the
+general mapping.
 """
 
 from __future__ import annotations
@@ -42,7 +43,8 @@ def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -
     if not any(field.name == "name" and field.versions.covers(endpoint.version) for field in schema_of(topic).fields):
         return
     general, response, has_group = endpoint.handle, endpoint.api.response, "group_id" in fields
-    prefix, shares = view.tenant.prefix, view.tenant.shares  # the endpoint is replaced when shares change
+    # It is safe to keep `shares`, because the endpoint is replaced when the shared topics change.
+    prefix, shares = view.tenant.prefix, view.tenant.shares
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
         for entry in request.topics:

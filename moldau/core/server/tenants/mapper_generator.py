@@ -1,6 +1,7 @@
 """Generates the functions that map all names in a tenant's message.
 
-The code is generated, like the codecs, because a loop over the fields would cost a small request a fifth of its time.
+The code is generated, like the codecs, because looping over the fields would take a fifth of the time of a small
+request.
 
 Changed structs are copied, because responses may be cached or share lists with the broker's state. The top-level
 message and its mapped lists are always copied, so that later steps may modify them.

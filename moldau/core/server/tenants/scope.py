@@ -11,8 +11,8 @@ from moldau.core.server.tenants.error_texts import ErrorTexts
 from moldau.core.server.tenants.topic_names import own_topic, stored_topic
 from moldau.core.server.tenants.view import TenantView
 
-STRING_BYTES_MAX = 32767  # of the protocol and of the coordinators' records
-ALWAYS_FITS = 8000  # characters, of up to four bytes each
+STRING_BYTES_MAX = 32767  # the longest string in the protocol and in the coordinators' records
+ALWAYS_FITS = 8000  # a name with this many characters fits even at four bytes per character
 
 _MASK = int.from_bytes(os.urandom(16))
 

@@ -40,7 +40,8 @@ class TenantView:
     def __init__(self, services: BrokerServices, tenant: Tenant, topics: SortedTopics) -> None:
         self.services = services
         self.tenant = tenant
-        self.former_aliases: Mapping[str, str] = {}  # before the last change, for fetches that were waiting then
+        # The aliases of shared topics before the last change. Fetches that were already waiting still need them.
+        self.former_aliases: Mapping[str, str] = {}
         self._sorted = topics
 
     def topics(self) -> list[str]:

@@ -1,9 +1,10 @@
 """Adds partitions to a transaction, or verifies them, at its coordinator: locally or by AddPartitionsToTxn.
 
 A transaction stores only topic names, which are ambiguous if a topic was recreated. The request therefore also carries
-topic ids. The coordinator rejects it while its own metadata still has the old topic. It would otherwise send the marker
-to the old topic, or drop the marker on learning of the deletion. Any later coordinator also knows the new topic,
-because its election comes later in the metadata log.
+topic ids, and the coordinator rejects the request while its own metadata still has the old topic. Without this check,
+the coordinator would send the marker to the old topic, or drop the marker when it learns of the deletion. A coordinator
+that takes over later needs no check: its election follows the topic's creation in the metadata log, so it knows the new
+topic.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from moldau.core.protocol.messages.add_partitions_to_txn import (
 )
 from moldau.core.replication.replica_manager import ReplicaManager
 
-PURPOSE = "transactions"  # of the connections
+PURPOSE = "transactions"  # names the connections to other brokers that this module uses
 TIMEOUT_MS = 10_000
 
 PartitionErrors = dict[TopicPartition, ErrorCode]
@@ -72,7 +73,10 @@ class AddPartitionsToTxnManager:
         return self._remote_coordinator(name) is not None or self.own.is_open(name, caller, partition)
 
     def _remote_coordinator(self, name: str) -> int | None:
-        """Return the broker that coordinates a transactional id (-1 if none), or None to use this broker."""
+        """Return the id of the other broker that coordinates a transactional id.
+
+        Return -1 if there is currently no coordinator, and None if this broker should handle the id itself.
+        """
         if self.replicas.peers is None:
             return None
         partition = self.image().partition(TRANSACTIONS_TOPIC, self.own.partition_for(name))

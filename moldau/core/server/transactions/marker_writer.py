@@ -28,7 +28,7 @@ from moldau.core.protocol.messages.write_txn_markers import (
 )
 from moldau.core.replication.replica_manager import ReplicaManager
 
-PURPOSE = "transaction-markers"  # of the connections
+PURPOSE = "transaction-markers"  # names the connections to other brokers that this module uses
 TIMEOUT_MS = 10_000
 NOT_READY = (
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -85,9 +85,11 @@ class TxnMarkerWriter:
             self._sending.discard(broker)
             errors = {} if isinstance(outcome, RequestFailure) else _errors(outcome)
             for where, _, marker, written in waiting:
-                # Without a response the marker is retried. The producer's next transaction waits until then.
+                # A missing result becomes an error that the coordinator retries. The producer's next transaction waits
+                # until the marker is written.
                 error = errors.get((marker.producer_id, where), ErrorCode.NOT_LEADER_OR_FOLLOWER)
-                # Apache Kafka also returns this just before it hosts the partition; our own metadata decides.
+                # Apache Kafka also reports a partition as unknown just before it starts to host it. So retry, and let
+                # our own metadata decide whether the partition exists.
                 unknown = error is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
                 written.complete(ErrorCode.NOT_LEADER_OR_FOLLOWER if unknown else error)
             self._send(broker)

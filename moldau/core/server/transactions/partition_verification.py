@@ -161,7 +161,7 @@ class TransactionalAppend:
         where = partition.topic, partition.index
         error = answer if isinstance(answer, ErrorCode) else answer[where]
         if error is ErrorCode.NONE and not self._admissions.coordinator.is_open(self._name, caller, where):
-            error = ErrorCode.CONCURRENT_TRANSACTIONS  # it ended while this batch waited
+            error = ErrorCode.CONCURRENT_TRANSACTIONS  # the transaction ended while this batch waited
         elif self._version < ADDS_SINCE and ended_since(producers, caller, known):
             error = ErrorCode.CONCURRENT_TRANSACTIONS
         if partition.closed:  # leadership moved, and the log now follows the new leader

@@ -30,6 +30,7 @@ class ProducerIdManager:
         return pending
 
     def _ask(self) -> None:
+        """Ask the controller for the next block of producer ids."""
         self._asked = True
         self._allocate().then(self._on_block_allocated)
 

@@ -1,7 +1,7 @@
 """Validates and applies config changes for AlterConfigs and IncrementalAlterConfigs.
 
-Broker resources are first validated here, by the broker they name. Logger levels are changed here and not persisted.
-Everything else goes to the active controller, which may be another node.
+A change to a broker's settings is first validated by that broker. Logger levels are changed locally and are not
+persisted. All other changes are committed by the active controller, which may be another node.
 """
 
 from __future__ import annotations
@@ -90,7 +90,9 @@ def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, vali
     """
     kind = alteration.resource_type
     if kind == ResourceType.BROKER and (ctx.forwarded or ctx.on_controller_listener):
-        return None  # the named broker has validated it, or is skipped because it may be down
+        # The broker has already validated a forwarded change. A change sent directly to the controller is not
+        # validated, because the broker may be down.
+        return None
     if kind == ResourceType.BROKER:
         config, view = ctx.config, ctx.config_view
         problem = dynamic_config.alteration_problem(

@@ -14,7 +14,7 @@ from moldau.core.server.dispatch.context import RequestContext
 T = TypeVar("T")
 R = TypeVar("R")
 
-# The authorized operations on a group without an authorizer (one bit per AclOperation code).
+# All operations on a group, one bit per AclOperation code. This value is reported if there is no authorizer.
 GROUP_OPERATIONS = 3400
 
 

@@ -38,13 +38,13 @@ logger = logging.getLogger("moldau.server")
 RACK_SINCE = 11
 TOPIC_IDS_SINCE = 13
 LEADER_HINT_SINCE = 16
-UNCHECKED = -1  # a reader that does not know the leader's epoch
+UNCHECKED = -1  # the leader epoch that a reader sends if it does not know the epoch
 READ_COMMITTED = 1
 
 WEIGHT_EACH = 400  # bytes of memory that one partition of a waiting request takes
 
-# A fetch that waits less than HURRY_MS may directly follow an acks=1 produce whose records are not synced yet. It gets
-# them if the sync takes at most SYNC_WAIT_MS.
+# A fetch with a maximum wait below HURRY_MS may directly follow an acks=1 produce whose records are not synced yet.
+# Such a fetch waits up to SYNC_WAIT_MS for the sync, so that it returns those records.
 HURRY_MS = 100
 SYNC_WAIT_MS = 1000
 
@@ -96,10 +96,12 @@ class FetchReader:
         self.bytes_min = min(request.min_bytes, self._bytes_max)
         follower = request.replica_id
         self.follower = follower if follower >= 0 else request.replica_state.replica_id  # -1 for a consumer
-        self.records_follower_offsets = False  # whether the fetch offsets update the follower's state: once per request
-        self.offset_unrecorded = False  # a fetch offset is beyond the written offset, and cannot count yet
+        # Whether this read records the follower's fetch offsets. Only the first read of a request does.
+        self.records_follower_offsets = False
+        # Whether a follower's offset could not be recorded, because the local log is not written that far yet.
+        self.offset_unrecorded = False
         self.response = FetchResponse()
-        self.partitions: dict[LocalReplica, FetchPartition] = {}  # those that may yield records
+        self.partitions: dict[LocalReplica, FetchPartition] = {}  # the partitions that may yield records
         self.size = 0
         self.syncing = False  # some partition has records that can be read once they are synced or downloaded
         self.enough = False
@@ -229,7 +231,8 @@ class FetchReader:
             return partition_error(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)  # every client retries this
         if not log.end_offset and log.remote is not None and self._may_be_remote(partition, part.fetch_offset):
             return partition_error(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if partition.closed:  # closing wakes the waiting fetches while the partition can still be looked up
+        # A closing partition wakes its waiting fetches before it is removed, so they can still find it.
+        if partition.closed:
             return self.not_leader(partition.topic, partition.topic_id, partition.index)
         if partition.in_sync is not None or self.follower >= 0:
             early = self._early_result(partition, part)
@@ -254,7 +257,8 @@ class FetchReader:
             records=b"",
         )
         if damage is not None and damage.kind is DamageKind.HEAD and self.follower >= 0:
-            answer.log_start_offset = damage.start  # else the follower would delete the records that are missing here
+            # Report the original start, or the follower would delete the records that are missing here.
+            answer.log_start_offset = damage.start
         if part.last_fetched_epoch >= 0:
             known, end_offset = log.end_offset_for(part.last_fetched_epoch, partition.leader_epoch)
             if known < 0:
@@ -292,7 +296,8 @@ class FetchReader:
             return partition_error(partition.index, ErrorCode.CORRUPT_MESSAGE)
         except (OSError, struct.error) as error:
             logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
-            if not isinstance(error, OSError) or error.errno == errno.EIO:  # not a lack of descriptors or memory
+            # Running out of file descriptors or memory does not mean that the log is damaged.
+            if not isinstance(error, OSError) or error.errno == errno.EIO:
                 log.mark_damaged(f"it cannot be read: {error}")
             return partition_error(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         if records is None:
@@ -324,7 +329,7 @@ class FetchReader:
         if self.follower >= 0:
             return partition_error(partition.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
         remote = partition.log.remote
-        if remote is None:  # the replica's task is about to start
+        if remote is None:  # tiered storage has not started for this replica yet
             return answer
         try:
             result = remote.read(offset, bytes_max, at_least_one=not self.size)
@@ -416,10 +421,11 @@ class FetchReader:
             epoch, end_offset = part.last_fetched_epoch, offset
             if epoch >= 0:
                 epoch, end_offset = log.end_offset_for(epoch, partition.leader_epoch)
-            if epoch == part.last_fetched_epoch and offset <= end_offset:  # else its log has diverged
+            if epoch == part.last_fetched_epoch and offset <= end_offset:  # otherwise the follower's log has diverged
                 broker_epoch = self.request.replica_state.replica_epoch
                 partition.fetched_by(self.follower, broker_epoch, offset, part.log_start_offset)
-        elif log.written_offset < offset <= log.end_offset:  # both replicas got it from the previous leader
+        # Both replicas received these records from the previous leader, but this one has not written them yet.
+        elif log.written_offset < offset <= log.end_offset:
             self.offset_unrecorded = True
         return None
 

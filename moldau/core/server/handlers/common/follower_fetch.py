@@ -1,7 +1,8 @@
 """Fast path for a caught-up follower's fetch when only one partition is being written to.
 
-Every acks=all record causes one such fetch from each follower. The general path reads the partition twice for it and
-creates a dozen objects. Whenever a condition here fails, the general path takes over and gives the same response.
+Every acks=all record causes one such fetch from each follower. The general Fetch code reads the partition twice for
+each of them, and creates a dozen objects. If a fetch does not meet the conditions of the fast path, the general code
+handles it and gives the same response.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from moldau.core.server.handlers.common.incremental_fetch import (
     IncrementalFetchReader,
 )
 
-COPY_MAX = 64 * KIB  # bytes of records to copy into the response; larger ones are sent from the file
+COPY_MAX = 64 * KIB  # records up to this size are copied into the response, not sent from the file
 
 
 def try_follower_fast_path(
@@ -124,12 +125,16 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
             _set_timer(ctx, session, deadline_ms)
 
     def _leave(self) -> None:
+        """Detach this waiting fetch from its session."""
         session = self._session
         if session.waiter is self:
             session.waiter = None
 
     def moved(self, part: SessionPartition) -> None:
-        """Send new records at once if waiting for more has not paid off recently. Otherwise act as usual."""
+        """React to new records in the partition.
+
+        If recent waits for further records gained nothing, respond at once. Otherwise let the base class decide.
+        """
         session = self._session
         if session.alone >= ALONE_MAX and session.alone % ALONE_TRIES and not self._gathering:
             answer = self._records()
@@ -141,6 +146,7 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
         super().moved(part)
 
     def _readable(self, partition: LocalReplica) -> int:
+        """Return the offset up to which the follower may read."""
         if _is_plain(partition, partition.leader_epoch):
             return partition.log.written_offset
         return self._reading().readable(partition)
@@ -204,7 +210,7 @@ def _set_timer(ctx: RequestContext, session: FetchSession, at_ms: int) -> None:
 def _on_timer(ctx: RequestContext, session: FetchSession, at_ms: int) -> None:
     """End the session's waiting fetch if its deadline has passed, or set the timer for that deadline."""
     if session.timer_due_ms != at_ms:
-        return  # an earlier time was set since
+        return  # this timer was replaced by one with an earlier deadline
     session.timer_due_ms = 0
     waiter = session.waiter
     if type(waiter) is DelayedFollowerFetch:

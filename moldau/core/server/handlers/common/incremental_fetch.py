@@ -1,7 +1,8 @@
 """Incremental fetch sessions (KIP-227): opens, continues and closes them, and parks their fetches.
 
-Only due partitions (named in the request, or changed) are read, and unchanged results are omitted. So an idle partition
-costs nothing, however large the session. The sessions themselves are in `moldau.core.replication.fetch_sessions`.
+Only the "due" partitions are read: those that the request names or that have changed. Unchanged results are omitted, so
+an idle partition costs nothing, however large the session. The sessions themselves are in
+`moldau.core.replication.fetch_sessions`.
 """
 
 from __future__ import annotations
@@ -38,9 +39,12 @@ from moldau.core.server.handlers.common.fetch_reader import (
     partition_error,
 )
 
-GATHERING_TURNS = 8  # loop iterations (tens of microseconds each) that a follower's response may wait
-ALONE_MAX = 4  # after this many responses that gathered nothing, stop waiting
-ALONE_TRIES = 31  # but try again after this many responses; odd, so that it does not always hit the second of a pair
+# A response to a follower waits up to this many loop iterations (tens of microseconds each) for more records.
+GATHERING_TURNS = 8
+ALONE_MAX = 4  # Stop waiting after this many waits in a row that brought no more records.
+# Try waiting again after this many responses. The number is odd, so that with records arriving in pairs, the attempt
+# does not always fall on the second record.
+ALONE_TRIES = 31
 WEIGHT_DUE = 200  # bytes of memory that one due partition of a waiting request takes
 
 
@@ -54,13 +58,15 @@ def fetch_in_session(ctx: RequestContext, request: FetchRequest, version: int) -
             sessions.remove(ended.id)
         return None
     known = sessions.get(request.session_id)
-    if known is not None and known.owner != ctx.principal:  # a guessed id must reveal nothing, not even its epoch
+    # A client that guesses another client's session id must learn nothing, not even the session's epoch.
+    if known is not None and known.owner != ctx.principal:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     session = sessions.resume(request.session_id, epoch, by_id=version >= TOPIC_IDS_SINCE)
     if not isinstance(session, FetchSession):
         return FetchResponse(error_code=session)
     if session.waiter is not None and session.follower >= 0:
-        session.waiter.answer()  # the follower added partitions, and expects its responses in order
+        # A follower sends a second fetch to add partitions. Respond to the first now, to keep the responses in order.
+        session.waiter.answer()
     elif session.waiter is not None:
         session.waiter.replaced()
     now_ms = ctx.services.replicas.now_ms
@@ -146,7 +152,8 @@ class IncrementalFetchReader:
         answers += unknown
         if reading.syncing:
             reading.wait_for_sync()
-        if reading.offset_unrecorded:  # the follower will not send that offset again
+        # Record the offset later from the session, because the follower will not send it again.
+        if reading.offset_unrecorded:
             session.invalidate_offsets()
         self.enough = failed or reading.size >= reading.bytes_min or len(unknown) == len(session.partitions)
 
@@ -187,7 +194,7 @@ class IncrementalFetchReader:
         by_id = self.session.by_id
         hosted = replicas.by_id.get(part.topic_id) if by_id else replicas.by_name.get(part.topic)
         if hosted is None:
-            if 0 <= index < len(replicas.by_name.get(part.known_as, ())):  # deleted and recreated since
+            if 0 <= index < len(replicas.by_name.get(part.known_as, ())):  # the topic was deleted and recreated
                 return True, partition_error(index, ErrorCode.INCONSISTENT_TOPIC_ID)
             was_there = not by_id or part.known_as
             code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if was_there else ErrorCode.UNKNOWN_TOPIC_ID
@@ -273,8 +280,9 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
     def _gather(self, log: PartitionLog, first_end: int, turns: int) -> None:
         """Respond to a follower once no more records are waiting to be written.
 
-        Each response has a high fixed cost on the leader and its followers, so batching helps with concurrent
-        producers. It would only delay a single producer, so it stops after `ALONE_MAX` useless waits.
+        Each response has a high fixed cost on the leader and its followers, so waiting for more records helps when
+        producers write concurrently. With a single producer it only adds latency, so the session stops waiting after
+        `ALONE_MAX` waits that gained nothing.
         """
         if turns and log.end_offset > log.written_offset:
             self._loop.call_soon(self._gather, log, first_end, turns - 1)

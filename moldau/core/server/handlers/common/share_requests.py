@@ -50,7 +50,7 @@ def check_member(ctx: RequestContext, group_id: str | None, member_id: str | Non
 def led_partition(ctx: RequestContext, place: TopicIdPartition) -> Partition | ErrorCode:
     """Return the partition if this broker leads it and the client may read it, or else an error code.
 
-    This is checked on each use, because share sessions last long.
+    This is checked on each use, because leadership and ACLs can change during a share session.
     """
     topic_id, index = place
     services = ctx.services

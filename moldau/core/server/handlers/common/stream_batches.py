@@ -18,8 +18,8 @@ from moldau.core.log.segments.log_segment import FileSlice, LogSegment
 from moldau.core.net.send_queue import is_cached
 from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, checksum
 
-SEGMENTS_MAX = 16  # each is held open until the read ends
-WINDOW = 8 * KIB  # covers the usual distance between two index entries, plus one batch
+SEGMENTS_MAX = 16  # the most segments in one read, which keeps them all open
+WINDOW = 8 * KIB  # the read size: the usual distance between two index entries, plus one batch
 PAGE_ENTRIES = 512
 SCAN_ON_LOOP_MAX = 256 * KIB
 
@@ -27,7 +27,7 @@ _ENTRY = OffsetIndex.layout
 
 
 class WouldBlock(Exception):
-    """The read must continue on the cold-read pool."""
+    """The read would block the event loop, and must continue in a worker thread."""
 
 
 class BatchRead:
@@ -83,7 +83,7 @@ class BatchRead:
 
 
 class _SegmentReader:
-    """Reads batches from a segment as it was at the start. Only `batch_at` may run on another thread."""
+    """Reads batches from a segment, ignoring later appends. Only `batch_at` may run on another thread."""
 
     def __init__(self, log: LogReader, segment: LogSegment) -> None:
         self._files = log.files

@@ -2,16 +2,17 @@
 
 This extension for conditional topics does not exist in Apache Kafka.
 
-All queries are looked up at one moment, at the log end. The response then waits until the high watermark has passed the
-records found. It therefore contains every acknowledged record, even while a new leader's high watermark lags, and no
-record that can be lost. If an open transaction has written to a stream, the request waits for the transaction and
-repeats all lookups.
+All queries of a request are looked up together, in the whole log including uncommitted records. The response then waits
+until the high watermark has passed the records found. So it contains every acknowledged record, even while a new
+leader's high watermark lags. It never contains a record that could still be lost. If an open transaction has written to
+a stream, the request waits for the transaction and repeats all lookups.
 
-A query whose wait expires gets its own error. Queries beyond the limits of one request get no result.
+If the wait times out, only the affected queries get an error. Once the request reaches its size limits, the remaining
+queries get no result.
 
-On a tiered topic, a query returns batches until it reaches a batch that is neither local nor downloaded. If that is its
-first batch, the query gets OFFSET_MOVED_TO_TIERED_STORAGE or the download's error, and does not delay the other
-queries. A request that is allowed to wait waits only for the download of its very first batch.
+On a tiered topic, a query stops at the first batch that is neither local nor downloaded. If it has no batch to return,
+it gets OFFSET_MOVED_TO_TIERED_STORAGE or the download's error, and does not delay the other queries. A request waits
+for at most one download: that of its first batch.
 """
 
 from __future__ import annotations
@@ -133,7 +134,7 @@ class StreamFetch(Pending[FetchResponse]):
         self._bytes_max = max(0, min(limits))
         self._timer: asyncio.TimerHandle | None = None
         self._locations: list[StreamLocation] = []
-        self._start_offset = self._end_offset = 0  # of the log, at the lookup
+        self._start_offset = self._end_offset = 0  # the log's range at the time of the lookup
         self._held: bytes | None = None  # a stream whose transaction is waited for
         self._needed = 0  # the high watermark that is waited for
         self._may_await_download = request.max_wait_ms > 0
@@ -144,7 +145,7 @@ class StreamFetch(Pending[FetchResponse]):
         if not self.done:
             queries = self._request.stream_queries or ()
             batches = sum(len(location.ranges) for location in self._locations)
-            if not is_located:  # the weight cannot change later
+            if not is_located:  # assume the worst case, because `weight` cannot be changed later
                 batches = min(sum(query.limit for query in queries), self._ctx.services.config.stream_fetch_max_records)
             names = sum(len(query.key) + len(query.id) for query in queries)
             self.weight += self._bytes_max + names + WEIGHT_EACH * (len(queries) + batches)
@@ -234,6 +235,7 @@ class StreamFetch(Pending[FetchResponse]):
         return self._held is None and self._needed <= self._partition.high_watermark
 
     def _wait(self) -> None:
+        """Start the timeout, and ask the partition to notify this fetch of changes."""
         wait_ms, authentication = max(self._request.max_wait_ms, COMMIT_WAIT_MS), self._ctx.authentication
         if authentication is not None:
             wait_ms = authentication.cap_wait_ms(wait_ms)
@@ -275,7 +277,7 @@ class StreamFetch(Pending[FetchResponse]):
         if self._fail_if_unusable():
             return False
         log = self._partition.log
-        # After a failed write, other records will get the offsets that were found.
+        # The located offsets are stale if the log has shrunk: after a failed write, other records reuse those offsets.
         if log.end_offset < self._end_offset or log.earliest_offset != self._start_offset:
             return self._look_up()
         if self._held is None:
@@ -299,7 +301,7 @@ class StreamFetch(Pending[FetchResponse]):
         log = self._partition.log
         if min(ranges[0].offset, ranges[-1].offset) >= log.start_offset:
             return [log] * len(ranges)
-        if log.remote is None:  # the replica's task is about to start
+        if log.remote is None:  # tiered storage has not started for this replica yet
             return ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
         try:
             return log.remote.readers_of([batch.offset for batch in ranges], used)
@@ -342,16 +344,17 @@ class StreamFetch(Pending[FetchResponse]):
             self._fail_reading(error, is_local=not used)
             return
         if log.remote is not None:
-            log.remote.release(used)  # the read has their files open
+            log.remote.release(used)  # the chunks may now be evicted, because the read holds their files open
 
         def finish(_result: None, error: BaseException | None) -> None:
             read.release()
-            if self.done or self._fail_if_unusable():  # a former leader may have truncated what was read
+            # Check again, because a broker that lost the leadership may have truncated the records that were read.
+            if self.done or self._fail_if_unusable():
                 return
             if error is not None:
                 self._fail_reading(error, is_local=offsets[read.done][0] is log)
                 return
-            data.records = memoryview(read.records())  # like a file slice, it has `release`
+            data.records = memoryview(read.records())  # callers need `release`, which a memoryview has
             answered = next((number for number, first in firsts if first >= read.done), len(results))
             self.complete(_response(self._request, data, results[:answered]))
 
@@ -375,7 +378,8 @@ class StreamFetch(Pending[FetchResponse]):
         """
         partition, corrupt = self._partition, isinstance(error, CorruptData)
         logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
-        is_lost = isinstance(error, OSError) and error.errno == errno.EIO  # not a lack of descriptors or memory
+        # Running out of file descriptors or memory does not mean that the log is damaged.
+        is_lost = isinstance(error, OSError) and error.errno == errno.EIO
         if is_local and (corrupt or is_lost):
             partition.log.mark_damaged(str(error))
         self._fail(ErrorCode.CORRUPT_MESSAGE if corrupt else ErrorCode.KAFKA_STORAGE_ERROR)
@@ -391,7 +395,7 @@ def _lookup_of(query: StreamQueryData) -> StreamLookup:
 
 
 def _others_have_more(partition: Partition, damage: DamageKind) -> bool:
-    """Return whether another replica has records that are missing here, so a stream could look too short."""
+    """Return whether another replica has records that this damaged log lacks. A stream could then look too short."""
     in_sync = partition.in_sync
     if damage is DamageKind.CORRUPT:
         return False  # the read itself stops at the broken batch

@@ -1,6 +1,7 @@
 """Maps the ACL APIs for tenants. `moldau.security.tenants.acls` defines the stored form.
 
-Filters are confined to the tenant by the handlers, so that the controller finds and deletes ACLs in one step.
+This module does not restrict ACL filters to the tenant's own ACLs. The handlers do that, so that the controller can
+find and delete ACLs in one step.
 """
 
 from __future__ import annotations

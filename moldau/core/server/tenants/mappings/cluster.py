@@ -32,10 +32,11 @@ def _without_disk_space(_scope: TenantScope, answer: DescribeLogDirsResponse) ->
 
 declare(ApiVersionsRequest, plain="client_software_name client_software_version name")
 declare(SaslHandshakeRequest, plain="mechanism mechanisms")
-declare(SaslAuthenticateRequest, plain="auth_bytes", response={"error_message": PLAIN})  # logins use full names
+# Login errors are not rewritten, because users log in with their full name, including the tenant.
+declare(SaslAuthenticateRequest, plain="auth_bytes", response={"error_message": PLAIN})
 declare(DescribeClusterRequest, plain="host rack")
 declare(DescribeLogDirsRequest, plain="log_dir", outside=rewriting(_without_disk_space))
-declare(ListPartitionReassignmentsRequest, plain="balancer")  # it stays empty for a tenant
+declare(ListPartitionReassignmentsRequest, plain="balancer")  # a tenant never gets the balancer's status
 
 reject(
     AddRaftVoterRequest,

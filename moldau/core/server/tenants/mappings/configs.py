@@ -128,14 +128,17 @@ def _own_broker_setting(scope: TenantScope, entry: ConfigEntry) -> ConfigEntry |
 
 
 def _own_tenant_setting(entry: ConfigEntry) -> ConfigEntry:
-    """Return a tenant's setting as read-only, hiding a shared topic's source, which names another tenant."""
+    """Return a tenant's setting as read-only.
+
+    The value of a shared topic's setting is hidden, because it names the tenant that owns the topic.
+    """
     if entry.name.startswith(SHARE):
         return changed(entry, read_only=True, value=None, is_sensitive=True)
     return changed(entry, read_only=True)
 
 
 def _own_damage(scope: TenantScope, entry: ConfigEntry) -> ConfigEntry:
-    """Reduce the list of damaged replicas to the tenant's topics, without the reasons, which name files."""
+    """Reduce the list of damaged replicas to the tenant's topics. Hide the reasons, because they contain file paths."""
     damaged = [
         {"topic": name, "partition": replica["partition"], "reason": "damaged; the cluster's operator can see why"}
         for replica in json.loads(entry.value or "[]")

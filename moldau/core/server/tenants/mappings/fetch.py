@@ -1,10 +1,10 @@
 """Maps Fetch for tenants. Requests are mapped in place, and responses only when they are encoded.
 
-Sessions, quotas and counters therefore see stored names. A fetch that has waited is checked against the topics that are
-shared when it responds.
+Fetch sessions, quotas and counters therefore see stored names. Access to a shared topic can be revoked while a fetch
+waits, so it is checked again when the response is encoded.
 
-Topic ids pass unchanged, because sessions keep them. The authorizer denies another owner's topic id, and the response
-reports that id as unknown.
+Topic ids are not mapped, because fetch sessions remember them. If a tenant asks for a topic id that it may not see, the
+authorizer denies it, and the response reports the id as unknown.
 """
 
 from __future__ import annotations
@@ -39,11 +39,13 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
                 topic.topic = tenant.prefix + name if plain else stored_topic(tenant, name)
             for forgotten in request.forgotten_topics_data:
                 forgotten.topic = stored_topic(tenant, forgotten.topic)
-        if request.replica_id >= 0 or request.replica_state.replica_id >= 0:  # it would touch a follower's sessions
+        # A tenant may not fetch as a follower, because that would affect the real follower's fetch sessions.
+        if request.replica_id >= 0 or request.replica_state.replica_id >= 0:
             return rejection(api, request, version, DENIED)
         return handler(ctx, request, version)
 
-    endpoint.decode = codec.decoder(FetchRequest, endpoint.version)  # the fast path is for followers
+    # Use the general decoder, because only followers benefit from the fast one.
+    endpoint.decode = codec.decoder(FetchRequest, endpoint.version)
     endpoint.handle = fetch
     (_encode_by_id if by_id else _encode_by_name)(endpoint, view)
 
@@ -56,7 +58,8 @@ def _encode_by_id(endpoint: ApiEndpoint, view: TenantView) -> None:
         for topic in answer.responses:
             known = metadata.image.topics_by_id.get(topic.topic_id)
             if known is None:
-                # The topic was deleted. If access is still denied by its remembered name, it may be another owner's.
+                # The topic was deleted. If the fetch was denied under the topic's former name, it may have belonged to
+                # someone else, so hide it.
                 visible = not any(part.error_code == DENIED for part in topic.partitions)
             else:
                 visible = known.name.startswith(prefix) or known.name in view.tenant.aliases

@@ -61,7 +61,8 @@ def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve)
 def _all_topics(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
     """Serve a request for all topics as a request for the tenant's topics.
 
-    In v0 an empty list still means all topics, but the response mapping then removes other owners' topics.
+    If the tenant has no topics, the list is empty, which in v0 means all topics again. That is safe, because the
+    response mapping removes the topics that the tenant may not see.
     """
     return serve(changed(request, topics=[MetadataRequestTopic(ZERO_UUID, name) for name in _describable(scope)]))
 

@@ -1,8 +1,8 @@
 """Maps Produce for tenants. A request to the tenant's existing topics is mapped in place, for speed.
 
 The response to a single batch is encoded with the name that the client sent. Other responses already list all their
-topics when the handler returns, so they are renamed at once, even if they still wait. Error messages can be added
-later, so the encoder maps them.
+topics when the handler returns, so the topics are renamed at once, even if the response still waits for acks. Error
+messages can be added during that wait, so they are mapped only when the response is encoded.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
     unguarded, services = AFTER_FAST_PATH.get(handler, handler), view.services
 
     def learn(name: str, topic_id: bytes) -> str | None:
-        """Cache and return a topic's stored name ("" by id), or None if the tenant owns no such topic."""
+        """Cache and return a topic's stored name, or return None if the tenant owns no such topic.
+
+        For a topic that is given by id, the name is "".
+        """
         image = view.services.controller.image
         topic = image.topics_by_id.get(topic_id) if by_id else image.topics_by_name.get(stored_topic(view.tenant, name))
         if topic is None or not topic.name.startswith(prefix):

@@ -1,6 +1,7 @@
 """Maps the client quota APIs for tenants. `moldau.core.metadata.security.tenant_quotas` has the stored form.
 
-A stored entity can have one more part than the tenant's entity, so entities are mapped as a whole instead of by field.
+A stored quota entity can have an extra part: a quota for a client id also gets a user part that identifies the tenant.
+Entities are therefore mapped as a whole instead of field by field.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ def _describe(scope: TenantScope, request: DescribeClientQuotasRequest, serve: S
     components = [(part.entity_type, part.match_type, part.match) for part in request.components]
     wanted = quota_filter(components, strict=request.strict)
     if isinstance(wanted, Refusal):
-        return serve(request)  # the handler rejects it
+        return serve(request)  # the handler rejects the invalid filter
 
     def own(answer: DescribeClientQuotasResponse) -> DescribeClientQuotasResponse:
         if answer.entries is None:
@@ -81,9 +82,10 @@ def _alter(scope: TenantScope, request: AlterClientQuotasRequest, serve: Serve) 
     def own_row(row: AlterResponseEntryData) -> Any:
         names = own_entity(tenant, _names(row))
         if names is None:
-            return row  # invalid, and so not mapped
+            return row  # an invalid entity was not mapped in the request either
         if row.error_message and row.error_message.startswith("Ignoring duplicate entity"):
-            row = changed(row, error_message="Ignoring duplicate entity")  # the text spells out the stored form
+            # Shorten the message, because it would reveal the entity's stored form.
+            row = changed(row, error_message="Ignoring duplicate entity")
         return _with_entity(row, names, AlterEntityData)
 
     def own(answer: AlterClientQuotasResponse) -> AlterClientQuotasResponse:

@@ -1,7 +1,8 @@
 """Maps the share group APIs for tenants, and rejects the share coordinator's APIs, which are for brokers.
 
-The topic ids of a share session pass unchanged, because a topic can be shared or revoked while the session lasts. Each
-use is authorized, and reports a foreign id as unknown: see `moldau.core.server.authorization.handler_checks`.
+The topic ids in a share session are not mapped, because a tenant can gain or lose access to a topic during the session.
+Instead, access is checked on every use, and an id that the tenant may not see is reported as unknown. See
+`moldau.core.server.authorization.handler_checks`.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from moldau.core.server.tenants.scope import TenantScope
 
 TYPES = "principal_type owner_principal_type token_requester_principal_type"
 
-OWNER = unless_empty(USER)  # no owner means the requester
+OWNER = unless_empty(USER)  # an empty owner name means that the requester owns the token
 # An operator may request a token for a tenant's user. The token is listed, without the operator's name.
 REQUESTER = FieldKind(USER.inward, lambda scope, name, _: scope.tenant.own_user(name) or "")
 
