@@ -166,7 +166,7 @@ class Balancer:
         if unreported := self._unreported_since:
             if now_ms >= min(unreported.values()) + REPORT_WAIT_MS:
                 names = some_of([str(id) for id in unreported])
-                self._finish(Findings(pause=f"broker {names} reports no load, as Apache Kafka and earlier releases do"))
+                self._finish(Findings(pause=f"broker {names} reports no load; it may run Kafka or an older Moldau"))
             return
         self._is_planning, self._due_ms = True, now_ms + self.config.interval_ms
         reports = {

@@ -52,7 +52,7 @@ def run_job(encoded: bytes) -> bytes:
         omitted.update(dict.fromkeys(move.adding, move.size))
     impossible = whole.impossible[:PROBLEMS_MAX]
     if more := len(whole.impossible) - len(impossible):
-        impossible.append(f"more partitions cannot get their replicas, for {more} other reasons")
+        impossible.append(f"{more} more problems with placing replicas are not listed")
     shortened = Plan(whole.moves[:MOVES_MAX], impossible, whole.warnings)
     return msgspec.msgpack.encode(PlanResult(shortened, len(whole.moves) - len(shortened.moves), dict(omitted)))
 

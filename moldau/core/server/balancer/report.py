@@ -124,7 +124,7 @@ def _state(balancer: Balancer, planned: int, total: int, displaced: int) -> tupl
     elif displaced:
         summary = (
             f"{count_text(displaced, 'partition')} {'is not led by its' if displaced == 1 else 'are not led by their'} "
-            "preferred replica. `moldau cluster elect` changes that now"
+            "preferred replica. `moldau cluster elect` restores the preferred leaders"
         )
     else:
         summary = "nothing more can be moved" if findings.problems or findings.notes else "nothing needs to move"

@@ -47,7 +47,7 @@ def settings_to_join(cluster: ExistingCluster, node_id: int, controller: str = "
     if node_id in cluster.brokers or node_id in cluster.controllers:
         raise ConfigError(
             f"the cluster already has a node {node_id}: choose another id, or remove that node first. After a lost "
-            "disk, `serve --join` with its id and addresses replaces it, once the cluster shows it as down"
+            "disk, wait until the node is shown as down, then run `serve --join` with the same id and addresses"
         )
     if controller:
         _check_controller_address(cluster, controller)

@@ -54,7 +54,7 @@ def read_proposal(files: Files, directory: str) -> JoinState | None:
         raise ConfigError(
             f"{directory} belongs to a node that was not added with --join, or its {JOINED_FILE} is lost. Start it "
             "with its own settings, or join with an empty directory. A node that had joined also needs the settings "
-            "that it took over from the others: with a shorter retention, it deletes records"
+            "that it copied from the cluster. Without them, a shorter retention could delete records"
         )
     return state
 

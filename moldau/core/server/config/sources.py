@@ -73,7 +73,7 @@ def load(
     layers.insert(0, _from_jaas_file(environment, layers, warnings))
     options = {**options, **listener_options(key for layer in layers for key in layer)}
     warnings += [
-        f"{given.source}: other users of this machine can see it in the process list; use a file or a variable instead"
+        f"{given.source}: other users of this machine can see the secret in the process list; use a file or a variable"
         for key, given in flags.items()
         if key in options and options[key].secret
     ]

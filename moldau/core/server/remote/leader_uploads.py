@@ -178,7 +178,7 @@ class LeaderUploads:
             if not is_takeover:
                 raise RemoteError(
                     "the bucket has newer or other records than this log, as after a restore or an unclean election. "
-                    f"To keep them aside and continue from this log, run {takeover_hint(claim.token)}"
+                    f"To set those records aside and continue from this log, run {takeover_hint(claim.token)}"
                 )
             logger.warning(
                 "%s-%d: the bucket has other records from offset %d on. They stay in %s, outside of the log",

@@ -348,9 +348,9 @@ class PartitionTask:
             self._has_lost_records, self.remote.problem = True, ""
         self._hold_clients()
         raise RemoteError(
-            f"{loss}. It serves no clients, because readers that were further would skip new records. Bring its disk "
+            f"{loss}. It serves no clients, because readers past that offset would skip new records. Bring its disk "
             f"back, or stop the readers and accept the loss: `moldau topic alter {log.topic} --set {UNCLEAN}=true`. "
-            "When it is online, reset that config, set groups and sinks back to this offset if they were further, and "
+            "When it is online, reset that config, rewind any groups and sinks that are past this offset, and "
             "rebuild stream programs"
         )
 
@@ -390,7 +390,7 @@ class PartitionTask:
         earliest = min(manifest.start_offset, log.start_offset)
         if earliest > log.earliest_offset and self._is_leader and self._context.writer().is_restored:
             logger.warning(
-                "%s-%d: offsets %d to %d were only remote at the backup, and have been deleted from the store since",
+                "%s-%d: offsets %d to %d are not in the backup, and have been deleted from the store since",
                 *(log.topic, log.partition, log.earliest_offset, earliest - 1),
             )
         log.advance_start_offset(earliest)

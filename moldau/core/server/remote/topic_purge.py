@@ -62,7 +62,7 @@ class TopicPurge:
         for folder in sorted(folders - self._strays):
             log.warning(
                 "the objects of the deleted topic %s may stay in this node's store: %s. If `moldau remote list` still "
-                "shows them after that, run `moldau remote restore`, and delete the topic again",
+                "shows the objects once that is fixed, run `moldau remote restore`, and delete the topic again",
                 *(folder, self._ownership.url_problem),
             )
         self._strays = folders

@@ -364,7 +364,9 @@ class SharePartition:
             self.close(NOT_LEADER)
         else:  # discard the state of the lost offsets, or new records there would count as finished
             change = "ends at" if known_end == self.partition.end_offset else "has other records from"
-            self._warn(f"it was at offset {records.end_offset}, but the log {change} {known_end}; continuing there")
+            self._warn(
+                f"the group was at offset {records.end_offset}, but the log {change} {known_end}; continuing there"
+            )
             self._forget_from(known_end, min(start_offset, known_end), state)
 
     def _forget_from(self, end: int, start: int, state: read.PartitionResult) -> None:
@@ -469,7 +471,9 @@ class SharePartition:
             return
         self._env.counters["dropped"] += count
         if self._warnings.allow("exhausted"):
-            self._warn("records that run out of deliveries are skipped; errors.deadletterqueue.topic.name keeps them")
+            self._warn(
+                "records that run out of deliveries are skipped; set errors.deadletterqueue.topic.name to keep them"
+            )
 
     def _skip_deleted(self) -> None:
         """Skip the unacknowledged records that were deleted from the log, with a warning."""

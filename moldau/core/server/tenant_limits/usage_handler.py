@@ -17,7 +17,7 @@ from moldau.core.server.tenant_limits.exchange import USAGE_RESOURCE, UsageExcha
 from moldau.security.acl import AclOperation
 
 DESCRIBE_CONFIGS = 32
-DENIED = "The usage of tenants needs ClusterAction on the cluster."
+DENIED = "Reading the usage of tenants needs ClusterAction on the cluster."
 
 
 def install_usage_handler(table: DispatchTable, exchange: UsageExchange) -> None:

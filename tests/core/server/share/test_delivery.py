@@ -187,7 +187,7 @@ def test_new_records_at_the_offsets_of_lost_ones_are_delivered(tmp_path, caplog,
     with share_broker(data) as broker, Queue(broker, before) as queue:
         queue.produce(5)  # before the first fetch, so the log is longer than the state
         assert queue.member().fetch() == [(3, 7, 1)]
-    assert "it was at offset 6, but the log has other records from 3" in caplog.text
+    assert "the group was at offset 6, but the log has other records from 3" in caplog.text
 
 
 @pytest.mark.slow
@@ -296,7 +296,7 @@ def test_a_start_offset_beyond_the_log_does_not_skip_new_records(queue, caplog):
     wait_until(lambda: queue.progress() == (2, 0), "it has moved back")
     queue.produce(1)
     assert member.fetch() == [(2, 2, 1)]
-    assert "it was at offset 100, but the log ends at 2" in caplog.text
+    assert "the group was at offset 100, but the log ends at 2" in caplog.text
 
 
 def test_no_acknowledgement_is_confirmed_before_it_is_synced(tmp_path):
