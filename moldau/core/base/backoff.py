@@ -6,7 +6,8 @@ from collections.abc import Callable
 from random import Random
 
 _SPREAD = 0.2
-_JITTER = Random()  # not the global generator: retries in the background must not disturb a program that seeds it
+# Jitter has its own generator, so that background retries do not disturb a program that seeds the global generator.
+_JITTER = Random()
 
 
 class Backoff:

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from functools import cache
 from itertools import groupby
 
-Ranges = list[range]  # sorted, with gaps between them
+Ranges = list[range]  # The ranges are sorted, and neither overlap nor touch.
 
 _END = sys.maxunicode + 1
 # For each POSIX class: its Unicode general categories (or their first letters), and any additional characters.

@@ -5,9 +5,9 @@
     config.providers.secrets.param.allowed.paths=/etc/kafka/secrets
     ssl.key.password=${secrets:/etc/kafka/secrets/tls.properties:key.password}
 
-Kafka's three built-in classes are supported: properties files, files in a directory, and environment variables. As in
-Kafka, a reference to an undeclared provider stays literal text. A reference without a value is an error, whereas Kafka
-would use the reference itself as the password.
+Kafka's three built-in providers are supported: properties files, files in a directory, and environment variables. As in
+Kafka, a reference to an undeclared provider stays literal text. If a provider has no value for a reference, Moldau
+raises an error. Kafka would leave the reference as it is, and so use its text as the password.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _REFERENCE = re.compile(r"\$\{([^:}]*):(?:([^}]*?):)?([^}]*)\}")
 
 
 class CredentialsUnavailable(ConfigError):
-    """A systemd unit's secrets are missing: they exist only while it runs."""
+    """The secrets of a systemd unit are missing, because they exist only while the unit runs."""
 
 
 class ConfigProviders:

@@ -1,7 +1,7 @@
 """Makes a type safe to decode on several threads.
 
-At the first use of a struct, msgspec stores an incomplete description of it on the class, and completes that with
-Python code. Another thread that decodes the struct in between crashes the process.
+When a struct is first used, msgspec stores incomplete type information on the class, and then runs Python code to
+complete it. If another thread decodes the struct between these two steps, the process crashes.
 """
 
 from __future__ import annotations

@@ -13,7 +13,9 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 DEPTH_MAX = 50
-VALUES_MAX = 1_000_000  # raised to the length of a longer text, so that only YAML aliases can exceed it
+# The limit on the values in a document. For a longer text, the limit is the text's length instead. So a document can
+# exceed the limit only through YAML aliases.
+VALUES_MAX = 1_000_000
 DIGITS_MAX = 1000
 
 _INTEGER_END = 10**DIGITS_MAX
@@ -34,19 +36,20 @@ def load_document(parse: Callable[[Any], T], text: bytes | str) -> T:
 
 def load_struct(content: bytes | str, kind: type[T]) -> T:
     """Decode a JSON document as `kind`. Raise ValueError if it is invalid or exceeds a limit."""
-    import msgspec  # commands that read only TOML must start quickly
+    import msgspec  # imported late, so that commands that read only TOML start quickly
 
     from moldau.core.base.decoding import prepared
 
     try:
         return load_document(msgspec.json.Decoder(prepared(kind)).decode, content)
-    except msgspec.DecodeError as error:  # not a ValueError in every release of msgspec
+    except msgspec.DecodeError as error:  # in some releases of msgspec, this is not a ValueError
         raise ValueError(str(error)) from None
 
 
 def load_toml(text: str) -> dict[str, Any]:
     """Parse a TOML document. Raise ValueError if it is invalid or exceeds a limit."""
-    if _DEEP_TOML_KEY.search(text):  # tomllib's time and memory are quadratic in the parts of a dotted key
+    # Reject a dotted key with very many parts before parsing, because tomllib would need quadratic time and memory.
+    if _DEEP_TOML_KEY.search(text):
         raise ValueError(_TOO_DEEP)
     return load_document(tomllib.loads, text)
 

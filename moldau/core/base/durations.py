@@ -1,4 +1,4 @@
-"""Parses ISO 8601 durations with units of up to a day, as in Kafka's `by_duration:PT2H`."""
+"""Parses ISO 8601 durations in days, hours, minutes and seconds, as in Kafka's `by_duration:PT2H`."""
 
 from __future__ import annotations
 

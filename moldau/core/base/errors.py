@@ -200,7 +200,7 @@ class KafkaError(MoldauError):
 
 
 class ConfigError(MoldauError):
-    """An invalid setting. It stops the start."""
+    """A setting is invalid, so the program cannot start."""
 
 
 class StorageError(MoldauError):

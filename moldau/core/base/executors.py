@@ -1,8 +1,8 @@
 """Executors for blocking calls that must not run on the event loop.
 
-Only calls that release the GIL belong on a `ThreadExecutor`: a busy thread raises the loop's latency tenfold or more.
-`done` always runs on the loop, with the result or the exception. `InlineExecutor` is for calls that the loop may wait
-for, and for tests and simulation.
+Use a `ThreadExecutor` only for calls that release the GIL, because a thread that holds the GIL raises the loop's
+latency tenfold or more. The callback `done` always runs on the loop, with the result or the exception. `InlineExecutor`
+is for calls that are allowed to block the loop, and for tests and simulation.
 """
 
 from __future__ import annotations
@@ -53,9 +53,9 @@ class InlineExecutor:
 class ThreadExecutor:
     """A small pool of daemon threads that returns results to one loop.
 
-    It replaces concurrent.futures, which costs three times as much per call. A thread wakes the loop by writing to a
-    descriptor, which releases the GIL. `call_soon_threadsafe` keeps the GIL, so the woken loop would have to wait for
-    it: `done` would run after 25 us instead of 18.
+    This class replaces concurrent.futures, which costs three times as much per call. A thread wakes the loop by writing
+    to a descriptor, which releases the GIL. With `call_soon_threadsafe`, the woken loop would first have to wait for
+    the GIL, and a callback would run after 25 microseconds instead of 18.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str, threads: int = 1) -> None:
@@ -96,7 +96,7 @@ class ThreadExecutor:
             done, result, failure = results.popleft()
             try:
                 done(result, failure)
-            except Exception as error:  # noqa: BLE001 - as for every callback of the loop: the others still run
+            except Exception as error:  # noqa: BLE001 - a failed callback must not stop the other callbacks
                 self._loop.call_exception_handler({"message": f"{done!r} failed", "exception": error})
 
     def _run(self) -> None:
@@ -106,7 +106,7 @@ class ThreadExecutor:
             result, failure = None, None
             try:
                 result = work()
-            except BaseException as error:  # noqa: BLE001 - handed on to `done`; the thread must live
+            except BaseException as error:  # noqa: BLE001 - passed to `done`, so that the thread keeps running
                 failure = error
             self._results.append((done, result, failure))
             try:  # `suppress` would add a microsecond of latency

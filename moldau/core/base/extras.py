@@ -15,7 +15,7 @@ def install_command(*extras: str) -> str:
     The command lists the packages instead of `moldau[extra]`. Moldau is not on a package index, so that name could
     install someone else's code.
     """
-    from importlib import metadata  # slow to import, and only needed for an error
+    from importlib import metadata  # imported late, because it is slow and only errors need it
 
     try:
         declared = metadata.requires("moldau") or []

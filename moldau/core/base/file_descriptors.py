@@ -1,9 +1,9 @@
 """Divides the process's file descriptors between connections and segments, so that neither can exhaust them.
 
-The kernel hands out the lowest free number, so a descriptor's number tells how many are open. Above a first threshold,
-new connections are rejected. Above a second, new segments are rejected too. Connections have a reserve that segments
-cannot use. The highest numbers are kept for connections that are about to be rejected, and for work that must not fail,
-such as checkpoints.
+The kernel hands out the lowest free number, so a new descriptor's number tells how many descriptors are open. Above a
+first threshold, new connections are rejected. Above a second threshold, new segments are rejected too. Connections also
+have a reserve of descriptors that segments cannot use. The highest numbers stay free for work that must not fail, such
+as checkpoints, and for accepting a connection in order to close it.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def segment_fd_limit(limit: int, reserve: int = AUTOMATIC) -> int:
 
 
 def connection_fd_limit(limit: int, reserve: int = AUTOMATIC) -> int:
-    """Return the descriptor number from which new connections are admitted only out of their reserve."""
+    """Return the first descriptor number at which a new connection needs the connection reserve."""
     return segment_fd_limit(limit, reserve) - min(FOR_SEGMENTS_MAX, limit // 8)
 
 
@@ -77,7 +77,7 @@ def admits_connection(limit: int, descriptor: int, connections: int, reserve: in
         return True
     reserved = reserved_for_connections(limit, reserve)
     if descriptor < segment_fd_limit(limit, reserve):
-        # This range is meant for new segments. But the kernel always hands out the lowest free number, so the reserved
-        # connections must be allowed here too.
+        # This range is meant for new segments. But the kernel always hands out the lowest free number, so a connection
+        # may use the range too, as long as there are fewer connections than the reserve allows.
         return connections < reserved
     return descriptor < segment_fd_limit(limit, reserve) + reserved

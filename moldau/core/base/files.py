@@ -1,7 +1,8 @@
 """The file system interface: every open, write, rename, sync and listing goes through `Files`.
 
-`OsFiles` is the real implementation. The tests have an in-memory one that can lose or tear unsynced bytes, and a
-wrapper that delays or fails single calls. Handles are plain ints, and errors are always OSError with an errno.
+`OsFiles` is the real implementation. The tests have an in-memory implementation that can lose all or part of an
+unsynced write, and a wrapper that delays or fails single calls. Handles are plain ints, and errors are always OSError
+with an errno.
 """
 
 from __future__ import annotations
@@ -28,14 +29,15 @@ _NOWAIT: int = getattr(os, "RWF_NOWAIT", 0)
 # writev takes at most IOV_MAX buffers a call.
 IOV_MAX = 1024
 
-# The write size on systems without posix_fallocate.
+# How many zeros `allocate` writes at a time on systems without posix_fallocate.
 _ZEROS = 1 << 20
 
 # fcntl's struct flock: a write lock on the whole file.
 _WHOLE_FILE = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 
-# POSIX locks, used only without OFD locks. Closing any descriptor of the file releases them.
-_process_locks: dict[tuple[int, int], int] = {}  # device and inode to handle
+# The POSIX locks that this process holds. They are used only on systems without open file description (OFD) locks, and
+# are tracked because closing any descriptor of a file releases its lock.
+_process_locks: dict[tuple[int, int], int] = {}  # handles by device and inode
 
 
 class Files(Protocol):
@@ -140,7 +142,7 @@ class OsFiles:
     def makes_room(self) -> bool:
         """Whether logs may bypass `writev` to write into preallocated space.
 
-        They may not if a subclass overrides `writev`.
+        Bypassing is not allowed if a subclass overrides `writev`.
         """
         return type(self).writev is OsFiles.writev
 
@@ -186,7 +188,8 @@ class OsFiles:
             return bytes(content) if os.preadv(handle, [content], position, _NOWAIT) == size else None
         except BlockingIOError:
             return None
-        except OSError:  # the file system lacks the flag; any other error is raised again
+        # The file system may not support RWF_NOWAIT. If the error has another cause, `pread` raises it again.
+        except OSError:
             return self.pread(handle, size, position)
 
     def size(self, handle: int) -> int:
@@ -211,7 +214,9 @@ class OsFiles:
         sync_data(handle)
 
     def sync_filesystem(self, handle: int) -> None:
-        if not hasattr(self._libc, "syncfs"):  # nothing relies on this: see `filesystem_sync_reports_errors`
+        # Without syncfs, sync everything. This does not report all errors, so `filesystem_sync_reports_errors` returns
+        # False on such a system.
+        if not hasattr(self._libc, "syncfs"):
             os.sync()
             sync_file(handle)
             return
@@ -287,7 +292,7 @@ class OsFiles:
         _refuse_second_lock(path)
         handle = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         try:
-            # On Linux, a JVM only respects the second lock.
+            # Take two kinds of lock, because on Linux a JVM ignores flock.
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
             _lock_against_jvms(handle)
         except OSError as error:
@@ -413,7 +418,8 @@ def _lock_against_jvms(handle: int) -> None:
     Linux excludes the same processes and lasts until `handle` is closed.
     """
     if hasattr(os, "O_EXLOCK"):
-        return  # on macOS and the BSDs, the caller's flock already excludes all record locks, even its own
+        # On macOS and the BSDs, the caller's flock is enough: it blocks all record locks, even from this process.
+        return
     if hasattr(fcntl, "F_OFD_SETLK"):
         try:
             fcntl.fcntl(handle, fcntl.F_OFD_SETLK, _WHOLE_FILE)

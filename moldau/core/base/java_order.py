@@ -1,6 +1,7 @@
 """Reproduces the iteration order of a Java HashMap, so that responses list items in the same order as Kafka's.
 
-It depends on the keys' hashes and their number. Keys in the same bucket keep their insertion order.
+The order depends on the hashes of the keys and on the number of keys. Keys in the same bucket keep their insertion
+order.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Translates regular expressions from Java's syntax to that of `re`.
 
-Java's flags can change anywhere, so they are applied to each single item.
-Operations on character classes become lookaheads.
+In Java, flags can change anywhere in an expression, so the translation applies them to each item separately. Set
+operations on character classes become lookaheads.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from functools import lru_cache
 from moldau.core.base import character_sets as sets
 from moldau.core.base.character_sets import Ranges
 
-# The first and the last character of each range.
+# Each pair of characters in these strings is a range: "azAZ" means a-z and A-Z.
 _POSIX = {
     "Lower": "az",
     "Upper": "AZ",
@@ -41,7 +41,8 @@ _SHORTHANDS = {
 _PROPERTY_ALIASES = {"alphabetic": "alpha", "letter": "L", "lowercase": "Ll", "uppercase": "Lu", "punctuation": "P"}
 _CONTROLS = dict(zip("tnrfae", "\t\n\r\f\a\x1b", strict=True))
 _QUOTATION = re.compile(r"\\Q(.*?)(?:\\E|\Z)|\\.", re.DOTALL)
-# What Java's flag U switches on: Unicode in POSIX properties (U), in ignoring case (u), and in \w, \d, \s and \b (w).
+# Java's flag U is split into three internal flags. They enable Unicode for POSIX properties (U), for case-insensitive
+# matching (u), and for \w, \d, \s and \b (w).
 _UNICODE_FLAGS = "Uuw"
 _INVALID = (re.error, ValueError, KeyError, OverflowError, RecursionError)
 
@@ -50,7 +51,8 @@ _INVALID = (re.error, ValueError, KeyError, OverflowError, RecursionError)
 def compile_java(source: str, *, ignore_case: bool = False, unicode: bool = False) -> re.Pattern[str]:
     r"""Compile an expression in Java's syntax, or else in Python's. Raise ValueError if neither is possible.
 
-    With `unicode`, `\w`, `\d`, `\s`, `\b` and ignoring case are not limited to ASCII.
+    If `unicode` is true, case-insensitive matching and the escapes `\w`, `\d`, `\s` and `\b` also cover characters
+    beyond ASCII.
     """
     try:
         return re.compile(_Translation(source, set("i" * ignore_case + "uw" * unicode)).run(), re.ASCII)
@@ -105,7 +107,7 @@ class _Translation:
         repeat = self._take(r"([*+?]|\{(?:[0-9]+|[0-9]*,[0-9]*)\})([?+]?)")
         if repeat is None:
             return item
-        # Before 3.11.5, Python matches a possessive repeat of a group wrongly.
+        # Use an atomic group, because Python before 3.11.5 has a bug in possessive quantifiers on groups.
         return f"(?>(?:{item}){repeat[1]})" if repeat[2] == "+" else f"(?:{item}){repeat[0]}"
 
     def _item(self) -> str:
@@ -159,7 +161,8 @@ class _Translation:
         if not self._take(r"\)"):
             raise ValueError("missing )")
         self._flags = outer_flags
-        if opening in ("(?<=", "(?<!"):  # in `re`, all branches of one lookbehind must have the same length
+        # Give each branch its own lookbehind, because `re` requires the branches of a lookbehind to have equal lengths.
+        if opening in ("(?<=", "(?<!"):
             return f"(?{opening[-1]}{'|'.join(f'(?<={branch})' for branch in branches)})"
         return f"{opening}{'|'.join(branches)})"
 

@@ -34,7 +34,7 @@ class LogLimiter:
         now_ms: int | None = None,
         level: int = logging.WARNING,
     ) -> None:
-        """Log `message % arguments` if `key` is allowed a message. The default key is `message` itself."""
+        """Log `message % arguments` unless the rate limit for `key` suppresses it. The default key is `message`."""
         if self.allow(message if key is None else key, now_ms):
             self._logger.log(level, message, *arguments, stacklevel=2)
 

@@ -6,11 +6,11 @@ import ctypes
 import gc
 from typing import Any
 
-# A collection of the youngest generation takes about ten microseconds. High thresholds keep the long pauses off the
-# data path, which creates no reference cycles.
+# A collection of the youngest generation takes only about ten microseconds, but full collections cause long pauses.
+# High thresholds make them rare. This is safe because processing records creates no reference cycles.
 GC_THRESHOLDS = (50_000, 20, 100)
 
-# glibc's numbers of the two settings (malloc.h).
+# The ids of two `mallopt` parameters, from glibc's malloc.h.
 M_TRIM_THRESHOLD = -1
 M_MMAP_THRESHOLD = -3
 KEPT_FREE_BYTES = 48 << 20

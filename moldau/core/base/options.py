@@ -27,10 +27,10 @@ LONG_MAX = (1 << 63) - 1
 
 HIDDEN = "[hidden]"  # shown in place of a secret
 
-# Kafka's update modes of a broker option.
-READ_ONLY = "read-only"  # needs a restart
-PER_BROKER = "per-broker"  # dynamic, for one broker
-CLUSTER_WIDE = "cluster-wide"  # dynamic, for one broker or as the default of all
+# Kafka's update modes, which say how a broker option can be changed.
+READ_ONLY = "read-only"  # only with a restart
+PER_BROKER = "per-broker"  # at run time, for one broker
+CLUSTER_WIDE = "cluster-wide"  # at run time, for one broker or as the default for all brokers
 
 _WHOLE = re.compile(r"[+-]?[0-9]+", re.ASCII)
 _BOUNDS = {"SHORT": SHORT_MAX, "INT": INT_MAX, "LONG": LONG_MAX}

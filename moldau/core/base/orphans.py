@@ -1,4 +1,7 @@
-"""Ends a child process with its parent. Children that must start quickly import this, so it imports little."""
+"""Ends a child process when its parent dies.
+
+This module has few imports, because it is used by child processes that must start quickly.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,8 @@ def signal_when_orphaned(parent: int, number: int = signal.SIGTERM) -> bool:
 
 
 def _watch_parent(parent: int, number: int) -> None:
-    signal.pthread_sigmask(signal.SIG_BLOCK, [number])  # it must interrupt the main thread, not this one
+    # Block the signal in this thread, so that it interrupts the main thread.
+    signal.pthread_sigmask(signal.SIG_BLOCK, [number])
     while os.getppid() == parent:
         time.sleep(_POLL_S)
     os.kill(os.getpid(), number)

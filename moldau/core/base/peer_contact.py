@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 LONG_AGO_MS = -(1 << 62)
-BURST_MS = 200  # requests that are read this close together may all have waited in socket buffers
+# Requests that are read within this interval count as one, because they may all have waited in socket buffers.
+BURST_MS = 200
 
 
 class PeerContact:
     """Tracks the latest time at which a polling peer is proven to have been in contact.
 
-    A request may be read long after it was sent, for example after SIGSTOP. But a peer polls only after it has received
-    a response. So a request proves that the peer was alive when an earlier request was read. That time is `proven_ms`.
+    A request may be read long after it was sent, for example after SIGSTOP, so it does not prove that the peer is alive
+    now. However, a peer sends a request only after receiving the previous response. Each request therefore proves that
+    the peer was alive when its previous request was read. That time is `proven_ms`.
     """
 
     __slots__ = ("_read_ms", "proven_ms")

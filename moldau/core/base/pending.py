@@ -1,7 +1,8 @@
 """A response that is completed later.
 
-A handler returns its response or a `Pending`. It never awaits, so a request costs no task. Unlike a future, a `Pending`
-has no loop, calls its listener synchronously, and can be abandoned when the connection closes.
+A request handler returns either its response or a `Pending`. Handlers never await, so a request needs no asyncio task.
+Unlike a future, a `Pending` has no loop, calls its listener synchronously, and can be abandoned when the connection
+closes.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ class Pending(Generic[T]):
     __slots__ = ("_listener", "done", "on_abandoned", "value", "weight")
 
     def __init__(self, on_abandoned: Callable[[], None] | None = None) -> None:
-        self.weight = WEIGHT  # bytes held while waiting; the creator of a large response raises it
+        # The bytes of memory held while waiting. Code that creates a large response sets a higher value.
+        self.weight = WEIGHT
         self.done = False
         self.value: T | None = None
         self._listener: Callable[[T], None] | None = None

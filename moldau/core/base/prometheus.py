@@ -23,6 +23,7 @@ class Metric(NamedTuple):
     help: str
 
     def head(self) -> str:
+        """Return the metric's HELP and TYPE lines."""
         return f"# HELP {self.name} {self.help}\n# TYPE {self.name} {self.kind}\n"
 
     def line(self, value: float, *labels: object) -> str:

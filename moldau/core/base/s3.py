@@ -16,10 +16,12 @@ from urllib.parse import urlsplit
 from obstore import exceptions
 
 ERRORS = (exceptions.BaseError, OSError)
-NO_BODY = {"content-length": "0"}  # obstore omits this header, and strict stores then respond with 411
+# The header for requests without a body. obstore omits it, and strict stores then respond with status 411.
+NO_BODY = {"content-length": "0"}
 
 _CODE = re.compile(r"<Code>(\w+)</Code>(?:\s*<Message>([^<]*))?")
-_KEY_CODE = re.compile(r"DeleteObjects request failed for key .*?: (.*) \(code: (\w+)\)")  # in a response with 200
+# Matches the error for a single key of a bulk delete, which arrives in a response with status 200.
+_KEY_CODE = re.compile(r"DeleteObjects request failed for key .*?: (.*) \(code: (\w+)\)")
 _CAUSE = re.compile(r'(?:message|error): "([^"]+)"')  # the operating system's error, such as "Connection refused"
 _STATUS = re.compile(r"status code: (\d{3})")
 _DURATION = re.compile(r" in [\d.]+[µnm]?s\b")
@@ -36,7 +38,8 @@ class Kind(Enum):
 
     NO_BUCKET = auto()
     NO_KEY = auto()
-    FOREIGN_404 = auto()  # without S3's error code, as from a proxy whose store is down; the object may exist
+    # A 404 without an S3 error code, for example from a proxy whose store is down. The object may still exist.
+    FOREIGN_404 = auto()
     CONFLICT = auto()
     DENIED = auto()
     NEEDS_DIGEST = auto()
@@ -63,7 +66,8 @@ def failure_of(error: Exception) -> Failure:
     text, _, details = str(error).partition("\n\nDebug source")
     status = int(match[1]) if (match := _STATUS.search(text)) else 0
     code = message = ""
-    if match := _CODE.search(text):  # the rest of such a response can repeat the session token
+    # Keep only the code and the message, because the rest of the response can contain the session token.
+    if match := _CODE.search(text):
         code, message = match[1], match[2] or ""
     elif match := _KEY_CODE.search(text):
         code, message = match[2], match[1]
@@ -77,7 +81,7 @@ def _kind(error: Exception, status: int, code: str, reason: str) -> Kind:
     """Return the category of a failed S3 request."""
     is_denied = isinstance(error, exceptions.PermissionDeniedError | exceptions.UnauthenticatedError)
     is_transient = status in _TRANSIENT_STATUSES or code in _TRANSIENT_CODES
-    rules = {  # the first that applies
+    rules = {  # the first rule that applies wins
         Kind.NO_BUCKET: code == "NoSuchBucket",
         Kind.FOREIGN_404: status == 404 and not code,
         Kind.CONFLICT: isinstance(error, exceptions.AlreadyExistsError | exceptions.PreconditionError),
@@ -96,7 +100,7 @@ class Digest(IntEnum):
 
     NONE = 0
     SHA256 = 1
-    MD5 = 2  # every store supports it, but it takes a new client for each upload
+    MD5 = 2  # tried last: every store supports MD5, but each upload needs a new client
 
     def after_rejection(self, *, asks_for_digest: bool) -> Digest | None:
         """Return the checksum to try after a rejected upload, or None to give up.
@@ -119,7 +123,7 @@ def address_settings(bucket: str, endpoint: str | None, *, path_style: bool) -> 
     if not path_style:
         url = url._replace(netloc=f"{bucket}.{url.netloc}")
     config["endpoint"] = url.geturl()
-    if "AWS_ENDPOINT_URL_S3" in os.environ:  # it would take precedence
+    if "AWS_ENDPOINT_URL_S3" in os.environ:  # override this variable, which would take precedence over `endpoint`
         config["aws_endpoint_url_s3"] = url.geturl()
     return config, {"allow_http": url.scheme == "http"}
 

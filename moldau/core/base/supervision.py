@@ -1,6 +1,6 @@
 """Starts a child process, restarts it with a back-off, and stops it with a deadline.
 
-What a child runs, and which exits deserve a restart, is up to the subclasses.
+Subclasses decide which command the child runs, and after which exits it is restarted.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ class RestartBackoff(Backoff):
 class ChildProcess:
     """Runs a child process without standard input. Create and await it on one event loop.
 
-    `options` are passed to `subprocess.Popen`. Unlike uvloop, Popen does not copy the memory map of a large parent. The
-    constructor raises OSError if the process cannot start.
+    `options` are passed to `subprocess.Popen`. Popen is used because uvloop's subprocess support would copy the memory
+    map of the parent, which can be large. The constructor raises OSError if the process cannot start.
     """
 
     def __init__(self, command: Sequence[str], **options: Any) -> None:
-        self.exit_code: int | None = None  # negative after a signal
+        self.exit_code: int | None = None  # negative if a signal ended the process
         self._changed = asyncio.Event()
         self._loop = asyncio.get_running_loop()
         self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, **options)
@@ -66,7 +66,7 @@ class ChildProcess:
     async def stop(self, timeout_s: float | None) -> bool:
         """Stop the process with SIGTERM, and kill it if the timeout expires. Return whether SIGTERM was enough."""
         self._request_stop(signal.SIGTERM)
-        self._request_stop(signal.SIGCONT)  # a suspended process handles no signal
+        self._request_stop(signal.SIGCONT)  # resume a suspended process, so that it can handle SIGTERM
         if await self.until(timeout_s=timeout_s):
             return True
         await self.kill()
@@ -85,8 +85,9 @@ class ChildProcess:
         return self._process.wait()
 
     def _reap(self) -> None:
+        """Wait in a thread for the process to end, then pass its exit code to the event loop."""
         code = self._wait()
-        with suppress(RuntimeError):  # the loop is closed
+        with suppress(RuntimeError):  # raised if the loop is already closed
             self._loop.call_soon_threadsafe(self._ended, code)
 
     def _ended(self, code: int) -> None:

@@ -1,7 +1,7 @@
 """Chooses how dirty files are synced: one fdatasync each, or one syncfs for all.
 
-syncfs is much faster for many files, but an acknowledgement may rely on it only where it reports lost pages: on Linux
-5.8 or newer, and on file systems that write their pages themselves. overlayfs reports success for pages that the
+syncfs is much faster for many files, but it is safe only where it reports failed writes. That requires Linux 5.8 or
+newer, and a file system that writes its pages itself. For example, overlayfs reports success for pages that the
 underlying file system lost, and FUSE may never forward the call.
 """
 
@@ -17,11 +17,14 @@ NEVER = 1 << 62
 
 
 class SyncMethod(NamedTuple):
-    """The decision to use fdatasync for up to `files_max` dirty files and syncfs for more, with its reason."""
+    """The chosen sync method and the reason for the choice.
+
+    Up to `files_max` dirty files are synced with fdatasync. More files are synced with syncfs.
+    """
 
     files_max: int
     reason: str
-    overruled: bool = False  # the setting asks for syncfs, which may lose records here
+    overruled: bool = False  # True if the setting asks for syncfs, but is ignored because syncfs could lose records
 
     def __str__(self) -> str:
         if self.files_max == NEVER:

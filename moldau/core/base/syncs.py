@@ -21,7 +21,9 @@ def sync_file(handle: int) -> None:
             fcntl.fcntl(handle, fcntl.F_FULLFSYNC)
             return
         except OSError as error:
-            if error.errno not in _UNSUPPORTED:  # a second sync could succeed although pages were lost
+            # Do not fall back to fsync after a real error, because a second sync could succeed although pages were
+            # lost.
+            if error.errno not in _UNSUPPORTED:
                 raise
     os.fsync(handle)
 

@@ -1,7 +1,8 @@
 """Decodes text files: UTF-8 with or without a byte order mark, UTF-16 and UTF-32, with LF or CR LF.
 
-`decode_text` decodes a whole file, `LineSplitter` a stream. Text without a mark is UTF-8. Other code pages cannot be
-detected, so they are rejected with the line number and a fix, never guessed.
+`decode_text` decodes a whole file, and `LineSplitter` decodes a stream. Text without a byte order mark is normally
+UTF-8. Other code pages cannot be detected and are never guessed. Such text causes an error that gives the line number
+and says how to convert the file.
 """
 
 from __future__ import annotations
@@ -44,12 +45,12 @@ def decode_text(content: bytes, name: str) -> str:
 class LineSplitter:
     """Splits a byte stream into UTF-8 lines, without byte order mark and line endings. Raises TextDecodeError.
 
-    Input without a mark passes unchanged, since a line need not be text. A CR before an LF or at the very end is part
-    of the line ending.
+    Input without a byte order mark is not decoded, because its lines may be binary data. A CR before an LF or at the
+    very end is part of the line ending.
     """
 
     def __init__(self, name: str, longest: int = LONGEST_LINE) -> None:
-        self.lines = 0  # returned so far
+        self.lines = 0  # the number of lines returned so far
         self._name = name
         self._longest = longest
         self._head: bytes | None = b""  # the first bytes, buffered until it is clear whether they are a mark

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from moldau.core.base.files import opened_directory
 
 ADDRESS_MAX = 100  # bytes; the limit is 104 on macOS and 108 on Linux
-_TMPDIR_MAX = 60  # leaves room for a directory and a socket's name
+_TMPDIR_MAX = 60  # the longest $TMPDIR that leaves room for a subdirectory and the socket's name
 
 
 def has_abstract_addresses() -> bool:

@@ -13,7 +13,7 @@ class WindowedStat:
     def __init__(self) -> None:
         self._window = 0  # number of the current window
         self._count, self._sum = 0, 0.0
-        self._before = (0, 0.0)  # count and sum
+        self._before = (0, 0.0)  # the count and sum of the previous window
 
     def add(self, value: float, now_ms: int) -> None:
         self._turn(now_ms)

@@ -95,7 +95,8 @@ def _split(data: bytes, header: BatchHeader) -> Iterator[bytes]:
     begin = position = HEADER_SIZE
     left = header[RECORD_COUNT]
     count = 0  # records since `begin`
-    with suppress(IndexError, CorruptData):  # replaying the rest reports the corruption
+    # Ignore corruption here. It is reported when the rest of the batch is replayed.
+    with suppress(IndexError, CorruptData):
         while count < left:
             size, after = _varint(data, position)
             position = after + (size >> 1)

@@ -3,13 +3,14 @@
     decide -> append -> replay at append -> respond at commit
 
 If an append fails or appended records are lost, the shard's state may be ahead of its log. The shard is then reloaded,
-and its waiting clients are told to find their coordinator again. A rejected result with `only_records` needs no reload.
+and its waiting clients are told to find their coordinator again. The exception is a failed append of a result that sets
+`only_records`: such a result has not changed the shard yet, so no reload is needed.
 
-Loading runs in slices, one per iteration of the event loop. Timers run in `tick`. A caller that is late reads its
-sockets before the tick, so that waiting heartbeats are counted.
+Loading runs in slices, one per iteration of the event loop. Timers run in `tick`. If a tick is overdue, the caller
+reads its sockets first, so that no member expires whose heartbeat has already arrived.
 
-While a log cannot commit because too few replicas are in sync, reads do not wait long: they run on a second shard that
-has replayed only the committed records.
+A log is stalled when it cannot commit because too few replicas are in sync. Reads then run on a second copy of the
+shard that has replayed only the committed records, so they do not have to wait long.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ LOAD_SLICE_MS = 4
 LOAD_RETRY_MS = 1000
 READ_WAIT_MS = 500  # how long a read waits for a commit on a stalled log
 
-# Log errors as clients see them. Other codes are passed on unchanged.
+# Maps errors of the log to the errors that clients get. Other codes are passed on unchanged.
 APPEND_ERRORS = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -73,12 +74,12 @@ class _ShardSlot(Generic[S]):
     shard: S | None = None  # None while loading
     loading: S | None = None
     batches: Iterator[bytes] | None = None  # what is left to replay; None before loading has begun
-    retry_at_ms: int | None = None  # when to load again: 0 for the next tick, later when loading itself failed
+    retry_at_ms: int | None = None  # when to try loading again; 0 means at the next tick
     postponed: list[Decide[S]] = field(default_factory=list)  # operations to run once the shard is loaded
     failed_ms: int | None = None  # when the log failed last
     records: int = 0
     began_ms: int = 0
-    committed: _CommittedShard[S] | None = None  # while the log commits nothing
+    committed: _CommittedShard[S] | None = None  # the copy that serves reads while the log is stalled
 
 
 @dataclass(slots=True)
@@ -204,8 +205,8 @@ class CoordinatorRuntime(Generic[S]):
             if slot.retry_at_ms is not None and slot.retry_at_ms <= now_ms:
                 slot.retry_at_ms = None
                 self._load_when_committed(slot)
-            # On a stalled log a timer's append fails and unloads the shard, and after loading the same timer would fire
-            # again at once.
+            # Run no timers while the log is stalled. A timer's append would fail and reload the shard, and the same
+            # timer would then fire again at once.
             while slot.shard is not None and not slot.log.stalled and (decision := slot.shard.expire(now)) is not None:
                 self._apply_result(slot, decision, now)
 
@@ -243,7 +244,7 @@ class CoordinatorRuntime(Generic[S]):
             slot.log.when_committed(slot.log.end_offset, settled)
 
     def _begin_to_load(self, slot: _ShardSlot[S]) -> None:
-        """Start loading: now, or in a later iteration if other shards have used up this one's budget."""
+        """Start loading a shard. Loading is deferred if other shards have used up this loop iteration's budget."""
         slot.loading, slot.batches = self._make_shard(), None
         slot.records, slot.began_ms = 0, self._clock.monotonic_ms()
         if not self._turn_is_due:
@@ -270,6 +271,7 @@ class CoordinatorRuntime(Generic[S]):
             self._schedule_turn()
 
     def _load(self, slot: _ShardSlot[S]) -> None:
+        """Load the next slice of a shard's log. If that fails, start again later."""
         try:
             self._load_slice(slot)
         except (MoldauError, OSError) as error:
@@ -309,7 +311,7 @@ class CoordinatorRuntime(Generic[S]):
 
     def _drop_lost_waits(self, slot: _ShardSlot[S]) -> None:
         """Fail the replies that wait for records that the log has lost, before the offsets are reused."""
-        for wait in list(self._waits):  # a reply may cause a new request at once
+        for wait in list(self._waits):  # iterate over a copy, because a reply may trigger a request that adds a wait
             if wait.slot is slot and wait.end_offset > slot.log.end_offset:
                 self._finish(wait, ErrorCode.KAFKA_STORAGE_ERROR)
 
@@ -405,7 +407,8 @@ class CoordinatorRuntime(Generic[S]):
         if error is not ErrorCode.NONE and self._slots.get(slot.index) is slot:
             self._fail(slot, error)
         if error is ErrorCode.NONE:
-            for consequence in then:  # before the replies: a client may ask for the effect at once
+            # Run the callbacks before replying, because a client's next request may depend on their effect.
+            for consequence in then:
                 consequence()
         self._finish(wait, error)
         while self._waits and self._waits[0].done:
@@ -417,7 +420,7 @@ class CoordinatorRuntime(Generic[S]):
         Repeated failures back off: on a full disk a due timer would otherwise reload the whole log at every tick.
         """
         if slot.shard is None:
-            return  # an earlier failure has unloaded it
+            return  # an earlier failure has already unloaded the shard
         now_ms, before_ms = self._clock.monotonic_ms(), slot.failed_ms
         slot.failed_ms = now_ms
         log.warning("%s %d: the log failed (%s), loading again", self._name, slot.index, error.name)

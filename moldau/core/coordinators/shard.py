@@ -91,8 +91,8 @@ class CoordinatorResult:
     # A batch to append instead of `records`: transactional offsets or a marker. It is replayed as during loading, and
     # the shard stays loaded if the log rejects it.
     batch: bytes | None = None
-    # Called once the records are committed; unlike replies, these never time out. Not called if the records are lost:
-    # the shard is then loaded again.
+    # Callbacks to run once the records are committed. Unlike replies, they never time out. If the records are lost, the
+    # callbacks are dropped and the shard is reloaded.
     then: list[Callable[[], None]] = field(default_factory=list)
 
     def reply(self, waiter: Pending[T | ErrorCode], answer: T | ErrorCode) -> None:

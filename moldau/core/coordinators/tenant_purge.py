@@ -1,7 +1,8 @@
 """Deletes the groups and transactional ids of tenants that are being deleted, on the broker that coordinates them.
 
-No API deletes a transactional id, and members of a suspended tenant would keep their groups alive until their sessions
-time out. `moldau tenant delete` marks the tenant and waits until no broker lists anything under its prefix.
+A client cannot do this itself: no API deletes a transactional id, and a group cannot be deleted until the sessions of
+its members time out. So `moldau tenant delete` only marks the tenant, and waits until no broker lists anything under
+its prefix.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
 from moldau.security.tenants.tenant import Tenant
 
-# The pause doubles while nothing is found, because an interrupted deletion leaves its mark for a long time.
+# The pause between two rounds. It doubles while there is nothing to delete, because a tenant can stay marked for a long
+# time if the command was interrupted.
 PAUSE_MIN_MS, PAUSE_MAX_MS = 50, 3000
 GROUPS_AT_ONCE = 200
 
@@ -43,12 +45,14 @@ class TenantPurge:
         self._due_ms = 0
 
     def update(self, tenants: Mapping[str, Tenant]) -> None:
+        """Take the current tenants from the metadata, and note which of them are being deleted."""
         if tenants is not self._tenants:
             self._tenants = tenants
             self._prefixes = tuple(tenant.prefix for tenant in tenants.values() if tenant.deleting)
             self._pause_ms, self._due_ms = PAUSE_MIN_MS, 0
 
     def tick(self, now_ms: int) -> None:
+        """Run the next round of deleting the tenants' transactional ids and groups, if it is due."""
         if not self._prefixes or now_ms < self._due_ms:
             return
         self._due_ms = now_ms + self._pause_ms
@@ -67,7 +71,7 @@ class TenantPurge:
             if self._groups.is_share_group(group_id):
                 self._delete_share_group(group_id)
                 continue
-            # One of the two fails, depending on the group's type.
+            # Try both the classic and the KIP-848 call. Only the call that matches the group's type succeeds.
             when_complete(self._groups.describe(group_id), partial(self._delete, group_id))
             when_complete(self._groups.describe_consumers(group_id), partial(self._delete, group_id))
 

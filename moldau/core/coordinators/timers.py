@@ -55,7 +55,8 @@ class CoordinatorTimers(Generic[K]):
         return key
 
     def _push(self, key: K, deadline_ms: int) -> None:
-        self._count += 1  # keeps keys out of the comparison, and equal deadlines in the order they were set
+        # The counter breaks ties in the heap. Equal deadlines keep their order, and keys are never compared.
+        self._count += 1
         self._entries[key] = deadline_ms
         heapq.heappush(self._heap, (deadline_ms, self._count, key))
 
@@ -64,7 +65,7 @@ class CoordinatorTimers(Generic[K]):
         while self._heap:
             at_ms, _, key = self._heap[0]
             if self._entries.get(key) != at_ms:
-                heapq.heappop(self._heap)  # replaced by an earlier entry
+                heapq.heappop(self._heap)  # this entry was replaced by one with an earlier deadline
                 continue
             deadline_ms = self._deadlines.get(key)
             if deadline_ms == at_ms:

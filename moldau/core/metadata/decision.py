@@ -11,12 +11,14 @@ from moldau.core.base.errors import Refusal
 
 A = TypeVar("A")
 
-# Partition changes per append: far below every batch size limit, and short enough not to block the loop.
+# The number of partition changes per append. It is far below every batch size limit, and small enough not to block the
+# event loop.
 CHUNK = 2000
 # A declared message of `core.protocol.stored.metadata`.
 MetadataRecord = Any
 
-# The controller mutation quota (KIP-599): called with the number of partitions to create or delete, and may reject.
+# Checks the controller mutation quota (KIP-599). It gets the number of partitions to create or delete, and returns an
+# error or None.
 MutationQuotaCheck = Callable[[int], Refusal | None]
 
 

@@ -23,12 +23,12 @@ GROUP_VERSION = "group.version"  # 1: consumer groups of KIP-848
 SHARE_VERSION = "share.version"  # 1: share groups of KIP-932
 TRANSACTION_VERSION = "transaction.version"
 ELIGIBLE_REPLICAS_VERSION = "eligible.leader.replicas.version"  # 1: KIP-966
-LOG_ENDS_VERSION = "moldau.log.ends.version"  # never finalized: a broker that supports it reports its log ends
-REMOTE_STORAGE_VERSION = "moldau.remote.storage.version"  # never finalized: the broker has tiered storage enabled
+LOG_ENDS_VERSION = "moldau.log.ends.version"  # never finalized; marks brokers that report their log end offsets
+REMOTE_STORAGE_VERSION = "moldau.remote.storage.version"  # never finalized; marks brokers with tiered storage
 
-# 4.3-IV0, the format every record is written in.
+# The level of metadata.version 4.3-IV0. All records are written in this format.
 METADATA_LEVEL = 30
-KRAFT_LEVEL = 1  # voters are records, and directories have ids
+KRAFT_LEVEL = 1  # at this level, the voters are stored in the log and have directory ids
 TRANSACTION_LEVEL = 2  # KIP-890
 
 SUPPORTED = {
@@ -40,12 +40,12 @@ SUPPORTED = {
     ELIGIBLE_REPLICAS_VERSION: FeatureRange(0, 1),
 }
 
-# What this release supports. A node registers with `node_features`.
+# All features that this release supports. `node_features` selects the ones that a node registers with.
 NODE_FEATURES = {**SUPPORTED, TENANT_VERSION: FeatureRange(0, 1)}
-LOG_ENDS = {LOG_ENDS_VERSION: FeatureRange(0, 1)}  # brokers register with this too
+LOG_ENDS = {LOG_ENDS_VERSION: FeatureRange(0, 1)}  # added to the features in a broker's registration
 REMOTE_STORAGE = {REMOTE_STORAGE_VERSION: FeatureRange(0, 1)}
 
-UNSUPPORTED_FEATURES = ("streams.version",)  # Apache Kafka's other features
+UNSUPPORTED_FEATURES = ("streams.version",)  # features that only Apache Kafka has
 
 NEEDS_TENANTS = (
     "The cluster has tenants, so a node can join it only if it has an authorizer (authorizer.class.name) and runs a "

@@ -4,7 +4,7 @@
                     bootstrap.checkpoint       the features that the first leader writes to the log
                     __cluster_metadata-0/00000000000000000000-0000000000.checkpoint     the voters: this node
                     __cluster_metadata-0/partition.metadata                            the topic's fixed id
-                    __cluster_metadata-0/self-formatted                                if a starting node did it
+                    __cluster_metadata-0/self-formatted                                if formatted at startup
 
 The metadata directory is `metadata.log.dir`, or the first of `log.dirs`. The files match the output of Apache Kafka's
 `kafka-storage format --standalone`, except that Kafka adds partition.metadata at its first start and has no
@@ -184,7 +184,7 @@ def _check_owners(properties: Mapping[str, MetaProperties | None], node_id: int,
 def _check_metadata(files: Files, properties: Mapping[str, MetaProperties | None], first: str) -> None:
     """Raise StorageError if directory `first` has no metadata log, although the node has data.
 
-    Starting with an empty metadata log would turn all existing partitions into strays.
+    With an empty metadata log, the node would no longer recognize any of its existing partitions.
     """
     if properties[first] is None or files.exists(f"{first}/{METADATA_DIRECTORY}"):
         return

@@ -68,11 +68,13 @@ def _without_leader(partition: PartitionImage) -> PartitionImage:
     """Return a partition's state after a quorum recovery: leaderless, and with much higher epochs."""
     leaderless = partition._replace(
         leader=NO_LEADER,
-        leader_epoch=(partition.leader_epoch // EPOCH_STEP + 2) * EPOCH_STEP,  # at least one whole step
+        # Raise the epoch by more than EPOCH_STEP, to a multiple of EPOCH_STEP.
+        leader_epoch=(partition.leader_epoch // EPOCH_STEP + 2) * EPOCH_STEP,
         partition_epoch=partition.partition_epoch + EPOCH_STEP,
     )
     if len(partition.replicas) == 1:
         return leaderless
-    # Store them as the last known ELR too. That survives a crash of these brokers and does not need the ELR feature.
+    # Also store the complete replicas as the last known ELR. Unlike the ELR, that list survives a crash of these
+    # brokers and does not need the ELR feature.
     complete = complete_replicas(partition)
     return leaderless._replace(isr=(), eligible=tuple(sorted(complete)), last_known_eligible=complete)

@@ -28,7 +28,7 @@ log = logging.getLogger("moldau.links")
 
 CONNECT_TIMEOUT_S = 10
 NONCE_BYTES = 24
-IDLE_MS = 600_000  # an unused connection is closed after once to twice this time
+IDLE_MS = 600_000  # an unused connection is closed after at least this long, and at most twice as long
 RENEW_AT = 0.85  # fraction of a SASL session's lifetime after which the connection is replaced
 SCRAM_HINT = (
     ". If that node was down when the user was created or changed, restart this one with its earlier login until that "
@@ -70,7 +70,7 @@ class _AddressState:
 
     def __init__(self) -> None:
         self.backoff = ReconnectBackoff()
-        self.failure: RequestFailure | None = None  # of the last attempt; only changes are logged
+        self.failure: RequestFailure | None = None  # why the last attempt failed; a repeated reason is not logged
 
 
 class _ManagedConnection:
@@ -88,9 +88,11 @@ class _ManagedConnection:
         self._opening: asyncio.Task[None] | None = None
         self._unsent: deque[_UnsentRequest] = deque()
         self._expiry: asyncio.Handle | None = None
-        self._expiry_deadline = 0.0  # for a time in the past, uvloop returns a handle without `when()`
+        # The deadline of `_expiry`. It is stored separately, because uvloop's handle has no `when()` if the time has
+        # already passed.
+        self._expiry_deadline = 0.0
         self._renew_at = 0.0
-        self.used = True  # since the last idle check
+        self.used = True  # whether a request was sent since the last idle check
 
     def send(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
         """Send a request, or queue it and connect if no connection is open.

@@ -96,9 +96,12 @@ class NodeConnection(asyncio.BufferedProtocol):
         self._buffer = bytearray(SHARED_BYTES)
         self._view = memoryview(self._buffer)
         self._filled = 0
-        self._frame: bytearray | None = None  # a response that is larger than the buffer; `_filled` counts in it
+        # A separate buffer for a response that does not fit into `_buffer`. While it is set, `_filled` refers to it.
+        self._frame: bytearray | None = None
         self._watch: asyncio.Handle | None = None
-        self._watch_deadline = 0.0  # for a time in the past, uvloop returns a handle without `when()`
+        # The deadline of `_watch`. It is stored separately, because uvloop's handle has no `when()` if the time has
+        # already passed.
+        self._watch_deadline = 0.0
 
     @property
     def idle(self) -> bool:
@@ -152,7 +155,7 @@ class NodeConnection(asyncio.BufferedProtocol):
         if self._descriptor >= 0 and not transport.get_write_buffer_size():
             try:
                 sent = os.write(self._descriptor, frame)
-            except OSError:  # the transport finds out by itself whether it is broken or only full
+            except OSError:  # leave the frame to the transport, which handles a full or broken socket
                 sent = 0
             if sent == len(frame):
                 return
@@ -183,7 +186,10 @@ class NodeConnection(asyncio.BufferedProtocol):
         self._watch = self._loop.call_at(deadline, self._check_deadlines)
 
     def _check_deadlines(self) -> None:
-        """Close the connection if a response is late, as Kafka does: a socket on a dead route looks healthy."""
+        """Close the connection if a response is overdue, as Kafka does.
+
+        A missing response may be the only sign that the network path has failed.
+        """
         self._watch = None
         if not self._in_flight:
             return
@@ -200,7 +206,7 @@ class NodeConnection(asyncio.BufferedProtocol):
     # -- transport callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's is not a subclass
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport does not subclass asyncio.Transport
         socket = transport.get_extra_info("socket")
         if socket is not None and transport.get_extra_info("sslcontext") is None:
             self._descriptor = socket.fileno()

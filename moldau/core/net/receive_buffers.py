@@ -1,11 +1,12 @@
 """Receive buffers and their memory budget, shared by all connections of one loop.
 
-A frame is an int32 size followed by that many bytes. Complete frames are passed on as views of one shared buffer, valid
-only during the call. A partial frame moves to its own buffer, which grows as bytes arrive, never by the declared size,
-and counts against a `MemoryBudget`.
+A frame is an int32 size followed by that many bytes. Complete frames are passed on as views of one shared buffer, and
+are valid only during the call. A partial frame moves to a separate buffer that counts against a `MemoryBudget`. That
+buffer grows only as bytes arrive, so declaring a huge size allocates nothing.
 
-Received bytes are always charged. Once the budget is exceeded, connections read only small amounts and no buffer grows.
-Part of the budget is reserved for one frame at a time, so that partial frames cannot deadlock each other.
+Bytes that were already received always count, even if they exceed the budget. While the budget is exceeded, connections
+read only small amounts. Part of the budget is reserved for one frame at a time, so that this frame can complete and
+partial frames cannot deadlock each other. No other frame's buffer grows meanwhile.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ from moldau.core.base.options import KIB, MIB
 SIZE = struct.Struct(">i")
 SHARED_BYTES = 256 * KIB
 SCARCE_BYTES = 4 * KIB  # read size while the budget is exceeded, and at the start of a frame that is probably large
-POOLED_BYTES = MIB + 16 * KIB  # one librdkafka batch of its default size, with the request around it
+POOLED_BYTES = MIB + 16 * KIB  # fits a Produce request with one batch of librdkafka's default size
 POOLED_MAX = 8
 FIRST_BYTES = 4 * KIB
-FAIR_BYTES = 256 * KIB  # minimum progress of a frame per stall timeout while others wait for memory
+FAIR_BYTES = 256 * KIB  # While other connections wait for memory, a frame must grow by this much in each stall timeout.
 GROWTH = 4
 
 Retry = Callable[[], bool]
@@ -262,7 +263,10 @@ class UnhandledBytes:
         return True
 
     def keep(self, rest: memoryview) -> None:
-        """Keep unhandled frames for later. If `rest` still covers most of an earlier copy, it is not copied again."""
+        """Keep unhandled frames for later.
+
+        The bytes are copied, unless they are a view that covers more than half of an earlier copy.
+        """
         if rest:
             whole = rest.obj
             self.backlog = rest if type(whole) is bytes and 2 * len(rest) > len(whole) else bytes(rest)

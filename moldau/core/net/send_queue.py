@@ -1,11 +1,12 @@
 """The send queue of one connection: responses go straight to the socket, file slices straight from the page cache.
 
-Writes bypass the transport, because uvloop has no `sendfile` and two queues on one socket would lose their order. What
-the kernel does not accept is queued until the socket is writable. The loop watches a duplicate descriptor for that,
-since it allows no second watcher on a transport's own.
+Writes bypass the asyncio transport, because uvloop has no `sendfile`, and mixing direct writes with the transport's
+queue would reorder the data. Data that the kernel does not accept is queued until the socket is writable. The loop
+watches a duplicate of the descriptor, because it does not allow watching a descriptor that a transport owns.
 
-Slices are reference-counted and released once sent or when the connection is lost. Long ones use `sendfile`. Uncached
-ones are first read on the cold-read pool, so that the loop never waits for the disk.
+File slices are reference-counted, and released once they are sent or the connection is lost. Long slices are sent with
+`sendfile`. A slice that is not in the page cache is first read on a worker thread, so that the loop never waits for the
+disk.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ from moldau.core.net.receive_buffers import MemoryBudget
 
 COPY_MAX = 64 * KIB
 SEND_AT_ONCE = 4 * MIB
-# Pages are evicted in long runs. A shorter gap that the probe misses costs one disk read.
+# The distance between the bytes that `is_cached` probes. The kernel evicts pages in long runs, so few probes are
+# enough. If they miss a short gap, the loop waits for one disk read.
 PROBE_STEP = 512 * KIB
 NOWAIT = getattr(os, "RWF_NOWAIT", 0)
 _MORE = getattr(socket, "MSG_MORE", 0)
@@ -60,8 +62,8 @@ Chunk = bytes | SendableSlice
 class SendQueue:
     """Sends chunks in order. Calls `on_drained` when the queue has emptied and `on_broken` when sending has failed.
 
-    If the peer has closed the connection, the queue discards its chunks and counts as drained. The socket may still
-    hold requests that need no response, so the connection must last until its reader reaches the end.
+    If the peer has closed the connection, the queue discards its chunks and calls `on_drained`, not `on_broken`. The
+    socket may still hold unread requests that need no response, so the connection must stay open until they are read.
     """
 
     __slots__ = (
@@ -99,7 +101,7 @@ class SendQueue:
         self._waits_for = ""  # "", "socket", "disk" or "closed"
         self._warm_until = 0  # how far the first waiting slice is known to be in the page cache
         self._duplicate: socket.socket | None = None  # for the loop to watch, and for `send` with flags
-        self.waiting_bytes = 0  # bytes held in memory here; slices of files hold none
+        self.waiting_bytes = 0  # the queued bytes that are in memory, so not counting file slices
 
     @property
     def progress(self) -> tuple[int, int]:
@@ -231,7 +233,8 @@ class SendQueue:
         If the peer has closed the connection, the queue is reported as drained instead of broken.
         """
         is_peer_gone = isinstance(error, BrokenPipeError | ConnectionResetError)
-        notify = self._on_drained if is_peer_gone else self._on_broken  # `close` resets both callbacks
+        # Choose the callback first, because `close` resets both.
+        notify = self._on_drained if is_peer_gone else self._on_broken
         self.close()
         notify()
 
@@ -281,7 +284,7 @@ def is_cached(chunk: SendableSlice, position: int) -> bool:
     except BlockingIOError:
         return False
     except OSError:
-        return True  # a file system without RWF_NOWAIT (tmpfs): its pages are memory anyway
+        return True  # the file system lacks RWF_NOWAIT, like tmpfs, whose files are always in memory
     return True
 
 

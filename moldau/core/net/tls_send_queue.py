@@ -1,7 +1,7 @@
 """The send queue of a TLS connection: responses and file slices are copied into pieces and encrypted.
 
-A piece spans consecutive chunks, so that TLS records are full and a header is sent with its batch. The next piece is
-encrypted only after the socket has accepted the previous one.
+A piece is a buffer of limited size that can hold parts of several chunks. This keeps TLS records full, and sends a
+response header together with its data. The next piece is encrypted only after the socket has accepted the previous one.
 """
 
 from __future__ import annotations
@@ -62,8 +62,8 @@ class TlsSendQueue(SendQueue):
         super().__init__(loop, descriptor, cold_reads, budget, on_drained, on_broken)
         self._encryptor = encryptor
         self._piece_in_flight = False  # an encrypted piece is not fully sent yet
-        self._piece_chunks = 0  # chunks that this piece completes
-        self._sent_after_piece = 0  # bytes of the following chunk that are sent once this piece is sent
+        self._piece_chunks = 0  # how many queued chunks end within this piece
+        self._sent_after_piece = 0  # the value of `_sent` once this piece has been sent
         self._piece_charged = 0  # bytes counted for the piece while it waits
 
     def write(self, data: bytes) -> None:
@@ -198,7 +198,8 @@ def _read(chunk: SendableSlice, position: int, room: memoryview) -> int:
     except OSError:
         if not NOWAIT:
             raise
-        got = os.preadv(chunk.handle, [room], position)  # tmpfs knows no RWF_NOWAIT: its pages are memory anyway
+        # Retry without RWF_NOWAIT. tmpfs does not support the flag, but its files are always in memory.
+        got = os.preadv(chunk.handle, [room], position)
     if not got:
         raise OSError("a slice extends past the end of its file")
     return got

@@ -1,9 +1,10 @@
 r"""A server-side TLS connection with the subset of asyncio's transport interface that sessions use.
 
-OpenSSL works on memory BIOs: one read takes many TLS records (librdkafka starts one every 2 KB), which are decrypted
-straight into the protocol's buffer. A peer that sends half a record can pin at most 16 KB. OpenSSL gets at most
-PORTION_BYTES per call, because its buffers never shrink. During a large request the kernel collects
-RECEIVE_THRESHOLD_BYTES before waking the loop: a wake-up per record is costly for both ends.
+OpenSSL works on memory buffers (BIOs). One read from the socket can therefore fetch many TLS records, which matters
+because librdkafka sends records of only 2 KB. They are decrypted straight into the protocol's buffer. An incomplete
+record holds at most 16 KB of memory. OpenSSL gets at most PORTION_BYTES per call, because its buffers never shrink.
+During a large request, the kernel collects RECEIVE_THRESHOLD_BYTES before it wakes the loop, because a wake-up per
+record is costly for both ends.
 
     handshake --done--> open --close()--> closed (with close_notify)
         \_______________________\--abort(), errors--> closed
@@ -127,7 +128,8 @@ class TlsTransport:
             self._paused = False
             self._watch(True)
             if self.secured:
-                self._loop.call_soon(self._readable)  # bytes buffered before the pause trigger no event
+                # Process the bytes that were buffered before the pause, because the loop will not report them.
+                self._loop.call_soon(self._readable)
 
     def close(self) -> None:
         """Send close_notify and close."""
@@ -153,7 +155,8 @@ class TlsTransport:
         finally:
             self._protocol.connection_lost(None)
             self._socket.close()
-            # Free OpenSSL's tens of kilobytes now: session and transport form a reference cycle.
+            # Free OpenSSL's tens of kilobytes now. The session and the transport form a reference cycle, so this object
+            # lives until the next garbage collection.
             del self.tls, self._incoming, self._outgoing
 
     def _end_handshake(self, problem: str) -> None:
@@ -220,7 +223,7 @@ class TlsTransport:
             self._handshake()
             if not self.secured or self._closing:  # a rejected peer's requests are never processed
                 return
-        if self._paused:  # paused during the handshake, which had to be read anyway
+        if self._paused:  # a pause during the handshake takes effect only now
             self._watch(False)
             return
         room = memoryview(self._protocol.get_buffer(-1))
@@ -231,7 +234,8 @@ class TlsTransport:
                 self._adapt_threshold()
         if self._outgoing.pending:
             self._flush_or_abort()
-        if self._ended and not self._paused:  # a paused protocol still has requests to handle
+        # If the protocol is paused, keep the connection open, because it still has requests to handle.
+        if self._ended and not self._paused:
             self.abort()
         elif filled == len(room) or self._incoming.pending:
             self._loop.call_soon(self._readable)
@@ -307,7 +311,7 @@ class TlsTransport:
         read, incoming, wanted = self.tls.read, self._incoming, len(room)
         filled = 0
         received, portions = PORTION_BYTES, 0
-        rest = self.tls.pending() > 0  # the rest of a record that did not fit last time
+        rest = self.tls.pending() > 0  # whether part of a TLS record is left from the previous call
         while filled < wanted:
             if rest or incoming.pending:
                 rest = False

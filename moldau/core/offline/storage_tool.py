@@ -27,7 +27,7 @@ from moldau.security.sasl.scram import SALT_BYTES, ScramMechanism, salted_passwo
 
 COLUMNS = ("path", "state", "cluster_id", "node_id", "directory_id", "partitions", "bytes", "clean")
 FORMATTED = "formatted"
-ITERATIONS = 8192  # of PBKDF2
+ITERATIONS = 8192  # PBKDF2 iterations for the initial SCRAM users
 PORT_MAX = 65535
 
 _CONTROLLER = re.compile(r"(?P<id>\d+)@(?P<host>\[[^\]]+\]|[^:\[\]]+):(?P<port>\d+):(?P<directory>[\w-]+)", re.ASCII)

@@ -41,7 +41,7 @@ class TopicLayout(NamedTuple):
 class _StoredTopic(NamedTuple):
     end: int  # the last offset of the metadata that was read
     configs: dict[str, str]
-    partitions: dict[int, PartitionRecord]  # with their later changes
+    partitions: dict[int, PartitionRecord]  # by partition number, with all change records applied
 
 
 def topic_layout(topic: str, roots: Iterable[str]) -> TopicLayout | None:
@@ -49,7 +49,7 @@ def topic_layout(topic: str, roots: Iterable[str]) -> TopicLayout | None:
     stored = _newest(topic, roots)
     if stored is None:
         return None
-    # A reassignment adds replicas temporarily.
+    # Use the smallest replica count, because a reassignment adds replicas temporarily.
     replicas = min(len(partition.replicas) for partition in stored.partitions.values())
     return TopicLayout(max(stored.partitions) + 1, stored.configs, replicas)
 

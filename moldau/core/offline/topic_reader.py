@@ -1,7 +1,7 @@
 """Reads a topic's records from log directories and backups, without a broker.
 
-Of several replicas of a partition, the one that reaches furthest without damage is read. Deleted records and those of
-aborted or open transactions are skipped. Only one batch is in memory at a time.
+If a partition has several replicas, the reader uses the replica that is undamaged up to the highest offset. It skips
+deleted records, and records in aborted or open transactions. Only one batch is in memory at a time.
 """
 
 from __future__ import annotations
@@ -108,7 +108,9 @@ def topic_records(topic: str, directories: Sequence[str], complain: ProblemCallb
     layout = topic_layout(topic, _roots(directories))
     is_compacted = layout is None or "compact" in layout.configs.get("cleanup.policy", "")
     for partition, copies in sorted(_copies(files, topic, directories).items()):
-        if is_compacted:  # the cleaner writes its checkpoint last, so a backup's checkpoint may be out of date
+        # Allow offset gaps anywhere in a compacted topic. The cleaner writes its checkpoint last, so the checkpoint in
+        # a backup may be out of date.
+        if is_compacted:
             copies = [copy._replace(cleaned=LONG_MAX) for copy in copies]
         for records in _committed(files, _best(files, copies, complain), complain):
             yield [OfflineMessage(topic, partition, record) for record in records]
@@ -122,7 +124,7 @@ def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
     """
     with_records = max(_copies(OsFiles(), topic, directories)) + 1
     layout = topic_layout(topic, _roots(directories)) or TopicLayout(0, {})
-    # With these two, a new topic would continue the original's folder in remote storage.
+    # Leave out the restore settings, which would make a new topic reuse the original's folder in remote storage.
     configs = {name: value for name, value in layout.configs.items() if name not in (RESTORE_ID, RESTORE_EPOCH)}
     return layout._replace(partitions=max(layout.partitions, with_records), configs=configs)
 
@@ -133,7 +135,7 @@ def remote_offsets(topic: str, directories: Sequence[str], layout: TopicLayout) 
     for partition, copies in sorted(_copies(files, topic, directories).items()):
         if is_tiered(layout.configs) or any(files.exists(f"{copy.path}/{REMOTE_START_FILE}") for copy in copies):
             copy = _best(files, copies, lambda _: None)
-            earliest = copy.start  # Apache Kafka's checkpoint includes the remote records
+            earliest = copy.start  # in Apache Kafka, the checkpointed start offset includes remote records
             if files.exists(f"{copy.path}/{REMOTE_START_FILE}"):
                 earliest, _ = read_remote_start(files, copy.path) or (0, 0)
             if offsets := range(earliest, max(copy.start, copy.segments[0])):
@@ -144,8 +146,8 @@ def remote_offsets(topic: str, directories: Sequence[str], layout: TopicLayout) 
 def missing_partitions(topic: str, directories: Sequence[str], count: int) -> list[int]:
     """Return the partitions that are absent from these directories but may have records elsewhere.
 
-    A partition gets its files with its first record. So an absent partition is merely empty if the metadata places an
-    in-sync replica here and no checkpoint shows a write.
+    A partition's files are created only with its first record. An absent partition is therefore considered empty, not
+    missing, if the metadata places an in-sync replica here and no checkpoint shows a write.
     """
     files, roots = OsFiles(), list(_roots(directories))
     present = {parse_partition_directory(name) for root in roots for name in os.listdir(root)}

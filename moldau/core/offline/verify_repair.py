@@ -70,7 +70,8 @@ class PartitionReport:
     end: int = 0
     problems: list[FileProblem] = field(default_factory=list)
     cut: tuple[int, int] | None = None  # base offset of a segment, and the position in its file
-    rebuilt: dict[str, list[AbortedTransaction]] = field(default_factory=dict)  # if a transaction index is damaged
+    # The correct entries for each transaction index that a repair must rewrite, by path.
+    rebuilt: dict[str, list[AbortedTransaction]] = field(default_factory=dict)
 
 
 class _TransactionIndexCheck:
@@ -119,12 +120,14 @@ class _TransactionIndexCheck:
     def finish(self) -> None:
         """Report the transaction indexes that contradict the log, and prepare their rebuilt content.
 
-        A mere difference is not reported, because compaction also causes differences.
+        An index that only differs from the rebuilt content is not reported, because compaction causes harmless
+        differences.
         """
         for base, derived in self._derived.items():
             if base in self._problems:
                 self._report.problems.append(FileProblem(self._path(base), self._problems[base], "rebuilt"))
-            if self._problems and derived != self._stored[base]:  # one contradiction can conceal another
+            # Once any index is wrong, rebuild every index that differs, because one error can hide another.
+            if self._problems and derived != self._stored[base]:
                 self._report.rebuilt[self._path(base)] = derived
 
     def _path(self, base: int) -> str:
@@ -212,7 +215,7 @@ def lock_log_directory(partition: str, files: Files) -> None:
     """Lock the log directory that contains `partition`. Raise StorageError if a broker is using it."""
     parent = os.path.dirname(os.path.abspath(partition))
     if not files.exists(f"{parent}/meta.properties"):
-        return  # a copy outside any log directory
+        return  # the partition is not inside a log directory, so there is nothing to lock
     try:
         files.lock(f"{parent}/{LOCK_FILE}")
     except BlockingIOError as error:
@@ -328,7 +331,7 @@ def _stored_aborts(path: str, files: Files) -> list[AbortedTransaction]:
     entries: list[AbortedTransaction] = []
     with suppress(CorruptData):
         entries = decode_aborted(content[: len(content) - len(content) % ENTRY.size])
-    return list(takewhile(attrgetter("last_offset"), entries))  # a crash may leave zeros
+    return list(takewhile(attrgetter("last_offset"), entries))  # stop at the zeros that a crash may have left
 
 
 def _check_index(report: PartitionReport, index: SparseIndex, known: dict[int, int], *, may_miss: bool) -> None:

@@ -10,8 +10,8 @@
     producer id     int64 | producer epoch int16 | base sequence int32
     count           int32    then the records, compressed together
 
-`length` counts from the leader epoch on. Numbers inside records are zig-zag varints. The broker decodes records only
-where a topic's settings require it; otherwise it works on HEADER alone.
+`length` is the size of the batch from the leader epoch field to the end. Numbers inside records are zig-zag varints.
+The broker decodes records only where a topic's settings require it. Otherwise it reads only the header.
 """
 
 from __future__ import annotations
@@ -40,7 +40,9 @@ DELETE_HORIZON = 0x40
 
 NO_TIMESTAMP = -1
 
-_LEAST_RECORD = 7  # length, attributes, two deltas, key and value length, header count
+# The minimum size of a record: one byte each for the length, attributes, two deltas, key length, value length and
+# header count.
+_LEAST_RECORD = 7
 _LEAST_HEADER = 2
 
 Headers = Sequence[tuple[str, bytes | None]]
@@ -196,7 +198,7 @@ class RecordBatch:
         stop = position + length
         if length < 0 or stop > len(data):
             raise CorruptData("a record is longer than its batch")
-        position += 1  # attributes: none is defined
+        position += 1  # skip the record's attributes, which are unused
         timestamp_delta, position = read_zigzag64(data, position)
         offset_delta, position = read_zigzag(data, position)
         key, position = _octets(data, position)

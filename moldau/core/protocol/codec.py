@@ -2,11 +2,11 @@
 
     decoder(cls, version)(buffer, start, end) -> (message, end position)
     encoder(cls, version)(message) -> bytes
-    chunk_encoder(cls, version)(message) -> list of bytes and of the `records` objects that are not bytes-like
+    chunk_encoder(cls, version)(message) -> list of chunks: bytes, and the file slices from `records` fields
 
-Decoding raises CorruptData for malformed input and, like Kafka, accepts trailing bytes. Invalid UTF-8 becomes U+FFFD.
-Encoding raises CannotEncode if a value does not fit the version, and TypeError for `records` that only `chunk_encoder`
-can carry. `records` decode to a memoryview that is valid as long as the buffer is.
+Decoding raises CorruptData for malformed input and, like Kafka, accepts trailing bytes. Invalid UTF-8 becomes U+FFFD. A
+`records` field decodes to a memoryview that is valid as long as the buffer is. Encoding raises CannotEncode if a value
+does not fit the version. `encoder` raises TypeError for a file slice, which needs `chunk_encoder`.
 """
 
 from __future__ import annotations
@@ -77,6 +77,7 @@ def _lenient_encoder(cls: Any, version: int, chunks: bool) -> Callable[..., Any]
 
 
 def _check(cls: type[Any], version: int) -> None:
+    """Raise InvariantBroken if the message does not have this version."""
     schema = schema_of(cls)
     if schema.kind is not None and not schema.versions.covers(version):
         raise InvariantBroken(f"{schema.name} has no version {version}")

@@ -88,7 +88,7 @@ def _same_within(data: bytes, max_bytes: int) -> bytes:
     return data
 
 
-# --- gzip: the standard library stops at a bound by itself
+# --- gzip: zlib can limit the size of its output
 
 
 def _gzip(data: bytes, level: int = 6) -> bytes:
@@ -120,7 +120,7 @@ def _gunzip(data: bytes, max_bytes: int) -> bytes:
 # --- snappy: a header, then blocks of an int32 length and raw snappy; some clients send one raw block without framing
 
 _XERIAL_MAGIC = b"\x82SNAPPY\x00"
-_XERIAL_HEADER = _XERIAL_MAGIC + struct.pack(">ii", 1, 1)  # this version, and the oldest that can read it
+_XERIAL_HEADER = _XERIAL_MAGIC + struct.pack(">ii", 1, 1)  # the format version, and the oldest compatible version
 _XERIAL_BLOCK = 32 << 10
 
 
@@ -140,7 +140,7 @@ def _unsnappy(data: bytes, max_bytes: int) -> bytes:
     room = max_bytes
     position = len(_XERIAL_HEADER)
     while position < len(data):
-        if data.startswith(_XERIAL_MAGIC, position):  # streams may be joined
+        if data.startswith(_XERIAL_MAGIC, position):  # skip the header of a concatenated stream
             position += len(_XERIAL_HEADER)
             continue
         length = int.from_bytes(data[position : position + 4], "big")

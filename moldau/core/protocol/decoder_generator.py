@@ -1,13 +1,14 @@
 """Generates the Python source of a decoder for one version of a declared message.
 
-The source is one flat function. Adjacent fixed-size fields and the first byte of a following length are read by one
-struct, nested structs and arrays are inlined, and objects are built positionally. Input is untrusted: an array's count
-times its minimum item size is checked against the remaining bytes before the list is created. Lengths need no check:
-slices clamp, reads past the buffer raise IndexError or struct.error, and a position beyond `end` is rejected before the
-result is returned.
+The source is one flat function. Adjacent fixed-size fields, and the first byte of a length that follows them, are read
+with a single `struct` call. Nested structs and arrays are inlined, and objects are built with positional arguments.
+Input is untrusted, so the decoder checks that an array's items can fit into the remaining bytes before it creates the
+list. Other lengths need no check of their own. Slicing stops at the end of the buffer, other reads past the end raise
+IndexError or struct.error, and the final position is compared with `end`.
 
-Each message has two decoders. The careful one accepts invalid UTF-8 and limits the total number of array items in a
-request. The fast one falls back to it for an invalid string or a request that could have many items.
+Each message has a fast decoder and a careful decoder. The careful decoder accepts invalid UTF-8, and limits the total
+number of array items in a request. The fast decoder calls the careful one if it meets an invalid string, or a request
+that could have too many items.
 
 Messages without `records` are first copied to `bytes`, which is cheaper than reading through a memoryview.
 """
@@ -26,7 +27,8 @@ from moldau.core.protocol.schema import FieldSpec, schema_of
 
 Decoder = Callable[[Any, int, int], tuple[Any, int]]
 
-# Two levels of arrays with one-byte counts cannot exceed the limit on items. More levels can, but only in a frame of
+# These constants decide when the fast decoder may skip counting array items. It only reads arrays whose count fits into
+# one byte. Such arrays can exceed the item limit only if they are nested more than SHALLOW levels deep, in a frame of
 # more than LARGE bytes.
 SHALLOW = 2
 LARGE = 64 << 10
@@ -311,7 +313,7 @@ class DecoderSource:
         self._fixed("b", present)
         self._flush()
         self._write(f"{target} = None")
-        # Kafka's null is a -1, but a 0 in a tagged field.
+        # Kafka marks a null struct with -1, or with 0 in a tagged field.
         self._write(f"if {present} >= {0 if field.tag is None else 1}:")
         self.depth += 1
         self._write(f"{target} = {self._struct(field.struct)}")
@@ -364,7 +366,7 @@ class DecoderSource:
         if field.type == "array":
             self._write(f"    {self.again if self.hands_over else f'{length}, p = array_tail(buf, p, {length})'}")
             return
-        # Two-byte lengths are common, so they are read inline: a call would cost more than the rest of a small batch.
+        # Two-byte lengths are common, so read them inline. A function call would dominate the cost of a small batch.
         second = self._local("n")
         self._write(f"    {second} = buf[p]")
         self._write(f"    if {second} < 128:")
@@ -432,7 +434,8 @@ class DecoderSource:
                 self._write(f"if {count} > 127:")
                 self._write(f"    {self.again}")
         elif self.views or not self.hands_over:
-            # The check is needless if the buffer ends with the frame and the count has one byte: the read fails anyway.
+            # The remaining case needs no check. There, the count is small and the buffer ends with the frame, so
+            # reading too many items fails by itself.
             self._refuse(f"{need} > end - p + {least}", f"{field.name} has more items than bytes")
         if self.counted:
             self._write(f"left -= {count}")

@@ -11,8 +11,9 @@ from moldau.core.coordinators.group.assignors.builtin import ASSIGNORS
 OFFSETS_TOPIC = "__consumer_offsets"
 MS_PER_MINUTE = 60_000
 
-# A new member cannot send heartbeats before its first join response, so its session timeout does not apply. Without a
-# limit, clients that come and go during a long rebalance would pile up. A constant in Kafka too.
+# How long a new member may wait for its first join response. The member cannot send heartbeats yet, so its session
+# timeout does not apply. Without this limit, clients that gave up during a long rebalance would pile up. Kafka has no
+# setting for this either.
 NEW_MEMBER_JOIN_TIMEOUT_MS = 5 * MS_PER_MINUTE
 
 
@@ -77,7 +78,7 @@ class GroupConfig:
         "group.consumer.assignment.interval.ms",
         1000,
         at_least=0,
-        doc="The minimum time between two assignments of a KIP-848 group, so that many new members cause only one.",
+        doc="The minimum time between two assignments of a KIP-848 group. Joins within this time are batched.",
         update=CLUSTER_WIDE,
     )
     consumer_assignment_interval_min_ms: int = _bound("group.consumer.min.assignment.interval.ms", 0, at_least=0)
@@ -106,7 +107,7 @@ class GroupConfig:
         7 * 24 * 60,
         at_least=1,
         doc="How long offsets are kept after the group lost its last member. If no member ever joined, or the group no "
-        "longer subscribes to the topic: after the last commit.",
+        "longer subscribes to the topic, the time counts from the last commit.",
     )
     offsets_retention_check_interval_ms: int = option(
         "offsets.retention.check.interval.ms", 600_000, at_least=1, doc="How often to look for expired offsets."

@@ -1,7 +1,7 @@
 """The group coordinator's interface for the handlers: routes each request to the shard that owns the group.
 
-Every method returns its result, an `ErrorCode`, or a `Pending` that the shard completes with either. Group logic lives
-in the shard, protocol versions in the handlers.
+A method returns its result, an `ErrorCode`, or a `Pending` that the shard later completes with one of the two. The
+shard contains the group logic, and the handlers deal with protocol versions.
 """
 
 from __future__ import annotations
@@ -112,7 +112,8 @@ class GroupCoordinator:
     def tick(self, now_ms: int) -> None:
         """Run the timers that are due at the monotonic time `now_ms`.
 
-        A caller that is late should first read its sockets, so that waiting heartbeats are counted.
+        If the tick is overdue, the caller should read its sockets first. Otherwise, a member could expire although its
+        heartbeat has arrived.
         """
         self._runtime.tick(now_ms)
 
@@ -301,7 +302,8 @@ def _as_refusal(reply: Any) -> Any:
 
 def _fetch_refusal(answer: list[FetchedTopic] | ErrorCode) -> list[FetchedTopic] | ErrorCode:
     """Replace COORDINATOR_NOT_AVAILABLE with NOT_COORDINATOR in an OffsetFetch result."""
-    # Consumers before 3.9 do not retry COORDINATOR_NOT_AVAILABLE here; NOT_COORDINATOR makes them rediscover it.
+    # Consumers before 3.9 do not retry after COORDINATOR_NOT_AVAILABLE here. NOT_COORDINATOR makes them look up the
+    # coordinator and try again.
     return ErrorCode.NOT_COORDINATOR if answer is ErrorCode.COORDINATOR_NOT_AVAILABLE else answer
 
 
@@ -311,6 +313,7 @@ def _joined_lists(answers: list[list[GroupOverview] | ErrorCode]) -> list[GroupO
     for answer in answers:
         if not isinstance(answer, ErrorCode):
             groups += answer
-        elif answer is not ErrorCode.NOT_COORDINATOR:  # moved to another broker, which lists it
+        # Skip a shard that has moved to another broker, because that broker lists its groups.
+        elif answer is not ErrorCode.NOT_COORDINATOR:
             return answer
     return groups

@@ -1,8 +1,9 @@
 """Expires committed offsets and empty groups, in small steps.
 
-Retention counts from the time the group became empty. It counts from the commit if no member ever joined, or if a
-stable group no longer subscribes to the topic. An expiry time in the commit (OffsetCommit up to v4) overrides both.
-Offsets of deleted topics expire at once: a topic may have been deleted while the group had no coordinator.
+The retention period normally starts when the group becomes empty. It starts at the offset's commit instead if no member
+ever joined, or if a stable group no longer subscribes to the topic. An expiry time in the commit (OffsetCommit up to
+v4) overrides both rules. Offsets of deleted topics expire at once. This covers topics that were deleted while the group
+had no coordinator.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ class OffsetExpiry:
         if group.protocol_type is not None and not is_empty:
             subscribed = self.consumers.topics_in_use(group) if group.state is ClassicGroupState.STABLE else None
             if subscribed is None:
-                return 0  # rebalancing, or its subscriptions are unknown
+                return 0  # keep all offsets: the group is rebalancing, or its subscriptions are unknown
             topics = subscribed
         since_ms = group.state_since_ms if group.protocol_type is not None and is_empty else -1
         looked_at, kept = self._expire_offsets(group_id, topics, since_ms, wall_ms, out)

@@ -1,7 +1,7 @@
 """The committed offsets of one shard.
 
-Values are kept as their bytes in the log and decoded on demand: commits far outnumber fetches, and a million commits
-are loaded without decoding one. The encoded key is indexed directly.
+Values are kept in their encoded form and decoded on demand, because commits far outnumber fetches. Offsets are also
+indexed by their encoded key, so repeated commits can be loaded without any decoding.
 
 Offsets committed in a transaction are pending until its marker arrives. They never overwrite a later commit.
 """
@@ -133,7 +133,7 @@ class OffsetStore:
         try:
             parsed = parse_key(key)
         except CorruptData:
-            return  # replaying the record reports it
+            return  # the corruption is reported when the record is replayed
         if isinstance(parsed, OffsetKey):
             self._supersede(parsed, self._count + 1)
 
@@ -181,6 +181,7 @@ class OffsetStore:
 
 
 def _read(group_id: str, topic: str, partition: int, value: bytes) -> OffsetAndMetadata | None:
+    """Decode a stored offset. If it is damaged, log an error and return None."""
     try:
         return parse_offset(value)
     except CorruptData as error:
@@ -188,4 +189,5 @@ def _read(group_id: str, topic: str, partition: int, value: bytes) -> OffsetAndM
         return None
 
 
-assert OFFSET_TYPE == 1  # `_places` knows keys of this type only; keys of the older type are parsed each time
+# The index `_places` holds only keys of type 1. Keys of the legacy type 0 miss the index, and are parsed each time.
+assert OFFSET_TYPE == 1

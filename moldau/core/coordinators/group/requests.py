@@ -22,7 +22,7 @@ NO_EPOCH = -1
 CLASSIC_TYPE = "classic"
 CONSUMER_TYPE = "consumer"
 SHARE_TYPE = "share"
-# Internal result for a group that exists but is of the other type. Handlers never send this code for it.
+# Used internally to report that a group exists but has another type. Handlers translate it before they respond.
 WRONG_GROUP_TYPE = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
 

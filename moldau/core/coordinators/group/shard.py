@@ -1,6 +1,7 @@
 """One shard of the group coordinator: all groups that map to one partition of `__consumer_offsets`.
 
-Turns requests and timers into records and replies, and replays records into state. It does no I/O and reads no clock.
+A shard turns requests and timers into records and replies, and replays records into state. It does no I/O and reads no
+clock.
 """
 
 from __future__ import annotations
@@ -91,7 +92,8 @@ class GroupShard:
         elif request.group_id in self.shares.by_id:
             out.reply(waiter, JoinResult(error=ErrorCode.INCONSISTENT_GROUP_PROTOCOL, member_id=NO_MEMBER))
         elif group is None:
-            # `create` runs for every valid new member, so without a member id the protocols were invalid.
+            # The group does not exist. A valid join by a new member would have created it, so a new member that gets
+            # here has sent invalid protocols.
             is_new = request.member_id == NO_MEMBER
             error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL if is_new else ErrorCode.UNKNOWN_MEMBER_ID
             out.reply(waiter, JoinResult(error=error, member_id=request.member_id))
@@ -182,7 +184,7 @@ class GroupShard:
             return ErrorCode.GROUP_ID_NOT_FOUND
         names_nobody = request.generation == -1 and request.member_id == NO_MEMBER and request.instance_id is None
         if request.transactional and names_nobody:
-            return ErrorCode.NONE  # older clients name no member, even in a non-empty group
+            return ErrorCode.NONE  # allowed, because older clients send no member id with a transactional commit
         group = self.groups.get(request.group_id)
         if group is None and request.group_id in self.consumers.by_id:
             return self.consumers.check_commit(request, now)
@@ -234,7 +236,8 @@ class GroupShard:
 
     def delete_group(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
         """Delete an empty group and its offsets, and reply with an ErrorCode."""
-        out = CoordinatorResult(after_commit=True)  # an error may also depend on an uncommitted deletion
+        # Even an error reply waits for the commit, because it may result from a deletion that is not committed yet.
+        out = CoordinatorResult(after_commit=True)
         group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
         if group is None and consumers is None:
             out.reply(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
@@ -255,7 +258,8 @@ class GroupShard:
             return read_result(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
         consumes = group is None or group.protocol_type == CONSUMER
         if group is not None and group.state is not ClassicGroupState.EMPTY and not consumes:
-            return read_result(waiter, ErrorCode.NON_EMPTY_GROUP)  # the subscriptions of its members are unknown
+            # The members are not consumers, so there is no way to tell which topics they use.
+            return read_result(waiter, ErrorCode.NON_EMPTY_GROUP)
         subscribed = self.consumers.topics_in_use(any_group)
         errors: list[ErrorCode] = []
         keys: dict[OffsetKey, None] = {}
@@ -364,7 +368,8 @@ class GroupShard:
         out = CoordinatorResult()
         for group in self.groups.values():
             group.loaded(now, out)
-        # Releases without share groups skipped their records, so another group may have taken the id since.
+        # Drop share groups whose id also belongs to another group. This can happen after running an older release,
+        # which ignores the records of share groups.
         for group_id in self.shares.by_id.keys() & {*self.groups, *self.consumers.by_id}:
             del self.shares.by_id[group_id]
         self.consumers.loaded(now)
@@ -396,13 +401,13 @@ class GroupShard:
             return
         self.groups.pop(group_id, None)
         if self.offsets.has_group(group_id):
-            self._ensure_group(group_id)  # its offsets can still be fetched
+            self._ensure_group(group_id)  # keep an empty group, so that its offsets can still be fetched
 
     def _replay_consumers(self, change: ConsumerGroupChange) -> None:
         group_id = change.group_id
         self.consumers.replay(change)
         if group_id in self.consumers.by_id:
-            self.groups.pop(group_id, None)  # it only held offsets, or was empty
+            self.groups.pop(group_id, None)  # the KIP-848 group replaces any classic group with this id
         elif self.offsets.has_group(group_id):
             self._ensure_group(group_id)
 

@@ -1,6 +1,6 @@
 """Writes offset commits as part of a producer's transaction, which a marker commits or aborts.
 
-A batch is replayed by the code that loads it, so a restarted broker has the same state as a live one.
+A new batch is applied by the same code that loads the log, so the state after a restart equals the state before it.
 """
 
 from __future__ import annotations

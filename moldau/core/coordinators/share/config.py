@@ -10,7 +10,8 @@ from moldau.core.metadata.configs.resource_configs import GroupSettings
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 
 _RESET = "share.auto.offset.reset"
-# Each has a default `group.share.NAME`, the bounds `group.share.min.NAME` and `.max.NAME`, and a group's `share.NAME`.
+# The settings that a group can override within bounds. For each NAME, the group sets `share.NAME`. The broker has the
+# default `group.share.NAME`, and the bounds `group.share.min.NAME` and `group.share.max.NAME`.
 _BOUNDED = (
     "session.timeout.ms",
     "heartbeat.interval.ms",
@@ -68,7 +69,7 @@ class ShareConfig:
         5,
         at_least=2,
         at_most=10,
-        doc="How often a share group delivers a record at most.",
+        doc="The maximum number of times that a share group delivers a record.",
     )
     min_delivery_count_limit: int = _bound("group.share.min.delivery.count.limit", 2, at_least=2, at_most=5)
     max_delivery_count_limit: int = _bound("group.share.max.delivery.count.limit", 10, at_least=5, at_most=25)
@@ -77,7 +78,7 @@ class ShareConfig:
         2000,
         at_least=100,
         at_most=10_000,
-        doc="How far a share group reads beyond a partition's oldest unfinished record.",
+        doc="How many records a share group may read beyond a partition's oldest unfinished record.",
     )
     min_partition_max_record_locks: int = _bound(
         "group.share.min.partition.max.record.locks", 100, at_least=100, at_most=2000
@@ -177,7 +178,8 @@ class ShareConfig:
         stored = image.config(ResourceType.GROUP, group_id)
         settings = {key: text for key, text in stored.items() if _is_valid(key, text)}
         if _RESET in stored.keys() - settings.keys():
-            settings[_RESET] = "earliest"  # the default would skip records
+            # The stored value is invalid. Fall back to "earliest", because the default, "latest", would skip records.
+            settings[_RESET] = "earliest"
         for name in _BOUNDED:
             value = int(settings.get(f"share.{name}", self._value(name)))
             settings[f"share.{name}"] = str(min(max(value, self._value(f"min.{name}")), self._value(f"max.{name}")))
@@ -198,6 +200,7 @@ class ShareConfig:
         }
 
     def _value(self, name: str) -> int:
+        """Return the value of the broker setting `group.share.<name>`."""
         value: int = getattr(self, table(ShareConfig)[f"group.share.{name}"].field)
         return value
 

@@ -49,7 +49,8 @@ class _Pruning:
     log: ShareStateLog
     due_ms: int
     end_offset: int = 0  # the log end offset after the last snapshots
-    snapshots: tuple[int, int] | None = None  # offset range of committed snapshots, until the log is pruned
+    # The offset range of the newest committed snapshots; None once the log is pruned.
+    snapshots: tuple[int, int] | None = None
 
 
 class ShareCoordinator:
@@ -138,7 +139,7 @@ class ShareCoordinator:
         return topic is not None and key.partition < len(topic.partitions)
 
 
-@lru_cache(maxsize=1000)  # each write needs it
+@lru_cache(maxsize=1000)  # cached, because every write needs the hash
 def _hash_of(key: SharePartitionKey) -> int:
     return java_hash(key.text)
 

@@ -4,9 +4,9 @@
         ^           |  +---> (ARCHIVING ->) ARCHIVED       rejected, or out of deliveries
         +-(DELAYED)-+                                      released, or its lock expired
 
-The records are kept as runs: ranges of offsets in the same state, without holes between them. A change applies at once
-and is collected for the share coordinator. Nothing is rolled back, because a leader that cannot store its changes loads
-the state again.
+The records are kept as runs: ranges of offsets in the same state, without holes between them. A change takes effect at
+once, and is queued to be stored at the share coordinator. Changes are never rolled back. If a leader cannot store them,
+it reloads the state.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from moldau.core.coordinators.share.state import (
 from moldau.core.metadata.configs.resource_configs import GroupSettings
 from moldau.core.protocol.messages.share_fetch import AcquiredRecords
 
-# Kafka's AcknowledgeType. GAP: the offset has no record.
+# The values of Kafka's AcknowledgeType. GAP means that the offset has no record.
 GAP: Final = 0
 ACCEPT: Final = 1
 RELEASE: Final = 2
@@ -57,7 +57,7 @@ class Acknowledgement(Protocol):
 
 
 class LogBatch(NamedTuple):
-    """A batch of the log, and where it is in the bytes that were read."""
+    """The offsets of a record batch, and its position in the bytes that were read from the log."""
 
     first: int
     last: int
@@ -165,7 +165,8 @@ class InFlightRecords:
             left, last, unit = left - (run.last - run.first + 1), run.last, run.unit
         if left > 0 and self._room() > 0:
             last = self.end_offset + left - 1
-        if self.settings.share_retry_backoff_ms:  # any number of finished records can follow a delayed one
+        # Limit the size of the read, because with retry backoffs the available records can be very far apart.
+        if self.settings.share_retry_backoff_ms:
             return min(last, self._available_from + self.settings.share_partition_max_record_locks)
         return last
 
@@ -177,7 +178,8 @@ class InFlightRecords:
         if not self.counts[AVAILABLE] and (new := self._acquire_new(demand, batches, now_ms)):
             return [new]
         left, has_room = self._budget(demand.max_records), self._room() > 0
-        self._archive_below(batches[0].first, (AVAILABLE,))  # compaction has removed them
+        # Archive the offsets before the first batch, because compaction has removed their records.
+        self._archive_below(batches[0].first, (AVAILABLE,))
         chosen, left = self._choose_available(batches[-1].last, left, demand.is_strict)
         if left > 0 and has_room and self.end_offset <= batches[-1].last:
             chosen += self._choose_new(demand, batches, left)
@@ -187,7 +189,8 @@ class InFlightRecords:
                     if run.state == AVAILABLE:
                         self._finish(run, ARCHIVED)
         if chosen and not _has_records(chosen, batches):
-            # librdkafka does not acknowledge a response without records, so their locks would hold up the partition.
+            # The chosen offsets contain no records, so archive them instead of locking them. librdkafka does not
+            # acknowledge a response without records, and the locks would hold up the partition.
             for run in [run for first, last in chosen for run in self._isolate(first, last)]:
                 if run.state == AVAILABLE:
                     self._finish(run, ARCHIVED)
@@ -259,8 +262,8 @@ class InFlightRecords:
     def _suspects_at_once(self, runs: list[_Run], suspect_from: int) -> int:
         """Return how many records to deliver at once from runs that have failed repeatedly.
 
-        The portion halves with each delivery, and a record's last delivery is alone. A record that crashes its worker
-        therefore does not use up the deliveries of its neighbours.
+        The number halves with each delivery, and on its last attempt a record is delivered alone. A record that crashes
+        its worker therefore does not use up the delivery attempts of its neighbours.
         """
         limit = self.settings.share_delivery_count_limit
         deliveries = next(run.deliveries for run in runs if run.deliveries >= suspect_from)
@@ -458,9 +461,9 @@ class InFlightRecords:
     def _room(self) -> int:
         """Return how many new records may be read.
 
-        Kafka applies the lock limit to all offsets after the oldest unfinished record, so one delayed record would soon
-        stop the others. With a retry backoff, only unfinished records count here. The number of runs is limited too,
-        which bounds the stored state.
+        Kafka counts all offsets after the oldest unfinished record against the lock limit. With a retry backoff, one
+        delayed record would then soon block the partition. So if a backoff is configured, only unfinished records
+        count. The number of runs is limited too, which bounds the size of the stored state.
         """
         limit, span = self.settings.share_partition_max_record_locks, self.end_offset - self.start_offset
         if self.settings.share_retry_backoff_ms and len(self._runs) < limit:
@@ -486,6 +489,7 @@ class InFlightRecords:
         return min(max_records, room) if room > 0 else max_records
 
     def _available(self, last: int = LONG_MAX) -> list[_Run]:
+        """Return the runs of records that are available for delivery, up to offset `last`."""
         if not self.counts[AVAILABLE]:
             return []
         return [run for run in self._between(self._available_from, last) if run.state == AVAILABLE]

@@ -1,4 +1,4 @@
-"""The five APIs between brokers and the share coordinator. All list topics and partitions in the same way."""
+"""Describes the five APIs of the share coordinator, whose messages share one layout of topics and partitions."""
 
 from __future__ import annotations
 

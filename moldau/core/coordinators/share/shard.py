@@ -63,7 +63,7 @@ class ShareState:
     complete_count: int = UNSET
     ranges: list[OffsetRange] = field(default_factory=list)
     log_epoch: LogEpoch = field(default_factory=LogEpoch)
-    updates: int = 0  # since the last snapshot
+    updates: int = 0  # the number of updates since the last snapshot
 
     @property
     def end_offset(self) -> int:
@@ -76,7 +76,9 @@ class ShareState:
         self.leader_epoch = max(self.leader_epoch, update.leader_epoch)
         self.complete_count = update.delivery_complete_count
         merge(self.ranges, ranges_of(update.state_batches), self.start_offset)
-        if self.end_offset > end_offset:  # otherwise the update may be delayed, and its log epoch outdated
+        # Take the log epoch only from an update that adds offsets. Any other update may have been delayed, and carry an
+        # outdated log epoch.
+        if self.end_offset > end_offset:
             self.log_epoch = LogEpoch.of(update)
         self.updates += 1
 
@@ -95,8 +97,9 @@ class ShareShard:
             return _FENCED_STATE
         is_unset = request.start_offset == UNSET
         if is_unset and key in self.states and request.state_epoch == before.state_epoch:
-            # A delayed retry must not erase the progress made since the first attempt. A new group must not inherit the
-            # progress of a deleted group either, so it has to try again with a higher epoch.
+            # Keep the existing state, so that a delayed retry cannot erase the progress made since the first attempt.
+            # If there is progress, also reject the request: it may come from a new group that reuses the id of a
+            # deleted group. That group then retries with a higher epoch, which resets the state.
             return None if before.start_offset == UNSET else _FENCED_STATE
         count = UNSET if is_unset else 0
         state = ShareState(before.snapshot_epoch, request.state_epoch, before.leader_epoch, request.start_offset, count)
@@ -121,10 +124,12 @@ class ShareShard:
             return _uninitialized("Write")
         if request.leader_epoch != UNSET and request.leader_epoch < state.leader_epoch:
             return _FENCED_LEADER
-        if request.state_epoch not in (UNSET, state.state_epoch):  # a higher epoch belongs to a deleted group
+        # Reject a higher epoch too, because it can only come from a deleted group with the same id.
+        if request.state_epoch not in (UNSET, state.state_epoch):
             return _FENCED_STATE
         start_offset, count = request.start_offset, request.delivery_complete_count
-        if UNSET < start_offset < state.start_offset:  # a delayed write must not bring accepted records back
+        # Never lower the start offset. Otherwise, a delayed write would cause accepted records to be delivered again.
+        if UNSET < start_offset < state.start_offset:
             start_offset, count = state.start_offset, state.complete_count
         batches = [StateBatch(*offsets) for offsets in ranges_of(request.state_batches)]
         update = ShareUpdateValue(
@@ -163,12 +168,15 @@ class ShareShard:
         kind = leading_int16(record.key)
         if kind not in (SNAPSHOT_TYPE, UPDATE_TYPE):
             return
-        fields = codec.decoder(ShareSnapshotKey, 0)(record.key, 2, len(record.key))[0]  # both types have these
+        # Snapshot keys and update keys have the same fields, so one decoder reads both.
+        fields = codec.decoder(ShareSnapshotKey, 0)(record.key, 2, len(record.key))[0]
         key = SharePartitionKey(fields.group_id, fields.topic_id, fields.partition)
         if record.value is None:
             self.states.pop(key, None)
         elif kind == UPDATE_TYPE:
-            if key not in self.states:  # its snapshot was pruned, so a newer one follows
+            # The snapshot before this update was pruned. Start with an empty state, which a later snapshot will
+            # replace.
+            if key not in self.states:
                 self.states[key] = ShareState()
             self.states[key].apply(decode_value(ShareUpdateValue, record.value, 0))
         else:

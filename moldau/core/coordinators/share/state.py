@@ -15,12 +15,15 @@ from moldau.core.base.options import INT_MAX
 AVAILABLE: Final = 0
 ACQUIRED: Final = 1  # never stored
 ACKNOWLEDGED: Final = 2
-ARCHIVING: Final = 3  # waits for its dead letter; stored as AVAILABLE, since Kafka 4.3 would never finish it
+# The record must still be written to the dead-letter topic. This state is stored as AVAILABLE, because Kafka 4.3 would
+# never move a record out of ARCHIVING.
+ARCHIVING: Final = 3
 ARCHIVED: Final = 4
-DELAYED: Final = 5  # Moldau only: waits for its retry backoff to end; stored as AVAILABLE
+# The record waits for its retry backoff to end. Only Moldau has this state, and stores it as AVAILABLE.
+DELAYED: Final = 5
 COMPLETE: Final = frozenset((ACKNOWLEDGED, ARCHIVED))
 
-UNSET: Final = -1  # a start offset, a count or an epoch
+UNSET: Final = -1  # stands for a missing start offset, count or epoch
 
 _first_offset, _last_offset = attrgetter("first_offset"), attrgetter("last_offset")
 
@@ -60,8 +63,9 @@ class OffsetRange(NamedTuple):
 class LogEpoch(NamedTuple):
     """Identifies the history of the log that a share state refers to.
 
-    The offsets from `start_offset` on were written in `leader_epoch`, and lower offsets in earlier epochs. A log that
-    has lost committed records reuses their offsets in a later epoch. The new records must not count as finished.
+    The offsets from `start_offset` on were written in `leader_epoch`, and lower offsets in earlier epochs. If a log
+    loses committed records, it reuses their offsets in a later epoch. Comparing the epochs detects this, so that the
+    new records are not mistaken for finished ones.
     """
 
     leader_epoch: int = UNSET

@@ -1,7 +1,7 @@
 """The transaction coordinator's interface for the handlers: routes each request to the shard that owns the id.
 
-Every method returns its result, an `ErrorCode`, or a `Pending` that the shard completes with either. Protocol versions
-and their error codes live in the handlers.
+A method returns its result, an `ErrorCode`, or a `Pending` that the shard later completes with one of the two. The
+handlers deal with protocol versions and their error codes.
 """
 
 from __future__ import annotations
@@ -282,7 +282,7 @@ class TransactionCoordinator:
 
         def given(fresh: int | Refusal) -> None:
             if isinstance(fresh, Refusal):
-                # Clients retry this error, whatever kept the controller from allocating ids.
+                # Report every allocation failure with this code, because clients retry it.
                 result.complete(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
             else:
                 when_complete(ask(fresh), result.complete)
@@ -300,7 +300,7 @@ class TransactionCoordinator:
         """Abort a timed-out transaction whose producer id has run out of epochs."""
 
         def given(fresh: int | Refusal) -> None:
-            if not isinstance(fresh, Refusal):  # else its timer tries again
+            if not isinstance(fresh, Refusal):  # after a failure, the transaction's timer tries again
                 self._runtime.run(self.partition_for(name), lambda shard, now: shard.abort(name, late, fresh, now))
 
         self._next_id().then(given)
@@ -309,11 +309,11 @@ class TransactionCoordinator:
 
     def _prepared(self, prepared: PreparedTransaction) -> None:
         """Send the markers of a prepared transaction, if this broker is still its coordinator."""
-        if self.partition_for(prepared.transactional_id) in self._logs:  # else the new leader sends them
+        if self.partition_for(prepared.transactional_id) in self._logs:
             self._markers.send(prepared)
 
     def _epoch_of(self, name: str) -> int:
-        """Return the coordinator epoch for a transactional id, or NO_EPOCH on another coordinator."""
+        """Return the coordinator epoch for a transactional id, or NO_EPOCH if this broker is not its coordinator."""
         log = self._logs.get(self.partition_for(name))
         return NO_EPOCH if log is None else log.leader_epoch
 
@@ -322,8 +322,8 @@ class TransactionCoordinator:
         index = self.partition_for(prepared.transactional_id)
         log = self._logs.get(index)
         if log is not None and log.stalled:
-            return False  # the append would fail, reload the shard and send all markers again
-        # A shard that is not loaded announces this transaction again after loading.
+            return False  # Retry later. An append would fail now, which would reload the shard and resend all markers.
+        # If the shard is not loaded, this does nothing. The shard then resumes the transaction after loading.
         self._runtime.run(index, lambda shard, now: shard.completed(prepared, now))
         return True
 
@@ -338,6 +338,7 @@ def _joined(answers: list[dict[str, TransactionMetadata] | ErrorCode]) -> dict[s
     for answer in answers:
         if not isinstance(answer, ErrorCode):
             transactions |= answer
-        elif answer is not ErrorCode.NOT_COORDINATOR:  # moved to another broker, which lists it
+        # Skip a shard that has moved to another broker, because that broker lists its transactions.
+        elif answer is not ErrorCode.NOT_COORDINATOR:
             return answer
     return transactions

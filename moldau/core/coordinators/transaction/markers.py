@@ -1,7 +1,7 @@
 """Sends the commit or abort markers of prepared transactions to their partitions.
 
 Failed writes are retried at the next tick. A transaction is complete once every partition has its marker, and requests
-can wait for that. The function that writes a marker is an argument.
+can wait for its completion. The caller supplies the function that writes a marker.
 """
 
 from __future__ import annotations
@@ -56,8 +56,8 @@ class TxnMarkerSender:
     `done` is called when all markers of a transaction are written. If it returns False, it is called again at the next
     tick.
 
-    `epoch_of` returns the current coordinator epoch for an id. It can rise while markers are outstanding, if another
-    broker was the coordinator in between, and partitions reject markers of an older epoch.
+    `epoch_of` returns the current coordinator epoch for a transactional id. It is called for every write, because
+    partitions reject markers with an old epoch, and the epoch can rise while markers are outstanding.
     """
 
     __slots__ = ("_done", "_ends", "_epoch_of", "_write")
@@ -129,7 +129,8 @@ class TxnMarkerSender:
             return
         if error is ErrorCode.INVALID_PRODUCER_EPOCH:
             log.warning("%s-%d rejected the transaction marker of %s: it has a newer producer epoch", *where, name)
-        elif error is not ErrorCode.NONE and error is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # a deleted topic
+        # Retry after any other error, unless the topic was deleted and so needs no marker.
+        elif error is not ErrorCode.NONE and error is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             end.failed.append(where)
             return
         end.unwritten.discard(where)
@@ -137,6 +138,7 @@ class TxnMarkerSender:
             self._finish(end)
 
     def _finish(self, end: _PendingMarkers) -> None:
+        """Complete a transaction whose markers are all written, and wake the requests that wait for it."""
         if self._done(end.prepared):
             del self._ends[end.prepared.transactional_id]
             _wake(end.waiters, ended=True)

@@ -1,8 +1,8 @@
 """One shard of the transaction coordinator: the transactional ids of one partition of `__transaction_state`.
 
-Turns requests and timers into records and replies, and replays records. A transaction ends in two steps: `on_prepared`
-is called once its PREPARE record is committed, and `completed` follows when all markers are written. Loading announces
-prepared transactions again, so a marker may be written twice.
+A shard turns requests and timers into records and replies, and replays records. A transaction ends in two steps. First,
+`on_prepared` is called once its PREPARE record is committed. Then `completed` is called when all markers are written.
+After loading, `on_prepared` is called again for each prepared transaction, so a marker may be written twice.
 """
 
 from __future__ import annotations
@@ -36,10 +36,11 @@ Waiter = Pending[Any]
 # Ids per step of the expiry check, and the pause between steps, so that it does not block the event loop.
 IDS_CHECKED_AT_ONCE = 200
 CHECK_PAUSE_MS = 5
-# The maximum record size: Kafka's default max.message.bytes. Each added partition rewrites the whole list.
+# The maximum record size, which is Kafka's default max.message.bytes. One record lists all partitions of a transaction,
+# so this limits their number.
 RECORD_BYTES_MAX = 1_048_588
 
-# When to ask again for the producer id that an abort needs.
+# How long to wait before retrying, if an abort needs a new producer id and none could be allocated.
 FRESH_ID_RETRY_MS = 1000
 
 _EXPIRY = ""  # the key of the id expiry timer; no transactional id is empty
@@ -59,7 +60,7 @@ class PreparedTransaction(NamedTuple):
     epoch: int
     commit: bool
     partitions: frozenset[TopicPartition]
-    version: int = 0  # of the transaction protocol
+    version: int = 0  # the version of the transaction protocol
 
 
 class TransactionShard:
@@ -83,8 +84,9 @@ class TransactionShard:
         self._check_ms = check_ms  # how often to look for expired ids
         self._unchecked_ids: list[str] = []  # the ids left in the current expiry check
         self._timers: CoordinatorTimers[str] = CoordinatorTimers()
-        # The metadata that is about to be appended. Replay takes it from here, because its record omits some fields.
-        # There is at most one entry: if the log rejects the record, the next change replaces it.
+        # The metadata that is about to be appended. `replay` uses this object instead of decoding the record, which
+        # omits some fields. The dictionary has at most one entry, so an entry whose append failed is replaced by the
+        # next change.
         self._decided: dict[str, TransactionMetadata] = {}
 
     # Requests
@@ -298,7 +300,7 @@ class TransactionShard:
             if known.state in PREPARED:
                 self._announce(_prepared(name, known), out)
             elif known.state is TransactionState.ONGOING:
-                # Capped at the timeout: the clock of the broker where it started may have been ahead.
+                # Never wait longer than the timeout. The start time may come from a broker whose clock was ahead.
                 left_ms = min(max(0, known.start_ms + known.timeout_ms - now.wall_ms), known.timeout_ms)
                 self._timers.set(name, now.monotonic_ms + left_ms)
         return out

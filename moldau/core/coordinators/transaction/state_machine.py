@@ -5,12 +5,13 @@
     end     goes to PREPARE_*, which sends the markers; `completed` follows when all are written
 
 Transaction version 1 (TV1) keeps the producer id and epoch across transactions. TV2 (KIP-890) bumps the epoch at the
-end of each transaction, so that delayed writes cannot reach the next one. There, an EndTxn with the previous epoch is a
-retry. When a producer id runs out of epochs, the end of a transaction switches to a new id.
+end of each transaction, so that delayed writes cannot become part of the next transaction. In TV2, an EndTxn with the
+previous epoch is a retry. When a producer id runs out of epochs, the producer gets a new id at the end of the
+transaction.
 
-While markers are being written, a request gets CONCURRENT_TRANSACTIONS before its producer id and epoch are checked.
-The producer may already use the next transaction's id and epoch, and clients retry only this error. A TV1 EndTxn
-changes neither, so its id and epoch are checked first.
+While markers are being written, a request gets the retriable error CONCURRENT_TRANSACTIONS, without a check of its
+producer id and epoch. That check could fail wrongly, because the producer may already use the id and epoch of its next
+transaction. The exception is EndTxn in TV1: the id and epoch do not change there, so they are checked first.
 """
 
 from __future__ import annotations
@@ -117,7 +118,7 @@ def init(
     if not _is_known(old, caller):
         return ErrorCode.PRODUCER_FENCED
     if old.state is _S.ONGOING:
-        return ErrorCode.CONCURRENT_TRANSACTIONS  # it has to be fenced and aborted first
+        return ErrorCode.CONCURRENT_TRANSACTIONS  # the open transaction must be aborted first
     reset = replace(
         old, state=_S.EMPTY, partitions=frozenset(), start_ms=NO_TIME, timeout_ms=timeout_ms, update_ms=now_ms
     )
@@ -196,7 +197,8 @@ def end_needs_id(old: TransactionMetadata | None, caller: ProducerIdAndEpoch, ve
 def _is_beyond_last_epoch(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
     """Return whether the caller was fenced in its last epoch without getting a new producer id.
 
-    Only earlier releases and Apache Kafka write this state. No producer may use the epoch that fenced the caller.
+    Only earlier releases and Apache Kafka write this state. The stored epoch is then above LAST_EPOCH, and must not be
+    given to a producer.
     """
     return old.state in IDLE_STATES and old.epoch > LAST_EPOCH and caller == (old.producer_id, LAST_EPOCH)
 

@@ -11,7 +11,7 @@ from moldau.core.protocol.messages.broker_heartbeat import BrokerLoadReport
 
 class BrokerLoads:
     def __init__(self) -> None:
-        self._reports: dict[int, tuple[int, BrokerLoadReport]] = {}  # with the broker epoch
+        self._reports: dict[int, tuple[int, BrokerLoadReport]] = {}  # (broker epoch, report) by broker id
 
     def record(self, broker_id: int, epoch: int, report: BrokerLoadReport) -> None:
         self._reports[broker_id] = (epoch, report)

@@ -87,12 +87,12 @@ def decide_startup_leaders(
 ) -> Iterator[Decision[None]]:
     """Yield, in chunks, the leader and ISR changes that are needed after this broker has started.
 
-    The broker may have lost the end of its logs, so another in-sync replica leads wherever one exists. The broker leads
-    its remaining partitions in a new leader epoch. It also takes a leaderless partition if it is in the ISR, eligible,
-    or the last known leader (KIP-966).
+    The broker may have lost the end of its logs, so leadership goes to another in-sync replica wherever one exists. The
+    broker leads its remaining partitions in a new leader epoch. It also takes over a leaderless partition if the broker
+    is an ISR member, an eligible leader replica, or the last known leader (KIP-966).
 
-    A partition with other replicas may first wait for a comparison of the logs. A partition in an offline directory
-    gets no leader.
+    A replicated partition may stay leaderless until the controller has found the replica with the longest log. A
+    partition in an offline directory gets no leader.
     """
     return in_chunks(_startup_changes(image, broker_id, settings))
 

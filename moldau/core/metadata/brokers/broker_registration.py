@@ -1,13 +1,13 @@
 """Validates and records the registrations of brokers and controllers, without doing I/O.
 
-A restarted broker may have lost the tail of its logs. It first gives up leadership and ISR membership wherever another
-replica is in sync. It gets the remaining partitions back, in a new leader epoch, when it is unfenced. It stays an
-eligible leader (KIP-966) after a clean shutdown. It also stays eligible if the topic is `synced` and the replica's
-directory still exists, because such a replica has synced every record that it acknowledged.
+A restarted broker may have lost the tail of its logs. So it first gives up leadership and ISR membership wherever
+another replica is in sync. When the broker is unfenced, it leads its remaining partitions again, in a new leader epoch.
+After a clean shutdown, its replicas remain eligible leaders (KIP-966). After a crash, a replica remains eligible only
+if its directory still exists and its topic syncs each record to disk before acknowledging it.
 
 A second process with the same broker id is rejected while the first has a valid session. The exception is a process
-that has one of the same log directories: directories are locked, so the first process must have exited. This exception
-does not apply to a late request from a process that was already replaced.
+that uses a log directory of the first process. Directories are locked, so the first process must have exited. This
+exception does not apply to a delayed request from a process that was already replaced.
 """
 
 from __future__ import annotations
@@ -197,9 +197,10 @@ def _in_sync_before_outage(
 ) -> list[int]:
     """Return the ISR members that went down together with broker `last` and still have their logs.
 
-    After a full outage, the controller removes replicas from the ISR one by one. With min.insync.replicas=1, only the
-    last replica stays eligible, because it could have committed records alone. But if none of the old processes has
-    sent a heartbeat to this controller, nothing was committed, and all their logs are complete.
+    After an outage of the whole cluster, the controller removes replicas from the ISR one by one. With
+    min.insync.replicas=1, only the last replica normally stays eligible as leader, because it could have committed
+    records alone. But if none of these brokers sent a heartbeat to this controller before restarting, they were all
+    down already. Nothing was committed in between, so all their logs are complete.
     """
     old_image, heard = takeover
     old_topic = old_image.topics_by_id.get(topic.id)

@@ -1,7 +1,8 @@
 """The controller's state machine for a broker, which the broker's heartbeats drive.
 
-FENCED becomes UNFENCED once the broker has caught up and wants to serve. CONTROLLED_SHUTDOWN lasts until the broker
-leads nothing and every live broker knows that; in SHUTDOWN_NOW its process may exit.
+A FENCED broker becomes UNFENCED once it has caught up with the metadata and wants to serve. CONTROLLED_SHUTDOWN lasts
+until the broker leads no partitions, and every live broker has seen the new leaders. In SHUTDOWN_NOW, the broker's
+process may exit.
 
 A fenced broker leads nothing, and stays in an ISR only if no other replica can take its place.
 """
@@ -37,7 +38,7 @@ class MetadataOffsets(NamedTuple):
     """The metadata offsets that decide when a controlled shutdown is complete.
 
     `lowest_offset` is the lowest offset that a live broker has reached, or None without live brokers. `last_offset` is
-    the offset of the latest metadata record, which only control records can follow.
+    the offset of the latest metadata record, not counting control records.
     """
 
     lowest_offset: int | None

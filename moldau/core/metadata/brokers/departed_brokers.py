@@ -6,9 +6,9 @@ The data is stored as dynamic configs, which Apache Kafka and earlier releases k
     DEPARTED      cluster-wide   set by `moldau cluster leave` before it unregisters; a registration removes the id
     DIRECTORIES   per broker     the log directories of a node that was removed
 
-A removed node's registration is rejected until it asks to rejoin (`server/cluster/departure.py`). This applies to every
-removed node, because a running node may have died before it learned of its removal. The node is identified by its log
-directories, because another node may have its id by then.
+A removed node's registration is rejected until the node explicitly asks to rejoin (`server/cluster/departure.py`). The
+controller enforces this even for a node that was running when it was removed, because the node may have crashed before
+it learned of the removal. The node is identified by its log directories, because its id may have been reused.
 """
 
 from __future__ import annotations
@@ -52,7 +52,8 @@ def unregistration_records(image: MetadataImage, broker: BrokerImage) -> list[Co
     highest = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(MAX_ID, "")
     if not highest.isdecimal() or int(highest) < broker.id:
         records.append(_record(CLUSTER_DEFAULT, MAX_ID, [id]))
-    if id in (marked := _items(image, CLUSTER_DEFAULT, MAINTENANCE)):  # otherwise the balancer would stay paused
+    # Take the broker off the maintenance list. Otherwise, the balancer would stay paused.
+    if id in (marked := _items(image, CLUSTER_DEFAULT, MAINTENANCE)):
         records.append(_record(CLUSTER_DEFAULT, MAINTENANCE, [other for other in marked if other != id]))
     if id in _items(image, CLUSTER_DEFAULT, DEPARTED):
         records.append(_record(id, DIRECTORIES, [*_items(image, id, DIRECTORIES), *map(uuid_text, broker.directories)]))

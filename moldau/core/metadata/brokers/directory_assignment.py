@@ -47,6 +47,7 @@ def decide_directories(
 
 
 def _problem(topic: TopicImage | None, index: int, broker_id: int) -> ErrorCode:
+    """Return NONE if the partition exists and the broker has a replica of it, and an error code otherwise."""
     if topic is None:
         return ErrorCode.UNKNOWN_TOPIC_ID
     if not 0 <= index < len(topic.partitions):

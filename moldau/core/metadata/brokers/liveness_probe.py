@@ -1,11 +1,11 @@
 """Detects a dead broker before its session expires, by connecting to its listener.
 
-A broker is probed when its heartbeats stop or a new controller takes over. Only "connection refused" proves that the
-process has exited, and fences it at once. After a timeout or a lost connection the session timeout applies. A broker
-that does not respond is hung: it loses its leaderships but is not fenced.
+A broker is probed when its heartbeats stop or a new controller takes over. If the connection is refused, the process
+has exited, and the broker is fenced at once. If the probe times out, the broker is considered hung and loses its
+leaderships. After a timeout or a lost connection, the broker is fenced only when its session expires.
 
-If an address refuses connections although its broker is alive, the address must point to another machine. It is not
-probed again.
+If an address refuses connections although its broker is alive, the address must point to another machine. Such an
+address is not probed again.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
 log = logging.getLogger("moldau.metadata")
 
 PROBE_TIMEOUT_MS = 2000
-TRIES = 4  # a connection to a process that is exiting may be accepted and then lost
+TRIES = 4  # A probe is retried, because a process that is exiting may accept a connection and then drop it.
 
 
 class LivenessProbe:

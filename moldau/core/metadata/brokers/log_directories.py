@@ -45,7 +45,7 @@ def leaderless_in_offline_dirs(image: MetadataImage, broker_id: int) -> list[str
     """Return the names of the leaderless partitions whose directory on this broker is offline."""
     broker = image.brokers.get(broker_id)
     if broker is None:
-        return []  # it was unregistered, and registers again
+        return []  # the broker was unregistered, and will register again
     online = broker.directories
     return [
         f"{topic.name}-{index}"
@@ -84,7 +84,7 @@ def decide_assignment(
     for (topic_id, index), directory in wanted.items():
         topic = image.topics_by_id.get(topic_id)
         if topic is None or not 0 <= index < len(topic.partitions):
-            continue  # deleted meanwhile
+            continue  # the topic was deleted meanwhile
         partition = topic.partitions[index]
         if broker_id not in partition.replicas or directory_of(partition, broker_id) == directory:
             continue

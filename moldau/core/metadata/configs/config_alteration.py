@@ -66,7 +66,7 @@ AlterConfigResult = Refusal | None
 
 CONDITION_FIXED = f"{CONDITION} is fixed when a topic is created: create a new topic and copy the records"
 
-# An atomic change is one batch of the metadata log, whose size Kafka limits too.
+# The size limit of an atomic change, which must fit into one batch of the metadata log. Kafka has a limit too.
 BATCH_BYTES_MAX = 8 * MIB
 
 
@@ -173,13 +173,15 @@ def _alter(
         return problem
     if kind == ResourceType.TOPIC and (text := _topic_change_problem(image, name, after, policy)):
         return Refusal(ErrorCode.INVALID_CONFIG, text)
-    # A broker config is written even if unchanged: Kafka's brokers then reload the files that it names.
+    # Write a broker config even if it is unchanged. This makes Kafka's brokers reload any file that the config refers
+    # to.
     named = {change.name for change in alteration.changes} if kind == ResourceType.BROKER else set()
     records = change_records(kind, name, before, after, always=named)
     return eligible_leader_replicas.min_isr_problem(image, records) or records
 
 
 def _problem(image: MetadataImage, kind: int, name: str, settings: Mapping[str, str]) -> AlterConfigResult:
+    """Validate the name and the new configs of a resource, and return an error or None."""
     if kind == ResourceType.TOPIC:
         return _topic_problem(image, name, settings)
     if kind == ResourceType.CLIENT_METRICS:
@@ -223,6 +225,7 @@ def _topic_problem(image: MetadataImage, name: str, settings: Mapping[str, str])
         return Refusal(ErrorCode.INVALID_CONFIG, problem)
     if name not in image.topics_by_name:
         if remote_topics.is_tiered(settings) and (problem := remote_topics.cluster_problem(image)):
-            return Refusal(ErrorCode.INVALID_CONFIG, problem)  # Kafka checks that first
+            # Kafka reports this error before it reports that the topic does not exist.
+            return Refusal(ErrorCode.INVALID_CONFIG, problem)
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
     return None

@@ -60,7 +60,7 @@ class ConfigType(IntEnum):
 
 
 class ConfigSynonym(NamedTuple):
-    """A value of a config at one source, under the name that it has there."""
+    """The name and value of a config in one source, such as the static broker config."""
 
     name: str
     value: str | None
@@ -109,8 +109,8 @@ def display_value(option: Option, text: str) -> str:
 class ConfigView:
     """Resolves configs for one broker.
 
-    `options` holds all broker options by key, and `given` the validated static configs. `plain` lists keys that have no
-    option but whose values may be shown.
+    `options` holds all broker options by key, and `given` holds the validated static configs. The values of unknown
+    keys are hidden, except for the keys in `plain`.
     """
 
     def __init__(

@@ -34,7 +34,7 @@ class DeadLetterConfig:
         NAME_PREFIX,
         "dlq.",
         update=CLUSTER_WIDE,
-        doc="The required start of the name of a share group's dead-letter topic, as its tenant sees it. May be empty.",
+        doc="The prefix that names of dead-letter topics must have, after any tenant prefix. May be empty.",
     )
     creates_topics: bool = option(
         "errors.deadletterqueue.auto.create.topics.enable",
@@ -47,8 +47,8 @@ class DeadLetterConfig:
         8 * MIB,
         at_least=1,
         update=CLUSTER_WIDE,
-        doc="A dead letter has no copy of its record if the record's batch decompresses to more than this, "
-        "or has more records than a hundredth of this.",
+        doc="A record is not copied into its dead letter if its batch decompresses to more than this many bytes."
+        "The batch's record count is limited too, to this value divided by 100.",
     )
 
 
@@ -87,8 +87,8 @@ class DeadLetterPolicy(NamedTuple):
         `name` is the topic's name within the group's tenant. The messages use the full name, which is translated in
         responses to a tenant.
 
-        `prefix` is the required start of the name. Pass it only for a new setting, because a topic that outlives its
-        tenant starts with the tenant's name instead.
+        `prefix` is the required start of the name. Pass it only when validating a new setting. A stored name may lack
+        the prefix: when a tenant is deleted and its topics are kept, the tenant's name is put in front.
         """
         tenant = owner_of(self.image.tenants, group_id)
         stored = name if tenant is None else tenant.prefix + name

@@ -1,8 +1,8 @@
 """Validates the configs of tiered topics, and tracks which folders in the bucket must be deleted.
 
-Objects are deleted only after a recorded deletion. A topic that is merely missing from the metadata is not enough,
-because the metadata may come from a backup. Deleting a tiered topic or disabling its tiering adds its folder to
-DELETIONS. The active controller removes that entry when the objects are gone.
+Objects are deleted only if the metadata records a deletion. It is not enough that a topic is missing from the metadata,
+because the metadata may have been restored from an older backup. Deleting a tiered topic or disabling its tiering adds
+its folder to DELETIONS. The active controller removes that entry when the objects are gone.
 """
 
 from __future__ import annotations
@@ -22,11 +22,13 @@ from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
 from moldau.core.protocol.stored.metadata import ConfigRecord
 
 ENABLE = "remote.storage.enable"
-REMOTE_RESOURCE = 125  # like `TENANT_RESOURCE`, a type that Apache Kafka does not use; no request can name it
-DELETIONS = (REMOTE_RESOURCE, "deletions")  # the keys are folders
+# The config resource type under which the entries below are stored. Apache Kafka does not use this number, and requests
+# cannot access it.
+REMOTE_RESOURCE = 125
+DELETIONS = (REMOTE_RESOURCE, "deletions")  # its keys are the folders to delete
 RESTORED = (REMOTE_RESOURCE, "restored")  # see `server/remote/ownership.py`
-CLAIMED = (REMOTE_RESOURCE, "claimed")  # likewise
-NAMED = 5
+CLAIMED = (REMOTE_RESOURCE, "claimed")  # see `server/remote/ownership.py`
+NAMED = 5  # how many brokers or topics an error message lists
 
 
 def is_tiered(settings: Mapping[str, str]) -> bool:
@@ -45,7 +47,7 @@ def topic_folder(name: str, topic_id: bytes, settings: Mapping[str, str]) -> str
 
 
 def origin(settings: Mapping[str, str]) -> dict[str, str]:
-    """Return the configs that were set by restoring the topic. AlterConfigs keeps them implicitly."""
+    """Return the configs that were set when the topic was restored. They survive an AlterConfigs that omits them."""
     return {key: settings[key] for key in (RESTORE_ID, RESTORE_EPOCH) if key in settings}
 
 
@@ -98,7 +100,7 @@ def cluster_problem(image: MetadataImage) -> str | None:
             f"Tiered storage needs Moldau on every node, but broker {', '.join(foreign[:NAMED])} is Apache Kafka's, "
             "which keeps remote segments in another format. Finish the migration first (docs/migration.md)."
         )
-    if len(lacking) == len(image.brokers):  # Kafka's message
+    if len(lacking) == len(image.brokers):  # use Kafka's message if no broker has tiered storage
         return (
             "Tiered Storage functionality is disabled in the broker. "
             "Topic cannot be configured with remote log storage."

@@ -26,6 +26,7 @@ _MATCHED = frozenset(
 
 
 def _offset_reset(text: str) -> str | None:
+    """Return an error message if `text` is not a valid value of `share.auto.offset.reset`."""
     if text in ("earliest", "latest") or reset_duration_ms(text) is not None:
         return None
     return (
@@ -152,7 +153,7 @@ _BOUNDS = {
     "share.record.lock.duration.ms": (15_000, 60_000),
     "share.delivery.count.limit": (2, 10),
     "share.partition.max.record.locks": (100, 10_000),
-    "streams.num.standby.replicas": (0, 2),  # the broker's key has no "num."
+    "streams.num.standby.replicas": (0, 2),  # the broker's key is group.streams.max.standby.replicas
 }
 
 NO_LIMITS: Mapping[str, int] = {}

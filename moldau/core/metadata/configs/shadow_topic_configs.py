@@ -1,9 +1,9 @@
 """Keeps shadow copies of Moldau-only topic configs, in a form that Apache Kafka's nodes preserve.
 
-Apache Kafka skips unknown topic configs, so its snapshots lack them. A Moldau node that starts from such a snapshot
-would accept unconditional appends to an event store. Kafka does keep every broker config, and ignores those of a broker
-that does not exist. So each config is also written for broker -1, under the topic's id. Replay restores the topic's
-config from that copy if it is missing.
+Apache Kafka skips unknown topic configs, so they are missing from its snapshots. A Moldau node that starts from such a
+snapshot would lose them, and would for example stop checking appends to an event store. However, Kafka keeps all broker
+configs, even for a broker that does not exist. So each Moldau-only topic config is also written as a config of broker
+-1, with the topic's id in its name. If the topic's config is missing, replay restores it from that copy.
 """
 
 from __future__ import annotations
@@ -18,8 +18,9 @@ from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceTyp
 from moldau.core.metadata.topics.placement_constraints import MOLDAU_PREFIXES, moldau_configs
 from moldau.core.protocol.stored.metadata import ConfigRecord, RemoveTopicRecord, TopicRecord
 
-SHADOW_BROKER_ID = "-1"  # Kafka's controllers need a number here; requests cannot name this one
-KIND = "spare"  # in the keys of `image.kept`
+# Kafka's controllers require a numeric broker id. It is negative so that requests cannot change the copies.
+SHADOW_BROKER_ID = "-1"
+KIND = "spare"  # the first part of a copy's key in `image.kept`
 
 
 def shadow_records(image: MetadataImage, records: Sequence[MetadataRecord]) -> Iterator[ConfigRecord]:

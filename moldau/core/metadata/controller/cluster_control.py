@@ -49,10 +49,10 @@ log = logging.getLogger("moldau.metadata")
 R = TypeVar("R", bound=Any)  # a response with a top-level error code
 
 PROBE_TIMEOUT_DIVISOR = 4  # a probe gets 1/4 of moldau.broker.silence.max.ms
-CHANGES_PER_SLICE = 100  # partition changes per loop iteration: a few milliseconds
+CHANGES_PER_SLICE = 100  # partition changes per loop iteration; 100 take a few milliseconds
 REPLACED_INCARNATIONS_MAX = 1000  # how many replaced incarnation ids are remembered
-LOGGED_REJECTIONS_MAX = 100  # how many are remembered, so that they are not logged again
-RESTART_REBALANCE_MS = 5000  # between preferred elections after a full restart
+LOGGED_REJECTIONS_MAX = 100  # how many rejected registrations are remembered, to log each only once
+RESTART_REBALANCE_MS = 5000  # the interval between preferred leader elections after a full restart
 ELECTIONS_MAX = 1000  # automatic elections per tick
 
 
@@ -68,17 +68,20 @@ class ClusterControlManager:
         self.log_comparisons = LogComparisons(config.recovery_wait_ms)
         self.loads = BrokerLoads()
         self._rebalance_due_ms = self._unclean_due_ms = 0
-        self._restart_ends_ms = 0  # until then leaders are rebalanced as soon as their replicas are in sync
+        # Until this time after a full restart, preferred leader elections run every few seconds.
+        self._restart_ends_ms = 0
         self._image_at_takeover = MetadataImage()  # the image when this controller became active
         # The broker epochs that have sent a heartbeat since the takeover. For each broker, only its epoch at the
         # takeover and its newest epoch are kept.
         self._heard: set[BrokerEpoch] = set()
         self.liveness_probe: LivenessProbe | None = None  # set if there are other nodes
         self.own_id = -1  # this node, which is known to be alive
-        self.defer: Callable[[Callable[[], None]], object] = operator.call  # to the next loop iteration
+        # Schedules a call for the next loop iteration. The default makes the call at once.
+        self.defer: Callable[[Callable[[], None]], object] = operator.call
         self._in_transition: set[BrokerEpoch] = set()
         self._ended: set[BrokerEpoch] = set()  # brokers that exited during their transition
-        self._replaced: deque[bytes] = deque(maxlen=REPLACED_INCARNATIONS_MAX)  # incarnation ids
+        # The incarnation ids of broker processes that newer processes have replaced.
+        self._replaced: deque[bytes] = deque(maxlen=REPLACED_INCARNATIONS_MAX)
         self._rejections: deque[tuple[int, bytes, Refusal]] = deque(maxlen=LOGGED_REJECTIONS_MAX)
         writer.on_lead = self._lead
         writer.on_rollback = self._restore_sessions
@@ -91,8 +94,10 @@ class ClusterControlManager:
         self.log_comparisons = LogComparisons(self._config.recovery_wait_ms)
         self.loads.clear()
         self._rebalance_due_ms = now_ms + 1000 * self._config.rebalance_interval_s
-        self._unclean_due_ms = now_ms  # the previous controller may have failed before holding an election
-        self._probe_silent_brokers(now_ms + 1)  # all brokers: none has sent a heartbeat to this controller yet
+        # Run unclean elections at once, because the previous controller may have failed before holding one.
+        self._unclean_due_ms = now_ms
+        # Probe all brokers, because none has sent a heartbeat to this controller yet.
+        self._probe_silent_brokers(now_ms + 1)
 
     def _restore_sessions(self) -> None:
         self._sessions.start_missing(self._writer.latest, self._clock.monotonic_ms())
@@ -131,7 +136,7 @@ class ClusterControlManager:
 
         def registered(refused: Refusal | None) -> None:
             epoch = -1
-            if refused is None:  # another broker may have registered the same directories meanwhile
+            if refused is None:  # check again: another broker may have registered the same directories meanwhile
                 refused = broker_registration.registration_problem(self._writer.latest, request, heard=False)
             if refused is None:
                 record = broker_registration.registration_record(
@@ -146,7 +151,7 @@ class ClusterControlManager:
                 if inherited is None or inherited.epoch != known.epoch:
                     self._heard.discard(before)
                 self._replaced.append(known.incarnation_id)
-            if refused is not None and refused != NOT_ACTIVE:  # normal during an election
+            if refused is not None and refused != NOT_ACTIVE:  # NOT_ACTIVE is normal during an election
                 self._log_rejection(request, refused)
             self._respond(refused, BrokerRegistrationResponse(broker_epoch=epoch)).then(answer.complete)
 
@@ -154,7 +159,8 @@ class ClusterControlManager:
             registered(refused)
         else:
             if before in self._in_transition and known is not None and known.incarnation_id != request.incarnation_id:
-                self._ended.add(before)  # otherwise its transition would keep undoing the changes below
+                # Cancel the old process's running state transition, which would keep undoing the changes below.
+                self._ended.add(before)
             takeover = broker_registration.ControllerTakeover(self._image_at_takeover, self._heard)
             self._in_slices(
                 lambda latest: broker_registration.restart_partition_changes(latest, request, self._settings, takeover),
@@ -170,7 +176,8 @@ class ClusterControlManager:
         if refused is not None:
             return completed(BrokerHeartbeatResponse(error_code=refused.code))
         fenced = writer.latest.brokers[request.broker_id].fenced
-        # A heartbeat with want_fence may be another process reporting this broker's exit, so it is no sign of life.
+        # Keep a broker fenced if its heartbeat may have been sent just before it exited. Skip this check for
+        # want_fence, because a restarted broker sends that on behalf of its old process.
         if (
             fenced
             and not request.want_fence
@@ -185,7 +192,8 @@ class ClusterControlManager:
         state = broker_state.next_state(writer.latest, request, session, standing)
         if fenced and state is BrokerControlState.UNFENCED:
             self._notice_full_restart()
-        if not request.want_fence:  # a restarted broker sends want_fence for its previous epoch
+        # A heartbeat with want_fence is no sign of life, because a restarted broker sends one for its old process.
+        if not request.want_fence:
             self._heard.add(broker)
         response = BrokerHeartbeatResponse(
             is_caught_up=request.current_metadata_offset >= request.broker_epoch,
@@ -275,8 +283,8 @@ class ClusterControlManager:
         now_ms = self._clock.monotonic_ms()
         for broker in self._sessions.expired(now_ms):
             if broker.broker_id == self.own_id:
-                continue  # the broker of a single node sends no heartbeats
-            if self._unfenced_peer(broker) is not None:  # a clean shutdown fenced it
+                continue  # Never fence this node's own broker. In a single-node cluster, it sends no heartbeats.
+            if self._unfenced_peer(broker) is not None:  # no warning if a clean shutdown has already fenced it
                 log.warning(
                     "broker %d sent no heartbeat for %d ms: fencing it", broker.broker_id, self._sessions.timeout_ms
                 )
@@ -358,6 +366,7 @@ class ClusterControlManager:
         first, partitions, last = broker_state.transition(registration, state, self._settings)
 
         def still(image: MetadataImage) -> Iterator[MetadataRecord]:
+            """Return the remaining partition changes, or none if the broker has exited or registered again."""
             goes_on = broker not in self._ended and broker_state.epoch_problem(image, *broker) is None
             return partitions(image) if goes_on else iter(())
 
@@ -380,7 +389,7 @@ class ClusterControlManager:
     def _in_slices(
         self, wanted: Callable[[MetadataImage], Iterator[MetadataRecord]], then: Callable[[Refusal | None], None]
     ) -> None:
-        """Append partition changes a slice per loop iteration, so that heartbeats and votes are not delayed.
+        """Append partition changes in slices, one per loop iteration, so that heartbeats and votes are not delayed.
 
         `wanted` yields the changes that remain for a given image.
         """

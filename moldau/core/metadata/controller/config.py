@@ -26,8 +26,8 @@ class ControllerConfig:
         "moldau.leader.recovery.wait.ms",
         30_000,
         at_least=0,
-        doc="How long a partition whose eligible replicas have all crashed waits for absent replicas, so that the "
-        "longest log can lead. 0: compare only the replicas that are there.",
+        doc="If all eligible replicas of a partition have crashed, the replica with the longest log becomes leader."
+        "This is how long to wait for replicas that are still down. 0: compare only the running replicas.",
     )
     rebalances_leaders: bool = option(
         "auto.leader.rebalance.enable",

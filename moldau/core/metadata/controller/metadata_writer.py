@@ -2,9 +2,9 @@
 
     decide over `latest` -> append -> replay into the next `latest` -> ... committed -> publish `image`, respond
 
-`latest` includes everything appended, `image` only what is committed. Both are immutable, so a failed append is rolled
-back by returning to an earlier image. A response that changes nothing still waits until the state it was based on is
-committed. While another node leads, `image` advances by replay.
+`latest` includes all appended records, and `image` only the committed ones. Both are immutable, so a failed append is
+rolled back by returning to an earlier image. Even a request that changes nothing gets its response only once the state
+that it read is committed. While another node is the leader, `image` is updated by replaying that leader's records.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ ImageListener = Callable[[MetadataImage, MetadataImage], None]
 # The default timeout for a commit.
 COMMIT_TIMEOUT_MS = 30_000
 
-RETRY_MS = 1000  # before a failed write of the bootstrap records is retried
+RETRY_MS = 1000  # the delay before retrying a failed write of the bootstrap records
 
 NOT_ACTIVE = Refusal(ErrorCode.NOT_CONTROLLER, "No controller appears to be active.")
 
@@ -78,13 +78,15 @@ class MetadataWriter:
         self.on_lead: Callable[[], None] = do_nothing
         self.on_rollback: Callable[[], None] = do_nothing
         self.active = False
-        self.unclean_elections = 0  # held by this node as the active controller
+        self.unclean_elections = 0  # how many this node has held as the active controller
         self._appended: deque[_UncommittedImage] = deque()
         self._waiting: deque[_DeferredResponse] = deque()
         self._loader = MetadataLoader(self.image)
         self._loaded = False
         self._begin_at_ms = 0  # when to check that the bootstrap records are written
-        self._aborted = -1  # Where this leader's abort of an inherited transaction ends, while uncommitted.
+        # The end offset of the batch that aborts the previous leader's open transaction, or -1 if no such batch is
+        # waiting to be committed.
+        self._aborted = -1
 
     def load(self) -> None:
         """Load the stored metadata if it is not loaded yet. Raise StorageError if it is unusable."""
@@ -220,7 +222,7 @@ class MetadataWriter:
         self.replay(entries)
 
     def replay(self, entries: Iterable[LogEntry]) -> None:
-        """Replay committed entries and publish the image. While loading, publishing waits for the new epoch."""
+        """Replay committed entries and publish the new image. Nothing is published while the log is being loaded."""
         for entry in entries:
             values = [record_serde.decode(value) for value in entry.values]
             self._loader.replay(values, entry.last_offset, entry.epoch, entry.timestamp_ms)
@@ -265,7 +267,7 @@ class MetadataWriter:
         """Roll back to the committed image, and fail all waiting responses."""
         log.debug("the active controller of epoch %d is %s", epoch, leader_id if leader_id >= 0 else "not known")
         if not self.active:
-            if self.latest is not self.image:  # loaded, and not published yet
+            if self.latest is not self.image:  # publish the metadata that was loaded at startup
                 self._publish(self.latest)
             return
         self.active = False
@@ -282,7 +284,8 @@ class MetadataWriter:
         """Make `image` the committed metadata, and notify the listeners."""
         old, self.image = self.image, image
         if old.tenants and not image.tenants:
-            # Apache Kafka's nodes may join again, but would stop at the tenants' records in the log.
+            # The last tenant is gone, so Apache Kafka's nodes may join again. They would fail on the tenant records
+            # that are still in the log, so replace those with a snapshot.
             self.quorum.request_snapshot()
         for listener in self.on_image:
             listener(image, old)
@@ -313,13 +316,14 @@ class MetadataWriter:
         self._waiting = deque(waiting for waiting in self._waiting if waiting.end <= end_offset)
         for waiting in refused:
             waiting.pending.complete(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
-        if len(self.quorum.voters.ids) > 2:  # the others are a majority
+        if len(self.quorum.voters.ids) > 2:  # only if the other voters can form a majority without this node
             # Resign, because a controller that cannot write cannot even fence a broker. The other voters would not
             # replace it as long as it responds to their fetches.
             self.quorum.host.defer(self.quorum.resign)
 
     def _take_snapshot_when_due(self) -> None:
-        if self.quorum.snapshot_due and not self._loader.in_transaction:  # a snapshot would lack its records
+        # Take no snapshot during a transaction, because it would lack the transaction's buffered records.
+        if self.quorum.snapshot_due and not self._loader.in_transaction:
             image = self.image
             values = (record_serde.encode(record) for record in dump(image))
             self.quorum.take_snapshot(SnapshotId(image.offset + 1, image.epoch), values, image.timestamp_ms)

@@ -99,11 +99,13 @@ class QuorumController:
         self.on_image = self.writer.on_image
         self.membership = ClusterControlManager(self.writer, settings.config, settings.topics, clock)
         self.on_limit_reached: Callable[[LimitReached], None] = ignore_rejection
-        self.disk_limit = 1.0  # new partitions avoid brokers whose disks are fuller
-        self.own_logins: Collection[scram.ScramLogin] = ()  # with which this node logs in to others
+        self.disk_limit = 1.0  # new partitions avoid brokers whose disk usage is above this fraction
+        # The credentials that this node uses to log in to other nodes.
+        self.own_logins: Collection[scram.ScramLogin] = ()
         self.broker_id = -1
         self.broker_epoch = -1
-        self.channel: ControllerChannel | None = None  # to the active controller, if it can be another node
+        # The channel to the active controller. It is None if this node is the only controller.
+        self.channel: ControllerChannel | None = None
 
     @property
     def quorum(self) -> QuorumDriver:
@@ -200,7 +202,8 @@ class QuorumController:
         if timeout_ms <= 0:
             return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = topic_records.decide_deletion(self.latest, doomed, admit)
-        if not decision.records and not self.writer.active:  # unknown topics need no active controller
+        # Errors such as "unknown topic" write no records, so an inactive controller can return them too.
+        if not decision.records and not self.writer.active:
             return completed(decision.answer)
         decision.records.extend(shares.ended_shares(self.latest, decision.records))
         return self.writer.submit(decision, timeout_ms)
@@ -226,7 +229,8 @@ class QuorumController:
     def _warn_if_denied(self, outcome: TopicCreationResults | Refusal) -> None:
         """Log a warning the first time that this node is not authorized to create a topic.
 
-        Clients would only see that no coordinator is available, and retry forever.
+        Without this warning the cause would stay hidden: clients only see that no coordinator is available, and retry
+        forever.
         """
         for name, result in () if isinstance(outcome, Refusal) else outcome.items():
             if isinstance(result, Refusal) and result.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not self._denied:
@@ -370,6 +374,7 @@ class QuorumController:
         self.membership.tick()
 
     def _nearly_full(self) -> set[int]:
+        """Return the ids of the brokers whose disks are too full for new partitions."""
         return self.membership.loads.nearly_full(self.latest.brokers, self.disk_limit)
 
     def _topic_policy(self) -> TenantTopicPolicy:
@@ -417,7 +422,8 @@ def _observed(source: Pending[A], observe: Callable[[A], None]) -> Pending[A]:
 
 def _warn_about_ineffective_configs(outcome: TopicCreationResults | Refusal) -> None:
     for name, result in () if isinstance(outcome, Refusal) else outcome.items():
-        if isinstance(result, Refusal) or name.startswith("__"):  # internal topics have Kafka's usual configs
+        # Do not warn about internal topics, because the broker itself chooses their configs.
+        if isinstance(result, Refusal) or name.startswith("__"):
             continue
         keys = ineffective_configs(result.configs)
         if keys:

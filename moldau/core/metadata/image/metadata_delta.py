@@ -1,7 +1,7 @@
 """A mutable copy of a `MetadataImage` that collects changes and then becomes the next image.
 
-Maps are copied on the first write, so a batch of records costs only what it touches. Only replay functions change a
-delta. It is used once, by one caller.
+Maps are copied on the first write, so unchanged maps cost nothing. Only replay functions change a delta. Each delta has
+a single owner and produces a single image.
 """
 
 from __future__ import annotations

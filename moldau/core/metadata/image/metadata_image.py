@@ -50,7 +50,7 @@ class MoveState(IntEnum):
     CANCELLED = 2
 
 
-OPERATOR = 0  # the goal of a reassignment that a client has requested
+OPERATOR = 0  # the value of `LastMove.goal` if a client, not the balancer, requested the move
 
 
 class LastMove(NamedTuple):
@@ -95,9 +95,9 @@ class PartitionImage(NamedTuple):
     def min_isr_cap(self) -> int:
         """The upper bound of the partition's effective `min.insync.replicas`.
 
-        Replicas that are being added do not count. Otherwise, moving a partition with one replica would stop its
-        writes. The controller must use the same rule, so it applies only to reassignments that a Moldau controller
-        began.
+        Replicas that are being added do not count. Otherwise, moving a partition with one replica would block writes to
+        it. The leader and the controller must agree on the minimum, so added replicas are excluded only if a Moldau
+        controller began the reassignment.
         """
         is_known = self.last_move is not None and self.last_move.state is MoveState.RUNNING
         return max(1, len(self.replicas) - is_known * len(self.adding))

@@ -32,10 +32,12 @@ _DROP: dict[type, Callable[[Any], VerbatimKey]] = {
 
 
 def _keep(draft: MetadataDelta, record: Any) -> None:
+    """Store a record unchanged in the metadata, replacing any earlier record with the same key."""
     draft.kept[_KEEP[type(record)](record)] = record
 
 
 def _drop(draft: MetadataDelta, record: Any) -> None:
+    """Delete the stored credential or token that a removal record names."""
     draft.kept.discard(_DROP[type(record)](record))
 
 

@@ -1,7 +1,8 @@
 """Keeps eligible leader replicas (ELR, KIP-966) consistent with `min.insync.replicas`.
 
-A replica is eligible because nothing was committed while the ISR was below the minimum. That holds only while the
-minimum is the same everywhere and unchanged. So changing it clears the ELR, and per-broker values are not allowed.
+A replica in the ELR is safe to elect, because nothing is committed while the ISR is smaller than `min.insync.replicas`.
+This is true only if all brokers use the same minimum, and the minimum does not change. Changing the minimum therefore
+clears the ELR, and per-broker values are not allowed.
 """
 
 from __future__ import annotations
@@ -83,8 +84,9 @@ def min_isr_problem(image: MetadataImage, records: Iterable[MetadataRecord]) -> 
 def clear_elr_records(image: MetadataImage, records: Iterable[MetadataRecord]) -> list[MetadataRecord]:
     """Return the records that clear the ELR wherever `records` change `min.insync.replicas`.
 
-    A partition with an empty ISR keeps its ELR. Nothing can be committed there, so the eligible replicas have every
-    record, and no other replica could lead. Apache Kafka clears this ELR too, which leaves only an unclean election.
+    A partition with an empty ISR keeps its ELR. Such a partition cannot commit anything, so its eligible replicas still
+    have every committed record. Apache Kafka clears the ELR in this case too, so that the partition then needs an
+    unclean election.
     """
     if not is_elr_enabled(image):
         return []

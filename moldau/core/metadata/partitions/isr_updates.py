@@ -1,7 +1,7 @@
 """Handles AlterPartition, with which partition leaders request ISR changes.
 
-A request must come from the leader, with the current epochs. Every ISR member must be live, in the broker epoch that
-the leader saw. The checks, their order and the errors are Kafka's.
+A request must come from the leader, with the current epochs. Every proposed ISR member must be live, and must still
+have the broker epoch that the request gives for it. The checks, their order and the errors are Kafka's.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from moldau.core.protocol.messages.alter_partition import (
     TopicData,
 )
 
-EPOCHS_SINCE = 3  # the version of AlterPartition that names each replica with its broker's epoch
+EPOCHS_SINCE = 3  # the first version of AlterPartition that includes each replica's broker epoch
 ANY_EPOCH = -1
 
 
@@ -88,7 +88,7 @@ def _alter(
     if record is not None:
         records.append(record)
         state = apply_partition_change(state, record)
-        if state.leader != broker_id:  # a reassignment is complete, and the old leader is no replica any more
+        if state.leader != broker_id:  # the change completed a reassignment that removed the old leader
             return PartitionData(index, ErrorCode.NEW_LEADER_ELECTED)
     return PartitionData(
         index,

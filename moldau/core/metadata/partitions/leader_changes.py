@@ -50,8 +50,9 @@ def move_leadership_away(
 ) -> Iterator[PartitionChangeRecord]:
     """Move leadership away from a hung broker wherever another in-sync replica can lead.
 
-    The broker keeps its other partitions, because it may still be alive. Where it loses leadership, it also leaves the
-    ISR so that it does not delay acknowledgements. It stays if the ISR would fall below the minimum.
+    The broker keeps leading its other partitions, because it may still be alive. Where the broker loses leadership, it
+    also leaves the ISR, so that it does not delay acknowledgements. However, it stays in an ISR that would otherwise
+    fall below `min.insync.replicas`.
     """
     candidates = LeaderCandidates(image, without=broker_id)
     for topic in image.topics_by_id.values():
@@ -117,6 +118,7 @@ def shares_an_isr(image: MetadataImage, broker_id: int) -> bool:
 
 
 def _unchanged(_partition: PartitionImage) -> PartitionTarget:
+    """Return a target that requests no change, so that only the leader election runs."""
     return PartitionTarget()
 
 

@@ -56,11 +56,12 @@ class PartitionElectionResult(NamedTuple):
 # Partitions by topic; None means all.
 ElectionPartitions = Sequence[tuple[str, Sequence[int]]] | None
 ElectionResults = list[tuple[str, list[PartitionElectionResult]]]
-# Names the replica of a partition (topic, index) with the best log that is known, or NO_LEADER.
+# Returns the replica of a partition (topic, index) that has reported the most complete log, or NO_LEADER.
 BestLeader = Callable[[MetadataImage, TopicImage, int], int]
 
 
 def _no_logs_known(_image: MetadataImage, _topic: TopicImage, _index: int) -> int:
+    """Recommend no leader. This is the default when no replica has reported its log end offset."""
     return NO_LEADER
 
 
@@ -100,10 +101,11 @@ def count_unclean(image: MetadataImage, records: Iterable[MetadataRecord]) -> in
     for record in records:
         if isinstance(record, PartitionChangeRecord) and record.leader >= 0:
             topic = image.topics_by_id.get(record.topic_id)
-            if topic is not None:  # None if the same records create it
+            if topic is not None:  # the topic is None if these records also create it
                 before = topic.partitions[record.partition_id]
-                # Eligibility alone does not tell: after a log comparison, electing an ineligible replica can be clean,
-                # and electing an eligible one can be unclean.
+                # An unclean election normally sets the RECOVERING state. That mark is missing if the partition was
+                # already recovering, or restarts empty in a new directory. Only then is the ISR and ELR membership
+                # checked, because it is misleading for a leader that was chosen by comparing logs.
                 again = before.recovery_state == LeaderRecoveryState.RECOVERING or record.directories is not None
                 marked = record.leader_recovery_state == LeaderRecoveryState.RECOVERING
                 count += marked or (again and record.leader not in (*before.isr, *before.eligible))

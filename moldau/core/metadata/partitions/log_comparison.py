@@ -1,8 +1,9 @@
 """Elects the leader of a leaderless partition by comparing the logs of its replicas.
 
 After a crash, a damaged batch above the last checkpoint looks like an incomplete write, and recovery truncates the log
-there. Such a replica is still eligible, and as leader it would make the intact replicas truncate their logs too. So
-brokers report their log ends in their heartbeats while a partition has no leader. The controller uses these rules:
+there. Such a replica is still eligible. If it became the leader, the intact replicas would truncate their logs too. To
+prevent this, brokers report their log end offsets in their heartbeats while a partition has no leader. The controller
+uses these rules:
 
 1. An eligible replica that has been in sync since its last crash is "confirmed", and is elected at once.
 2. Otherwise, wait until all eligible replicas and at least two replicas in total have reported, or until a timeout.
@@ -83,7 +84,7 @@ def compare_logs(image: MetadataImage, partition: PartitionImage, ends: Mapping[
     present = [replica for replica in usable if replica in eligible]
     if not present:
         if any(replica in eligible and candidates.may_lead(partition, replica) for replica in absent):
-            return Comparison()  # its report is on the way
+            return Comparison()  # wait: an eligible replica is running, but has not reported yet
         return Comparison(unclean_leader=max(usable, key=last_position, default=NO_LEADER))
     if recovered:
         newest = max(usable, key=lambda replica: (last_position(replica), not usable[replica].damaged))

@@ -3,8 +3,9 @@
 The rules are those of Kafka's PartitionChangeBuilder. A leader comes from the ISR, or from the ELR if the ISR is empty.
 An unclean election can lose records, so the topic's config or an operator must allow it.
 
-Moldau adds one rule: only an ISR member that directly succeeds a leader is elected at once. Any other replica may have
-lost records in a crash, so its partition stays leaderless until `log_comparison` chooses the leader.
+Moldau adds one rule. A new leader is elected at once only if it is in the ISR and the partition still has a leader to
+take over from. In all other cases the candidate may have lost records in a crash, so the partition stays leaderless
+until `log_comparison` chooses the leader.
 """
 
 from __future__ import annotations
@@ -99,7 +100,7 @@ def reports_log_ends(broker: BrokerImage) -> bool:
 def awaits_comparison(image: MetadataImage, partition: PartitionImage, broker_id: int) -> bool:
     """Return whether a broker's log must be compared with other replicas before the broker may lead.
 
-    That is the case if it and at least one other replica can report their log ends.
+    A comparison is needed if this broker and at least one other replica can report their log ends.
     """
     registered = [image.brokers[replica] for replica in partition.replicas if replica in image.brokers]
     reporting = [broker.id for broker in registered if reports_log_ends(broker)]
@@ -170,7 +171,7 @@ def build_partition_change(
         forced = choice is ElectionStrategy.FORCED and target.leader not in known_complete
         elected = _ElectedLeader(target.leader, unclean=forced or target.doubtful or not known_complete)
     elif elected.leader == NO_LEADER and choice in (ElectionStrategy.UNCLEAN, ElectionStrategy.FORCED):
-        # An unfinished copy may be nearly empty, so only an operator elects it.
+        # A replica that is still being added may be nearly empty, so only an operator's election may choose it.
         allowed = [replica for replica in replicas if replica not in adding]
         allowed += adding if choice is ElectionStrategy.FORCED else ()
         anybody = next((replica for replica in allowed if candidates.may_lead(old, replica)), NO_LEADER)
@@ -181,13 +182,16 @@ def build_partition_change(
         record.leader = elected.leader
         if elected.unclean:
             in_sync, eligible = (elected.leader,), ()
-            record.isr = [elected.leader]  # even if unchanged: it tells readers that records may be lost
+            # Write the ISR even if it is unchanged. That tells readers of the record that data may have been lost.
+            record.isr = [elected.leader]
             if old.recovery_state != LeaderRecoveryState.RECOVERING:
                 record.leader_recovery_state = LeaderRecoveryState.RECOVERING
         elif elected.leader in eligible or target.leader != NO_LEADER:
             in_sync, eligible = (elected.leader,), tuple(replica for replica in eligible if replica != elected.leader)
             if target.leader != NO_LEADER and rules.min_in_sync == 1:
-                eligible = ()  # the new leader commits alone, so the replicas that it was compared with fall behind
+                # Clear the ELR. The new leader can commit on its own, so the other replicas will lack committed
+                # records.
+                eligible = ()
     elif not set(old.replicas) <= set(replicas):
         record.leader = old.leader  # bump the leader epoch, so that removed replicas notice
     if in_sync != old.isr and (in_sync or rules.keeps_eligible):
@@ -237,7 +241,7 @@ def _eligible(
     A replica that leaves the ISR stays eligible while the ISR is below the minimum, because nothing is committed then.
     """
     if not rules.keeps_eligible:
-        return old.eligible  # left from when ELR was enabled; used for one last election
+        return old.eligible  # ELR is disabled, but a list from when it was enabled is still used for one last election.
     if len(in_sync) >= rules.min_in_sync:
         return ()
     complete = {*old.eligible, *old.isr, *target.complete}
@@ -260,7 +264,7 @@ def _last_leader(old: PartitionImage, candidates: LeaderCandidates) -> _ElectedL
 
 
 def _remember_last_leader(record: PartitionChangeRecord, old: PartitionImage, rules: ElectionRules) -> None:
-    """Store the last known leader in `record` when a partition loses it, and clear it on an election."""
+    """Set the last known leader in `record` when a partition becomes leaderless, and clear it on an election."""
     if not rules.keeps_eligible and not old.last_known_eligible:
         return
     if record.leader == NO_LEADER and old.leader != NO_LEADER and not old.last_known_eligible:

@@ -4,8 +4,9 @@
     begin       replicas 4, 2, 3, 1   adding 4   removing 1     4 copies the partition
     complete    replicas 4, 2, 3                                when 4 is in sync
 
-A reassignment that needs no copying completes at once. A second request continues from the current state. Cancelling
-restores the original replicas in their order, and so the preferred leader.
+A reassignment that needs no copying completes at once. A new request for a partition that is already moving continues
+from its current state. Cancelling restores the original replicas in their original order, which also restores the
+preferred leader.
 """
 
 from __future__ import annotations
@@ -88,8 +89,9 @@ def _details(
 ) -> MoveDetails:
     """Return the details to store with a reassignment: its reason, start time and brokers.
 
-    `given` comes from the balancer, and is None for an operator's move. An operator's move is pinned, so that the
-    balancer does not undo it. Moves that only add replicas, or only leave cordoned or stopped brokers, are not pinned.
+    `given` comes from the balancer, and is None for an operator's move. An operator's move is normally pinned, which
+    means that the balancer does not undo it. It is not pinned if it only adds replicas, or only takes replicas off
+    cordoned or stopped brokers.
     """
     before = list(state.original or state.replicas)
     if given is None:
@@ -158,7 +160,8 @@ def _cancel(
         return NO_REASSIGNMENT
     rules = election_rules(image, topic, settings)
     replicas = [replica for replica in state.replicas if replica not in state.adding]
-    if sorted(state.original) == sorted(replicas):  # a snapshot of Apache Kafka or an earlier release has no order
+    # Restore the original order if it is known. Snapshots from Apache Kafka or an earlier release do not store it.
+    if sorted(state.original) == sorted(replicas):
         replicas = list(state.original)
     in_sync = [replica for replica in state.isr if replica not in state.adding]
     if not in_sync and not rules.unclean:

@@ -19,7 +19,7 @@ from moldau.core.protocol.stored.metadata import ClientQuotaRecord, EntityData
 USER = "user"
 CLIENT_ID = "client-id"
 IP = "ip"
-_ORDER = (CLIENT_ID, USER, IP)  # of an entity's parts in responses
+_ORDER = (CLIENT_ID, USER, IP)  # the order of an entity's parts in responses
 
 PRODUCE = "producer_byte_rate"
 FETCH = "consumer_byte_rate"

@@ -125,7 +125,7 @@ def decide_removal(image: MetadataImage, now_ms: int) -> Decision[int]:
     return Decision(list(removals[:REMOVALS_MAX]), min(len(removals), REMOVALS_MAX))
 
 
-REMOVALS_MAX = 1000  # per append
+REMOVALS_MAX = 1000  # the most tokens that one append removes
 
 
 def _authorized_token(
@@ -144,6 +144,7 @@ def _authorized_token(
 
 
 def _with_expiry(token: DelegationTokenRecord, expires_ms: int) -> Decision[int | Refusal]:
+    """Return the decision that sets a token's expiry time, capped at its maximum lifetime."""
     expires_ms = min(token.max_timestamp, expires_ms)
     changed = replace(token, expiration_timestamp=expires_ms)  # type: ignore[type-var]  # messages are Structs
     return Decision([changed], expires_ms)

@@ -57,7 +57,7 @@ class ScramLogin:
     password: str = field(repr=False)
 
     def matches(self, stored: ScramCredential | None) -> bool:
-        """Return whether this login's password matches a stored credential. This takes milliseconds."""
+        """Return whether this login's password matches a stored credential. Hashing takes several milliseconds."""
         if stored is None:
             return False
         salted = salted_password(self.mechanism, self.password, stored.salt, stored.iterations)
@@ -80,6 +80,11 @@ def exists(image: MetadataImage, name: str) -> bool:
 
 
 def any_credential(image: MetadataImage, mechanism: ScramMechanism) -> ScramCredential | None:
+    """Return the SCRAM credential of an arbitrary user for this mechanism, or None if no user has one.
+
+    Authentication uses it as the template for an unknown user's fake credential, so that clients cannot tell which
+    users exist.
+    """
     return _credential_in(next((record for key, record in image.kept.items() if key[::2] == (KIND, mechanism)), None))
 
 
@@ -155,7 +160,7 @@ def _problem(image: MetadataImage, change: ScramDeletion | ScramUpsertion) -> Re
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too few iterations")
     if change.iterations > ITERATIONS_MAX:
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations")
-    if not change.salted_password:  # anyone could authenticate with it
+    if not change.salted_password:  # with an empty salted password, anyone could log in
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Salted password must not be empty")
     return None
 
@@ -163,7 +168,7 @@ def _problem(image: MetadataImage, change: ScramDeletion | ScramUpsertion) -> Re
 def _lockout_warning(
     image: MetadataImage, change: ScramDeletion | ScramUpsertion, in_use: Collection[ScramLogin]
 ) -> Refusal | None:
-    """Return a warning if a credential change breaks a login that the nodes use for each other.
+    """Return a warning if a credential change would stop the nodes from logging in to each other.
 
     Open connections keep working, so the problem would stay hidden until an election or restart stops the cluster.
     """

@@ -34,7 +34,7 @@ class TenantLimitsConfig:
     throttle_max_ms: int = _positive(
         "moldau.tenant.throttle.max.ms",
         10_000,
-        "The longest time for which a tenant's connection is muted. While a tenant is further ahead of its byte rate, "
+        "The longest time for which a tenant's connection is muted. If a tenant's byte rate calls for a longer pause,"
         "its batches are rejected with a retriable error and its fetches return no records.",
     )
     burst_percentage: int = option(
@@ -42,13 +42,13 @@ class TenantLimitsConfig:
         25,
         at_least=1,
         at_most=100,
-        doc="The share of a broker's time that a tenant with max.request.percentage gets during a burst, or 1.5 times "
-        "its limit if that is more. 100 turns this pacing off.",
+        doc="The share of a broker's time that a tenant with max.request.percentage gets during a burst. The tenant"
+        "always gets at least 1.5 times its limit. 100 turns this pacing off.",
     )
     producer_id_window_ms: int = _positive(
         "moldau.tenant.producer.id.window.ms",
         900_000,
-        "A producer id counts towards max.producer.ids for one to two such windows after it was issued or last used.",
+        "How long an unused producer id still counts towards max.producer.ids. It can count up to twice as long.",
     )
     mutation_rate: int = _positive(
         MUTATION_RATE,
@@ -71,11 +71,15 @@ class TenantLimitsConfig:
         at_most=100,
         doc="The part of a broker's group.share.max.share.sessions that one tenant may use.",
     )
-    credentials_max: int = _positive(MAX_USERS, 2000, "SCRAM credentials of a tenant: one per user and mechanism.")
-    acls_max: int = _positive(MAX_ACLS, 10_000, "ACLs of a tenant's principals.")
-    quotas_max: int = _positive(MAX_QUOTAS, 1000, "Client quota entities of a tenant.")
-    group_configs_max: int = _positive(MAX_GROUP_CONFIGS, 1000, "Groups of a tenant that have their own configs.")
-    tokens_max: int = _positive(MAX_TOKENS, 1000, "Delegation tokens of a tenant, until they are purged.")
+    credentials_max: int = _positive(
+        MAX_USERS, 2000, "The maximum number of SCRAM credentials per tenant. A user has one for each mechanism."
+    )
+    acls_max: int = _positive(MAX_ACLS, 10_000, "The maximum number of ACLs for a tenant's principals.")
+    quotas_max: int = _positive(MAX_QUOTAS, 1000, "The maximum number of client quota entities per tenant.")
+    group_configs_max: int = _positive(MAX_GROUP_CONFIGS, 1000, "How many groups of a tenant may have configs.")
+    tokens_max: int = _positive(
+        MAX_TOKENS, 1000, "The maximum number of delegation tokens per tenant. Expired tokens count until purged."
+    )
     entry_bytes_max: int = _positive(
-        MAX_ENTRY_BYTES, 4096, "The stored size of one credential, ACL, quota, group config or token of a tenant."
+        MAX_ENTRY_BYTES, 4096, "The size limit of a tenant's credential, ACL, quota, group config or token."
     )

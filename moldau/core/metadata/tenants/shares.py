@@ -24,7 +24,8 @@ def shares_problem(image: MetadataImage, reader: str, settings: Mapping[str, str
         if before.get(alias) == topic:
             continue
         if alias in before:
-            # The reader's committed offsets and ACLs would silently apply to other records.
+            # An alias must not switch to another topic, or the reader's offsets and ACLs would silently apply to that
+            # topic.
             return f"Tenant {reader} already reads {before[alias]} as {alias}: end that share first."
         twin = next((other for other, stored in after.items() if stored == topic and other != alias), None)
         if twin is not None:

@@ -3,9 +3,9 @@
 Setting `id` to the empty string creates a tenant, and deleting `id` deletes it. If the deletion also sets
 `keep.data=true`, the tenant's topics and groups stay under their full names.
 
-A tenant can be created only while every broker and voter has an authorizer and supports tenants. The feature
-`moldau.tenant.version` is finalized exactly while tenants exist. That keeps out nodes which would serve a tenant's
-clients without mapping their names or without an authorizer.
+A tenant can be created only if every broker and voter has an authorizer and supports tenants. The feature
+`moldau.tenant.version` is enabled with the first tenant, and disabled when the last tenant is deleted. While it is
+enabled, nodes without tenant support or without an authorizer cannot join, because they would not isolate the tenants.
 """
 
 from __future__ import annotations
@@ -94,7 +94,9 @@ def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundi
             return refused
         after[ID] = uuid_text(random_uuid(around.random(16)))
         earlier = _deleted_names(image)
-        if name in earlier or len(earlier) >= DELETED_NAMES_MAX:  # a full list may have dropped the name
+        # If a deleted tenant had this name, its external credentials may still exist, so disable external logins by
+        # default. Do the same if the list of deleted names is full, because it may have dropped this name.
+        if name in earlier or len(earlier) >= DELETED_NAMES_MAX:
             after.setdefault(EXTERNAL_LOGINS, "false")
     elif not before:
         return unknown_tenant(name)
@@ -130,7 +132,8 @@ def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collecti
 def _coordinators_problem(image: MetadataImage) -> AlterConfigResult:
     """Return an error if a partition of the group or transaction coordinators has no leader.
 
-    The client checks for a tenant's groups and transactional ids, but cannot see any in a leaderless partition.
+    Before creating or deleting a tenant, the admin client looks for groups and transactional ids with its prefix. That
+    check would miss the contents of a leaderless partition.
     """
     for name in (CONSUMER_OFFSETS, TRANSACTION_STATE):
         topic = image.topics_by_name.get(name)

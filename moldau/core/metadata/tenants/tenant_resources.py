@@ -1,7 +1,8 @@
 """Finds the topics, users, tokens, ACLs, quotas and group configs under a tenant's name.
 
-Such entries block the creation of the tenant, which would take them over or be exposed to them. They must also be
-removed when the tenant is deleted.
+Existing entries under a name prevent the creation of a tenant with that name. Otherwise, the tenant would take over
+someone else's resources, or someone else would have access to the tenant's data. The entries must also be removed when
+the tenant is deleted.
 """
 
 from __future__ import annotations

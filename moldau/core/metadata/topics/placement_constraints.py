@@ -11,7 +11,7 @@ from moldau.core.metadata.features import METADATA_LEVEL, METADATA_VERSION
 from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
 
 DEAD_LETTER_PREFIX = "errors.deadletterqueue."
-MOLDAU_PREFIXES = ("moldau.", DEAD_LETTER_PREFIX)  # of the configs that Apache Kafka 4.3 does not know
+MOLDAU_PREFIXES = ("moldau.", DEAD_LETTER_PREFIX)  # the prefixes of configs that Apache Kafka 4.3 does not know
 
 
 def moldau_configs(settings: Iterable[str]) -> list[str]:

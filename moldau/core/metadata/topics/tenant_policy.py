@@ -2,10 +2,10 @@
 
 A topic's full name determines its tenant, so the limits also apply to operators.
 
-- Bounds apply to integer settings and to `replication.factor`. A retention of -1 is above every bound.
+- Bounds apply to integer settings and to `replication.factor`. A retention of -1 (unlimited) exceeds every maximum.
 - In a tiered topic, `local.retention.*=-2` is checked as the value of `retention.*`.
 - If the broker's default is outside the bounds, the topic gets the nearest bound as its own setting.
-- A topic that is older than a bound keeps its value until that setting is changed.
+- A new bound does not affect an existing topic until the topic's setting is changed.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class TenantTopicPolicy:
         self._image = image
         self.defaults = defaults
         self._report = report
-        self._partitions: dict[str, int] = {}  # by tenant, including those that this request has added
+        self._partitions: dict[str, int] = {}  # partition counts by tenant, including this request's additions
 
     def partitions_refusal(self, topic: str, more: int) -> Refusal | None:
         """Return an error if `more` partitions would exceed the limit of the topic's tenant."""
@@ -106,7 +106,7 @@ class TenantTopicPolicy:
             try:
                 refused = self._value_refusal(tenant, key, cast("int", option.parse(result[key])))
             except ConfigError:
-                continue  # the validation of topic configs reports it
+                continue  # an invalid value is reported later, when the topic's configs are validated
             if refused is not None:
                 return refused
         return self._bound_local_retention(tenant, result, before) or result
@@ -123,7 +123,7 @@ class TenantTopicPolicy:
             key = f"local.{total}"
             if before is not None and is_tiered(before) and all(before.get(k) == settings.get(k) for k in (key, total)):
                 continue
-            with suppress(ConfigError):  # the validation of topic configs reports it
+            with suppress(ConfigError):  # an invalid value is reported later, when the configs are validated
                 if self._value(key, settings) != AS_TOTAL_RETENTION:
                     continue
                 if (bound := _broken_bound(tenant, key, self._value(total, settings))) is None:

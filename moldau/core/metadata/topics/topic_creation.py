@@ -1,6 +1,6 @@
 """Handles CreateTopics: validates the topics, applies defaults and places the replicas.
 
-The messages and the order of the checks follow Kafka, so that a topic with two errors gets the same one as in Kafka.
+The messages and the order of the checks follow Kafka. If a topic has several problems, both report the same error.
 """
 
 from __future__ import annotations
@@ -135,7 +135,7 @@ def _name_refusal(image: MetadataImage, name: str) -> Refusal | None:
 
 
 def _case_refusal(spellings: Mapping[str, str], name: str) -> Refusal | None:
-    """Reject a name that differs only in case from an existing topic, whose directories it would use.
+    """Reject a topic name that differs only in case from an existing name, as both would share directories.
 
     `spellings` maps lower-case names to the existing names.
     """

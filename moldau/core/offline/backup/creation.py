@@ -1,18 +1,19 @@
 """Creates a backup of one node's log directories.
 
-A backup holds the files that a start after `kill -9` would find at one instant. `moldau-backup.json` is written last: a
-backup without it is incomplete. With several log directories, each gets a numbered folder.
+A backup holds the files as they would be if the broker had been killed with `kill -9` at one instant.
+`moldau-backup.json` is written last, so a backup without it is incomplete. With several log directories, each gets a
+numbered folder.
 
     <backup>/moldau-backup.json                      <backup>/1/..., <backup>/2/...     with several log directories
-    <backup>/meta.properties, orders-0/..., ...      a data directory as `serve` takes it
+    <backup>/meta.properties, orders-0/..., ...      a data directory that `serve` can use
 
-A running broker describes the instant (`BackupSnapshot`) and a `StagingArea` links its files. A stopped broker's files
-are taken as they are. Closed segments never change, so they are hard-linked from the log directory or from an earlier
-backup where possible. All other files are copied.
+A running broker reports its files and their sizes at that instant (`BackupSnapshot`), and a `StagingArea` preserves
+them with hard links. A stopped broker's files are used as they are. Closed segments never change, so they are
+hard-linked from the log directory or from an earlier backup where possible. All other files are copied.
 
-The nodes of a cluster are backed up at slightly different instants. A share group whose state is newer than its
-dead-letter topic would lose dead letters. So each node takes `__share_group_state` first, waits for the other nodes to
-do the same, and then takes everything else.
+The nodes of a cluster are backed up at slightly different instants. If the backup of a share group's state were newer
+than the backup of its dead-letter topic, a restore would lose dead letters. So each node captures `__share_group_state`
+first, waits for the other nodes to do the same, and then captures everything else.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ from moldau.core.offline.backup.targets import MANIFEST, BackupTarget
 ATTEMPTS = 10
 PAUSE_S = 0.2
 
-# Files that are valid only for one process or one boot.
+# These files are not backed up, because they are valid only for one process, one boot or one backup.
 _LEFT_OUT = frozenset((LOCK_FILE, CONTROL_FILE, RESERVE_FILE, WRITTEN_POINTS_FILE, MANIFEST))
 
 
@@ -125,7 +126,7 @@ def back_up(
 
 def _is_cluster_with_share_groups(broker: BrokerControlClient) -> bool:
     state = broker.ask("state")
-    return bool(state.get("has_share_state") and state["nodes"] > 1)  # earlier releases report neither
+    return bool(state.get("has_share_state") and state["nodes"] > 1)  # earlier releases send neither field
 
 
 def _with_share_state(directory: _LinkedDirectory, earlier: _LinkedDirectory) -> _LinkedDirectory:

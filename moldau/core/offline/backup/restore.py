@@ -23,7 +23,8 @@ from moldau.core.offline.backup.creation import BackupFolder, BackupManifest
 from moldau.core.offline.backup.targets import CHUNK, MANIFEST, copy_file, tar_files
 
 _HARMLESS = frozenset(("lost+found", LOCK_FILE))
-# `mv *` skips this hidden file. It is removed, so that the restored logs go through recovery.
+# A directory with only this file counts as empty, because emptying it with `mv *` leaves hidden files behind. The
+# restore deletes the file, so that the restored logs go through recovery.
 _LEFT = frozenset((CLEAN_SHUTDOWN_FILE,))
 _PART = ".moldau-restore"
 
@@ -49,7 +50,8 @@ def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> Bac
 
 def restore_stream(stream: IO[bytes], paths: Sequence[str], metadata_path: str) -> BackupManifest:
     """Restore a tar stream into empty log directories, in one pass. Raise StorageError or OSError on failure."""
-    part = f"{paths[0]}/{_PART}"  # the manifest, which says where the files belong, comes last
+    # Unpack into one temporary folder first, because the manifest that says where the files belong comes last.
+    part = f"{paths[0]}/{_PART}"
     with _all_or_nothing(paths):
         for name, file in tar_files(stream):
             os.makedirs(os.path.dirname(f"{part}/{name}"), exist_ok=True)

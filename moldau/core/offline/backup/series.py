@@ -49,7 +49,8 @@ class BackupSeries:
         """Delete all but the latest `count` backups, and return how many were deleted."""
         old = sorted(self._all())[:-count]
         for path in old:
-            os.unlink(f"{path}/{MANIFEST}")  # first, so that a partly deleted backup counts as incomplete
+            # Delete the manifest first, so that a partly deleted backup counts as incomplete.
+            os.unlink(f"{path}/{MANIFEST}")
             shutil.rmtree(path)
         return len(old)
 
@@ -64,4 +65,5 @@ class BackupSeries:
         self.close()
 
     def _all(self) -> list[str]:
+        """Return the paths of all backups in the folder, complete or not."""
         return [f"{self._folder}/{name}" for name in os.listdir(self._folder) if _NAME.fullmatch(name)]

@@ -42,8 +42,9 @@ from moldau.core.quorum.quorum_state import FILE as VOTES_FILE
 
 _NAME = "moldau-backup"
 _OURS = re.compile(rf"{_NAME}-0\.[0-9a-f]{{32}}-delete")
-_METADATA_SNAPSHOT = ".checkpoint"  # follows the 20-digit offset and the epoch
-_INDEXES = {INDEX_SUFFIX: (OffsetIndex, 0), TIME_INDEX_SUFFIX: (TimeIndex, 1)}  # with the field that holds the offset
+_METADATA_SNAPSHOT = ".checkpoint"  # the suffix of metadata snapshot files
+# For each index file suffix: the index class, and the position of the offset within an entry.
+_INDEXES = {INDEX_SUFFIX: (OffsetIndex, 0), TIME_INDEX_SUFFIX: (TimeIndex, 1)}
 _BESIDE_PARTITIONS = (META_FILE, BOOTSTRAP_FILE, JOINED_FILE, CLEANER_OFFSETS_FILE)
 _BESIDE_SEGMENTS = (EPOCHS_FILE, PARTITION_FILE, VOTES_FILE, FIRST_COPY_FILE, REMOTE_START_FILE)
 
@@ -123,16 +124,17 @@ class StagingArea:
                 if parsed is not None and parsed[1] == SNAPSHOT_SUFFIX and parsed[0] <= partition.end_offset:
                     self._take(partition.name, name)
                 elif (run := parse_stream_run_file(name)) is not None and run[1] <= partition.end_offset:
-                    # If a merge has just deleted it, the broker rebuilds it at startup.
+                    # A merge may have just deleted this stream index file. That is harmless, because the broker
+                    # rebuilds it at startup.
                     self._take(partition.name, name)
         if partition.name == METADATA_DIRECTORY:
             self.take_metadata_snapshots()
             self.pieces = [piece for piece in self.pieces if not _is_after(piece, partition.end_offset)]
 
     def _shorten(self, suffix: str, base: int, end: int) -> None:
-        """Leave the entries from offset `end` on out of the backup of the index that was just linked."""
+        """Limit the backup of the most recently linked index to its entries below the offset `end`."""
         if suffix not in _INDEXES:
-            return  # recovery drops entries that are too new
+            return  # keep a transaction index whole; recovery drops its newer entries
         kind, field = _INDEXES[suffix]
         index = kind(self._files, self.pieces[-1].path, base)
         if index.load():
@@ -180,6 +182,7 @@ def remove_stale_staging(root: str) -> None:
     """Delete the staging folders of backups that are no longer running."""
     for name in os.listdir(root):
         if _OURS.fullmatch(name):
-            with opened_directory(f"{root}/{name}") as handle, suppress(BlockingIOError):  # its backup still runs
+            # A folder that is still locked belongs to a running backup, and is skipped.
+            with opened_directory(f"{root}/{name}") as handle, suppress(BlockingIOError):
                 fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 shutil.rmtree(f"{root}/{name}", ignore_errors=True)

@@ -1,7 +1,7 @@
 """Backup targets: a folder or a tar stream.
 
-A folder hard-links closed segments from the log directory or an earlier backup where it can. The manifest is written
-last; in a folder, after everything else is synced.
+A backup into a folder uses hard links for closed segments where possible, either to the log directory or to an earlier
+backup. The manifest is always written last. In a folder, all other files are synced before it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _NO_RANGES = frozenset((errno.EXDEV, errno.ENOSYS, errno.EINVAL, errno.EOPNOTSUP
 
 
 class BackupTarget(Protocol):
-    """Receives a backup's files by their relative names. All methods raise OSError."""
+    """Receives a backup's files by their relative names. Any method may raise OSError."""
 
     def add(self, piece: BackupFile) -> int:
         """Add a file and return its size."""
@@ -70,11 +70,12 @@ class FolderTarget:
         size = state.st_size if piece.size is None else piece.size
         if piece.settled:
             for source in filter(None, (piece.path, self._earlier(piece, state))):
-                with suppress(OSError):  # another file system, or one without links
+                with suppress(OSError):  # linking fails across file systems; the file is then copied
                     os.link(source, target)
                     return size
         copy_file(piece.path, target, size)
-        os.utime(target, ns=(state.st_atime_ns, state.st_mtime_ns))  # the next backup recognizes it by this
+        # Keep the modification time, so that the next backup can tell that the file is unchanged.
+        os.utime(target, ns=(state.st_atime_ns, state.st_mtime_ns))
         self.copied += size
         return size
 
@@ -114,7 +115,10 @@ class FolderTarget:
 
 
 class _FailOnceStream:
-    """A stream that ignores writes after a failure: tarfile flushes its buffer again when it is collected."""
+    """Wraps a stream, and ignores all writes after one has failed.
+
+    Otherwise, tarfile would raise the error again when it is garbage-collected and flushes its buffer.
+    """
 
     def __init__(self, stream: IO[bytes]) -> None:
         self._stream: IO[bytes] | None = stream
@@ -140,7 +144,9 @@ class TarTarget:
     def add(self, piece: BackupFile) -> int:
         with open(piece.path, "rb") as file:
             info = self._tar.gettarinfo(arcname=piece.name, fileobj=file)
-            info.type, info.linkname = tarfile.REGTYPE, ""  # a hard link, but its other names are not in the archive
+            # Always store a regular file. The staged file is a hard link, but the file's other names are not in the
+            # archive.
+            info.type, info.linkname = tarfile.REGTYPE, ""
             if piece.size is not None:
                 info.size = piece.size
             self._tar.addfile(info, file)

@@ -1,8 +1,8 @@
 """Checks before a quorum recovery whether other nodes still have a quorum or a longer metadata log.
 
-The checks change nothing on those nodes. A controller without a leader does not describe its state, so it is probed
-with pre-votes, which are not binding. A broker reveals its metadata offset in its ApiVersions response, as the epoch of
-the finalized features.
+The checks change nothing on those nodes. A controller without a leader cannot be asked for its state directly, so it is
+probed with pre-votes, which are not binding. A broker's metadata offset is read from `finalized_features_epoch` in its
+ApiVersions response.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ Ask = Callable[[NodeAddress, Any], Awaitable[RequestOutcome]]
 
 
 class PeerState(Enum):
-    ABSENT = "absent"  # no response, or from a node of another cluster
+    ABSENT = "absent"  # there was no response, or the node belongs to another cluster
     HAS_LEADER = "has a leader"
     AHEAD = "ahead"  # its metadata log is longer
     NOT_AHEAD = "not ahead"
@@ -79,7 +79,7 @@ async def _probe_peers(configs: NodeConfig, stored: StoredLog) -> list[Peer]:
     probes = [probe_controller(ask, id, address, stored) for address, id in controllers.items()]
     listener = inter_broker_listener(configs.broker, configs.cluster)
     for broker in stored.image.brokers.values():
-        # A controller-only node does not know which listener the brokers use between them.
+        # Fall back to any listener, because a controller-only node does not know the inter-broker listener.
         endpoint = broker.endpoints.get(listener) or next(iter(broker.endpoints.values()), None)
         if broker.id != node_id and endpoint is not None:
             probes.append(probe_broker(ask, broker.id, NodeAddress(endpoint.host, endpoint.port, listener), stored))
@@ -126,7 +126,8 @@ async def probe_controller(ask: Ask, id: int, address: NodeAddress, stored: Stor
         return raft_messages.partition_of(response)
 
     try:
-        epoch = (await pre_vote(0, LogEnd(0, 0))).leader_epoch  # a higher epoch would advance the peer's epoch
+        # Learn the peer's epoch by asking with epoch 0. Sending a higher epoch could change the peer's state.
+        epoch = (await pre_vote(0, LogEnd(0, 0))).leader_epoch
         if not (await pre_vote(epoch, LogEnd(epoch, LONG_MAX))).vote_granted:
             return Peer(id, address, PeerState.HAS_LEADER)
         not_ahead = epoch < stored.end.epoch or (await pre_vote(epoch, stored.end)).vote_granted
@@ -140,7 +141,7 @@ async def probe_controller(ask: Ask, id: int, address: NodeAddress, stored: Stor
 async def probe_broker(ask: Ask, id: int, address: NodeAddress, stored: StoredLog) -> Peer:
     """Find out whether a broker has applied more metadata than `stored` contains.
 
-    An unreachable broker makes this comparison itself later.
+    A broker that is unreachable now makes the same check itself, when it first contacts the recovered quorum.
     """
     response = await ask(address, ApiVersionsRequest("moldau", "recover-quorum"))
     if isinstance(response, RequestFailure):

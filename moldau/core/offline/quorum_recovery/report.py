@@ -59,6 +59,7 @@ def report(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> list[str
 
 
 def _metadata_losses(stored: StoredLog) -> Iterator[str]:
+    """Yield report lines about the metadata changes that a quorum recovery may lose."""
     written = datetime.fromtimestamp(stored.image.timestamp_ms / 1000, UTC)
     yield (
         f"- All metadata changes after offset {stored.end.offset - 1} (epoch {stored.end.epoch}), "

@@ -3,8 +3,9 @@
     __cluster_metadata-0.<id>-stray/                    a copy of the directory as it was
     __cluster_metadata-0/<offset>-<epoch>.checkpoint    the recovered metadata
 
-Crash safety: the copy is durable first. The recovery itself is one atomic write of a snapshot, which supersedes the log
-at the next start. After a crash before that write, the node is as it was, and the command can be repeated.
+These steps are crash-safe. The copy is made durable first. The recovery itself is one atomic write of a snapshot, which
+supersedes the log at the next start. After a crash before that write, the node is unchanged, and the command can be
+repeated.
 """
 
 from __future__ import annotations
@@ -108,7 +109,8 @@ class StoppedNode:
         """
         copy = self._keep_copy(copy_id)
         marker = f"{self.own.directory}/{self_formatted.FILE}"
-        # With the marker, this node would stop if lost nodes returned empty and with another cluster id.
+        # Remove the marker that says that this node formatted itself. With the marker, the node would shut down if the
+        # lost nodes came back empty and with a new cluster id.
         if self._files.exists(marker):
             self._files.unlink(marker)
         id = snapshot.SnapshotId(source.end.offset + OFFSET_JUMP, max(source.epoch, self.own.epoch) + EPOCH_JUMP)

@@ -20,7 +20,8 @@ from moldau.core.server.cluster.join_state import read_joined
 from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.remote.open_bucket import open_bucket
 
-MISSING_PARTITIONS_MAX = 10_000  # a partition count that implies more missing partitions is treated as damage
+# A manifest counts as damaged if its partition count exceeds the number of stored partitions by more than this.
+MISSING_PARTITIONS_MAX = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +125,7 @@ def _load(bucket: Bucket, partitions_max: int, path: str) -> Manifest | str | No
 def _remote_config(settings: Mapping[str, str]) -> RemoteConfig:
     """Return a broker's tiered storage config. Raise ConfigError if it has no URL."""
     config = parse_node_config(settings).remote
-    if not config.url:  # a node that was started with --join has stored the cluster's settings
+    if not config.url:  # fall back to the cluster's settings, which a node stores when it starts with --join
         directory = settings.get("metadata.log.dir") or settings["log.dirs"].split(",")[0].strip()
         if (state := read_joined(OsFiles(), directory)) is not None:
             stored = {name: value for name, value in state.settings.items() if name.startswith("moldau.remote.")}

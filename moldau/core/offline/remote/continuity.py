@@ -21,8 +21,8 @@ class Findings(NamedTuple):
 def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Findings:
     """Check that a partition's manifest has no gaps and lists all uploaded segments.
 
-    `only_remote` holds the offsets before the leader's local log, or None if they are unknown. The manifest is read
-    last, so it must list everything that the leader had deleted locally before this call. Raise RemoteError if the
+    `only_remote` holds the offsets that the leader no longer has locally, or None if they are unknown. The caller
+    determines them before the manifest is read here, so a correct manifest lists them all. Raise RemoteError if the
     store fails.
     """
     folders = bucket.store.folders(path)
@@ -70,7 +70,8 @@ def _unlisted_offsets(bucket: Bucket, path: str, manifest: Manifest, folders: It
     latest = None
     for name in sorted(set(folders) - listed, reverse=True):
         writer = writer_of(name)
-        if writer is None or writer < (manifest.generation, manifest.leader_epoch):  # a fenced leader's upload
+        # Skip folders that are not uploads, and uploads by a leader that was already replaced.
+        if writer is None or writer < (manifest.generation, manifest.leader_epoch):
             continue
         offset = int(name.partition("-")[0])
         # The index is uploaded last, so it marks a finished upload. It is not decoded, because its encryption key may

@@ -1,9 +1,9 @@
-"""Groups the remote segments that were kept after a takeover into histories.
+"""Groups a topic's leftover remote segments into earlier versions of its log, called histories.
 
-A history is one earlier version of a topic's log, without overlapping offsets. It is named after the generation of the
-bucket's ownership claim under which it was last written. All partitions share a generation, and a takeover by another
-cluster ends it. Segments that no stored manifest describes go into `lost-GENERATION`, with the generation from their
-folder's name.
+When another cluster takes over a bucket, segments that are not part of the new log are kept. Each takeover starts a new
+generation for all partitions. A history is named after the generation in which it was last written, and its segments do
+not overlap. Segments that no stored manifest describes go into a history named `lost-GENERATION`. Their generation is
+read from the name of their folder.
 
 All functions block, and raise RemoteError if the store fails.
 """
@@ -58,7 +58,7 @@ def kept_histories(bucket: Bucket, topic: StoredTopic) -> list[History]:
         for generation, segments in _abandoned_segments(manifest, abandoned).items():
             history(generation, 0).segments[partition] = segments
         described = {segment.name for earlier in abandoned for segment in earlier.segments}
-        for name in sorted({*manifest.kept} - described):  # by base offset
+        for name in sorted({*manifest.kept} - described):  # sorting by name orders the segments by base offset
             if (writer := writer_of(name)) is None:
                 continue
             try:
@@ -85,7 +85,7 @@ def _abandoned_segments(manifest: Manifest, abandoned: list[Manifest]) -> dict[i
     A takeover can split a segment, so that the next manifest lists only its first part. Only the remaining part is
     returned then.
     """
-    kept = set(manifest.kept)  # the others have expired, or are in the log
+    kept = set(manifest.kept)  # all other old segments have expired, or belong to the current log
     listed_ends = {segment.name: segment.end_offset for segment in manifest.segments}
     by_generation: dict[int, list[RemoteSegment]] = defaultdict(list)
     for earlier in reversed(abandoned):

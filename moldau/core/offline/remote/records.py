@@ -32,8 +32,9 @@ def kept_records(
 ) -> Iterator[list[Record]]:
     """Yield, batch by batch, the committed records that exist only in an abandoned version of a partition's log.
 
-    That version is the first of `histories`. A takeover keeps all segments from the local start offset on, and the
-    broker uploads its local records again. So each record is compared with the current log and the later histories.
+    That version is the first of `histories`. Some of its records may also be in the current log, because a broker
+    uploads its local records again after taking over the bucket. To skip these duplicates, each record is compared with
+    the current log and with the later histories.
 
     `warn` is called if the current log has not uploaded the offsets to compare yet. `complain` is called for each
     damaged object.

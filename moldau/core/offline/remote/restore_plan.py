@@ -11,11 +11,13 @@ from moldau.core.metadata.configs.remote_topics import ENABLE
 from moldau.core.offline.remote.catalog import StoredTopic
 from moldau.core.protocol.batch import NO_TIMESTAMP
 
-# The original cluster may have had later leaders that wrote no manifest, and consumers may remember their epochs.
+# How much a restore raises the leader epoch. The original cluster may have had later leaders that wrote no manifest,
+# and consumers may remember their epochs.
 EPOCH_MARGIN = 1000
 ID_CONFIG = RESTORE_ID
 FIXED_CONFIGS = (ENABLE, RESTORE_ID, RESTORE_EPOCH)
-_THROTTLES = ("leader.replication.throttled.", "follower.replication.throttled.")  # they name the old brokers
+# Configs with these prefixes are not restored, because they refer to the brokers of the old cluster.
+_THROTTLES = ("leader.replication.throttled.", "follower.replication.throttled.")
 
 
 class RestoreConfigs(NamedTuple):
@@ -31,8 +33,8 @@ class RestoreConfigs(NamedTuple):
 def restore_configs(topic: StoredTopic) -> RestoreConfigs:
     """Return the configs for restoring a topic from tiered storage.
 
-    They come from the most common version among its manifests, plus settings that make the leaders adopt the remote
-    records.
+    Each partition's manifest has a copy of the topic's configs, and the most common copy is used. Settings are added
+    that make the new leaders adopt the remote records.
     """
     manifests = topic.manifests.values()
     versions = Counter(

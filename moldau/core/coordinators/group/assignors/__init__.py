@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Protocol, TypeAlias
 
-# Partitions by topic id. Invariant: no topic without partitions.
+# Partitions by topic id. A topic is listed only if it has at least one partition.
 Partitions: TypeAlias = Mapping[bytes, frozenset[int]]
 
 

@@ -1,8 +1,8 @@
 """The uniform assignor: balances partitions over the members and moves as few as possible.
 
-Balance comes before stickiness and racks are ignored, as in Kafka 4.3. With homogeneous subscriptions, shares differ by
-at most one and no other such assignment moves fewer partitions. With heterogeneous ones, each topic in turn is balanced
-among its subscribers until no partition can move from a larger share to a smaller one.
+As in Kafka 4.3, balance matters more than stickiness, and racks are ignored. If all members have the same subscription,
+their partition counts differ by at most one, and the number of moved partitions is minimal. If subscriptions differ,
+each topic in turn is balanced among its subscribers, until no move would improve the balance.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from heapq import heapify, heappop, heapreplace
 
 from moldau.core.coordinators.group.assignors import AssignorMember, Partitions
 
-# Subscriptions that overlap like a chain converge slowly: each round about halves the remaining imbalance.
+# The limit on balancing rounds. Many rounds are needed only if subscriptions form a chain: A shares a topic with B, B
+# with C, and so on. Each round then roughly halves the imbalance.
 ROUNDS_MAX = 16
 
 
@@ -56,7 +57,7 @@ class _AssignmentBuilder:
         self.sizes[member_id] += len(partitions)
 
     def take(self, member_id: str, topic_id: bytes, count: int) -> list[int]:
-        """Take `count` partitions of a topic from a member, newest first, so that its old ones stay."""
+        """Take `count` partitions of a topic from a member, starting with the most recently assigned."""
         held = self.held[member_id][topic_id]
         taken = held[-count:]
         del held[-count:]
@@ -105,7 +106,8 @@ class _HeterogeneousBalancer:
         for member_id in builder.held:
             for topic_id in members[member_id].topics & builder.counts.keys():
                 self._readers[topic_id].append(member_id)
-        # Topics with the fewest subscribers per partition come first: the others can still compensate for them.
+        # Start with the topics that have the fewest subscribers per partition. Later topics can then even out the
+        # imbalance.
         self._topics = sorted(builder.counts, key=self._place)
 
     def _place(self, topic_id: bytes) -> tuple[float, int, bytes]:

@@ -150,8 +150,9 @@ class ClassicGroup:
             out.reply(waiter, JoinResult(error=error, member_id=request.member_id))
             return
         member = self.members.by_id[request.member_id]
-        # An unchanged rejoin gets the current generation again: the first response may have been lost. The leader of a
-        # stable group always starts a rebalance: that is how it reports changes that only it sees (new partitions).
+        # A member that rejoins with unchanged protocols may have lost the first response, so it gets the current
+        # generation again. The exception is the leader of a stable group, whose join always starts a rebalance. The
+        # leader rejoins when it sees a change, such as new partitions.
         is_leader = request.member_id == self.members.leader
         unchanged = member.protocols == request.protocols
         if unchanged and (self.state is _COMPLETING or (self.state is _STABLE and not is_leader)):
@@ -329,7 +330,7 @@ class ClassicGroup:
             self._timers.cancel(self._timer(TimerKind.SYNC))
         member = self.members.by_id[request.member_id]
         if self.state is _STABLE:
-            out.after_commit = True  # the assignment may not be committed yet
+            out.after_commit = True  # delay the reply, because the assignment's record may not be committed yet
             out.reply(waiter, self._synced(member.assignment))
             return
         self.members.wait_sync(member, waiter, out)
@@ -405,7 +406,7 @@ class ClassicGroup:
             self._rebalance(now, out)
 
     def _remove(self, member_id: str, out: CoordinatorResult) -> None:
-        """Remove a member or pending member id. Its waiting requests fail, so a live member rejoins."""
+        """Remove a member or pending member id. Its waiting requests fail, which makes the client rejoin."""
         self._timers.cancel(self._session(member_id))
         member = self.members.by_id.get(member_id)
         if member is not None:
@@ -465,11 +466,12 @@ class ClassicGroup:
         self._note_metadata()
         self.state_since_ms = value.current_state_timestamp
         self._is_first_rebalance = False
-        # The transition table does not apply: the states between two records are never recorded.
+        # Skip the check of the state transition, because the log omits the intermediate states of a rebalance.
         self.state = _STABLE if value.members else _EMPTY
         assert self.state in RECORDED
         if value.members and value.leader is None:
-            self.state = _PREPARING  # downgraded from KIP-848: its members have to join a classic generation
+            # The group was downgraded from KIP-848, so its members have to rejoin with the classic protocol.
+            self.state = _PREPARING
 
     def loaded(self, now: ClockReading, out: CoordinatorResult) -> None:
         """Start the group's timers after loading. Each member gets a full session timeout."""
@@ -478,7 +480,8 @@ class ClassicGroup:
         if self.state is _PREPARING:
             self._wait_for_members(now)
         elif len(self.members) > self._config.max_size:
-            self._prepare_rebalance(now, out)  # the limit was lowered: the last to rejoin will be rejected
+            # The size limit was lowered. The rebalance shrinks the group by rejecting the last members to rejoin.
+            self._prepare_rebalance(now, out)
 
     def unload(self) -> list[Waiter]:
         """Mark the group as dead because its shard is unloaded, and return the waiting requests."""
@@ -535,4 +538,5 @@ class ClassicGroup:
 
 
 def _differs(asked: str | None, actual: str | None) -> bool:
+    """Return whether both values are set and differ."""
     return asked is not None and actual is not None and asked != actual

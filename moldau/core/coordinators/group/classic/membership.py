@@ -26,7 +26,7 @@ class ClassicMembership:
         self.pending: set[str] = set()  # ids sent with MEMBER_ID_REQUIRED whose members have not joined yet
         self.unsynced: set[str] = set()  # members of this generation that have not asked for their assignment
         self.waiting_joins = 0
-        self._support: Counter[str] = Counter()  # protocol name -> members that offer it
+        self._support: Counter[str] = Counter()  # protocol name -> number of members that offer it
 
     def __len__(self) -> int:
         return len(self.by_id)
@@ -155,9 +155,11 @@ class ClassicMembership:
         ]
 
     def _add_support(self, protocols: Protocols) -> None:
+        """Count one more member as supporting each of the protocols."""
         self._support.update({name for name, _ in protocols})
 
     def _drop_support(self, protocols: Protocols) -> None:
+        """Count one member fewer as supporting each of the protocols."""
         for name in {name for name, _ in protocols}:
             self._support[name] -= 1
             if not self._support[name]:

@@ -8,6 +8,7 @@ from moldau.core.protocol.stored.groups import GroupMetadataValue, MemberMetadat
 
 
 def empty(protocol_type: str | None, generation: int, wall_ms: int) -> GroupMetadataValue:
+    """Return the record value of a group that has no members."""
     return GroupMetadataValue(
         protocol_type=protocol_type or "",
         generation=generation,
@@ -52,8 +53,8 @@ def stable(
 def restore(members: ClassicMembership, value: GroupMetadataValue) -> list[str]:
     """Update `members` to match a group metadata record, and return the ids of removed members.
 
-    A member in memory also has its other protocols and its waiting requests. It keeps the requests, and keeps the
-    protocols if they include the recorded one.
+    The record holds only the chosen protocol, and no waiting requests. An existing member therefore keeps its waiting
+    requests. It also keeps its full list of protocols, if that list includes the recorded protocol.
     """
     kept = {stored.member_id for stored in value.members}
     gone = [member_id for member_id in members.by_id if member_id not in kept]

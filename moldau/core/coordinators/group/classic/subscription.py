@@ -1,7 +1,7 @@
 """The topics that a classic consumer group subscribes to, decoded from its members' metadata.
 
-Only version 0 of the subscription is read, as newer versions only append fields. The last generation counts; members
-that are joining the next one do not.
+Every subscription is decoded as version 0, because newer versions only append fields. Only the members of the last
+generation are considered, not members that are still joining.
 """
 
 from __future__ import annotations

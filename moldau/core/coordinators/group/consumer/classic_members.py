@@ -1,7 +1,8 @@
 """Handles members of a KIP-848 group that still use the classic protocol (online migration).
 
-They get a target assignment like all members, but reconcile by rejoining: their heartbeat returns
-REBALANCE_IN_PROGRESS, the join takes one reconciliation step, and the following sync returns their partitions.
+These members get a target assignment like all others, but they reach it by rejoining. First, a heartbeat returns
+REBALANCE_IN_PROGRESS. The member's JoinGroup then moves it one step towards its target, and its SyncGroup returns its
+partitions.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ def join(
     prefix = prefix_of(rules.image, group.group_id)
     owned = consumer_protocol.owned_of(wanted, rules.image, prefix)
     if owned and member_id not in group.subscriptions and request.instance_id is None:
-        # The member's session expired and its partitions may have a new owner, so it must drop them first.
+        # The member's session expired, and its partitions may have a new owner. This error makes it give them up.
         return ErrorCode.UNKNOWN_MEMBER_ID
     draft = ConsumerGroupDraft(group)
     before = replace_static_member(draft, member_id, request.instance_id)
@@ -163,4 +164,5 @@ def leaving(group: ConsumerGroup, leavers: Iterable[LeavingMember]) -> list[tupl
 
 
 def _protocol(subscription: MemberSubscription) -> str | None:
+    """Return the name of a classic member's preferred protocol, or None for a KIP-848 member."""
     return subscription.classic.protocols[0][0] if subscription.classic is not None else None

@@ -2,7 +2,7 @@
 
 int16 version | ConsumerProtocolSubscription or ConsumerProtocolAssignment
 
-In a tenant's group the bytes hold the tenant's own topic names, which lack its `prefix`.
+In a tenant's group, the encoded topic names do not include the tenant's `prefix`.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def with_stored_names(assignment: bytes, image: MetadataImage, tenant: Tenant) -
     except CorruptData:
         return b""
     for assigned in message.assigned_partitions:
-        # Other names stay, because a member without a tenant sends full names.
+        # Leave the name unchanged if the tenant has no such topic. A member without a tenant already sends full names.
         if (stored := tenant.stored_topic(assigned.topic)) in image.topics_by_name:
             assigned.topic = stored
     return _VERSION.pack(version) + codec.encoder(ConsumerProtocolAssignment, version)(message)

@@ -1,11 +1,12 @@
-"""The state of one KIP-848 group. Only `apply` changes it, live and at recovery.
+"""Holds the state of one KIP-848 group.
 
     group epoch     rises when subscriptions, members or topics change
     target epoch    the group epoch for which the target assignment was computed
     member epochs   the target epoch that each member has reached
 
-A decision must see the effect of its first records before it writes the next. So it works on a draft: a copy of the
-group that collects a record for every change.
+Only `apply` changes the state, both while serving requests and while loading the log. One request may make several
+changes that build on each other. It is therefore handled on a draft: a copy of the group that collects a record for
+every change.
 """
 
 from __future__ import annotations
@@ -55,7 +56,8 @@ class ConsumerGroup:
     regexes: dict[str, ResolvedRegex] = field(default_factory=dict)
     instances: dict[str, str] = field(default_factory=dict)  # instance id -> member id
     owners: dict[tuple[bytes, int], str] = field(default_factory=dict)  # assigned or unrevoked partition -> member id
-    has_topics_record: bool = False  # written by Kafka up to 4.0; deleted when the group next changes
+    # Whether the log has a TOPICS record, which only Kafka up to 4.0 writes. It is deleted at the next group epoch.
+    has_topics_record: bool = False
     # The topics that `topics_hash` was last compared with. Not persisted.
     seen_topics: Mapping[str, Any] | None = None
 
@@ -153,7 +155,7 @@ class ConsumerGroupDraft(ConsumerGroup):
         self.records.append(encode(change))
 
     def remove_member(self, member_id: str) -> None:
-        """Delete a member's records, its assignment first, so that no partition is owned by an unknown member."""
+        """Delete a member's records. The assignment goes first, so that no partition ever has an unknown owner."""
         for kind in (
             ConsumerGroupRecordType.ASSIGNMENT,
             ConsumerGroupRecordType.TARGET_OF_MEMBER,

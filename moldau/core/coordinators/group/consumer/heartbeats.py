@@ -2,7 +2,8 @@
 
     validate the member -> update its subscription -> new group epoch? -> new target assignment? -> reconcile
 
-Everything is decided on a draft of the group; only the draft's records change the group itself. Timers live elsewhere.
+A heartbeat is applied to a working copy (draft) of the group. The real group changes only when the draft's records are
+replayed. `ConsumerGroupManager` runs the timers.
 """
 
 from __future__ import annotations
@@ -32,7 +33,8 @@ from moldau.core.coordinators.group.tenant_topics import prefix_of
 from moldau.core.metadata.image.metadata_image import MetadataImage
 
 NO_SUBSCRIPTION = MemberSubscription()
-# Distinct regular expressions per group. One heartbeat matches all of them again when topics change.
+# The limit on distinct regular expressions per group. It bounds the cost of a heartbeat, which matches all expressions
+# again when topics change.
 PATTERNS_MAX = 50
 
 
@@ -43,7 +45,7 @@ class HeartbeatContext(NamedTuple):
     assignors: Sequence[PartitionAssignor]
     assignment_interval_ms: int
     wall_ms: int
-    # Limits regular expressions to the topics that the client may describe. None: all topics.
+    # Regular expressions match only topics for which this returns True. If it is None, all topics can match.
     may_describe: Callable[[str], bool] | None = None
 
 

@@ -45,7 +45,7 @@ SESSION_TIMEOUT = "consumer.session.timeout.ms"
 HEARTBEAT_INTERVAL = "consumer.heartbeat.interval.ms"
 ASSIGNMENT_INTERVAL = "consumer.assignment.interval.ms"
 
-# A member's timers. A classic member has deadlines to rejoin and then to sync.
+# The kinds of timer that a member can have. JOIN and SYNC are the deadlines of classic members.
 _MEMBER_TIMERS = (TimerKind.SESSION, TimerKind.REVOKE, TimerKind.JOIN, TimerKind.SYNC)
 
 
@@ -106,7 +106,7 @@ class ConsumerGroupManager:
             return self._decide(group, request, now, out)
         if request.epoch != JOINING_EPOCH:
             why = "not found" if classic is None else "is not a consumer group"
-            what = "Consumer group" if classic is None and request.epoch > 0 else "Group"  # Kafka's words
+            what = "Consumer group" if classic is None and request.epoch > 0 else "Group"  # as in Kafka's message
             return ConsumerHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, f"{what} {request.group_id} {why}.")
         if classic is None:
             return self._decide(ConsumerGroup(request.group_id), request, now, out)
@@ -122,7 +122,8 @@ class ConsumerGroupManager:
             migration.ask_waiters_to_rejoin(classic, out)
             for kind in (TimerKind.JOIN, TimerKind.SYNC):
                 self._timers.cancel((kind, request.group_id, ""))
-            for member_id in draft.subscriptions:  # members that waited for a response had no session timer
+            # Start all session timers, because members that were waiting for a response may have none.
+            for member_id in draft.subscriptions:
                 self._reset_session(draft, member_id, now)
         return answer
 
@@ -172,7 +173,8 @@ class ConsumerGroupManager:
         assignment = None
         if request.epoch == JOINING_EPOCH or request.is_full or current.assigned != before.assigned:
             assignment = only_partitions(current.assigned)
-            out.after_commit = True  # else a restart could assign the same partitions to another member
+            # Reply only after the commit. Otherwise, a restart could assign the same partitions to another member.
+            out.after_commit = True
         interval_ms = self._setting(group.group_id, HEARTBEAT_INTERVAL, self._config.consumer_heartbeat_interval_ms)
         return ConsumerHeartbeatResult(
             member_id=member_id, epoch=current.epoch, interval_ms=interval_ms, assignment=assignment
@@ -217,7 +219,8 @@ class ConsumerGroupManager:
         member_id = request.member_id or self._new_uuid()
         error = ErrorCode.NONE
         if not group.subscriptions:
-            error = ErrorCode.UNKNOWN_MEMBER_ID  # for a new member, the empty group was already replaced
+            # This join has a stale member id. A new member would have replaced the empty group with a classic group.
+            error = ErrorCode.UNKNOWN_MEMBER_ID
         elif self._check_capacity(group, request.member_id, request.instance_id) is not None:
             error = ErrorCode.GROUP_MAX_SIZE_REACHED
         elif not classic_members.supports(group, request):

@@ -25,8 +25,8 @@ class MemberState(IntEnum):
     """A member's reconciliation state, with Kafka's numbers."""
 
     STABLE = 0
-    UNREVOKED_PARTITIONS = 1  # it has not yet confirmed a revocation
-    UNRELEASED_PARTITIONS = 2  # it waits for partitions that other members still own
+    UNREVOKED_PARTITIONS = 1  # the member has not yet confirmed a revocation
+    UNRELEASED_PARTITIONS = 2  # the member waits for partitions that other members still own
     UNKNOWN = 127
 
 

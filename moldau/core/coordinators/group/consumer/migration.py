@@ -91,7 +91,8 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: MetadataImage) -
             member_id,
         )
     for member_id, partitions in owned.items():
-        # A cooperative member keeps consuming the partitions that it joined with until it learns its generation.
+        # A member with a cooperative assignor keeps consuming its old partitions during a rebalance. Mark any that are
+        # not in its assignment as being revoked, so that no other member gets them yet.
         current = group.current_assignment(member_id)
         others = {
             topic_id: indexes.difference(current.assigned.get(topic_id, ())) for topic_id, indexes in partitions.items()
@@ -202,7 +203,7 @@ def downgraded(group: ConsumerGroup, image: MetadataImage, wall_ms: int) -> list
                 ),
             )
         )
-    # The highest member epoch, so that members get REBALANCE_IN_PROGRESS rather than ILLEGAL_GENERATION.
+    # Use the highest member epoch, so that members get REBALANCE_IN_PROGRESS rather than ILLEGAL_GENERATION.
     generation = max(group.current_assignment(member_id).epoch for member_id in group.subscriptions)
     value = GroupMetadataValue(CONSUMER, max(generation, 1), protocol, None, wall_ms, members)
     return [*tombstones(group), records.group_metadata(group.group_id, value)]

@@ -76,7 +76,8 @@ def _next_assignment(
         for partition, since in epochs.items():
             (kept if partition in wanted else revoking).setdefault(topic_id, {})[partition] = since
     if revoking and _still_owns(revoking, owned):
-        # A confirmed revocation raises the epoch. If the member only unsubscribed, there may be no newer target epoch.
+        # Raise the member's epoch if it has just confirmed an earlier revocation. Never exceed the target epoch, which
+        # may be unchanged if the member only unsubscribed from a topic.
         epoch = min(current.epoch + 1, goal.epoch) if current.is_revoking else current.epoch
         return _moved(current, epoch, _UNREVOKED, kept, revoking)
     state = _STABLE
@@ -111,8 +112,8 @@ def _moved(
     current: CurrentAssignment, epoch: int, state: MemberState, assigned: PartitionEpochs, revoking: PartitionEpochs
 ) -> CurrentAssignment:
     """Return a new assignment that remembers the current epoch as its previous epoch."""
-    # If the response with a new epoch is lost, the member sends the previous epoch. That is accepted until the next
-    # step, even one within the same epoch.
+    # If the response with a new epoch is lost, the member sends its previous epoch again. The previous epoch is
+    # accepted until the next reconciliation step, even if that step does not change the epoch.
     return CurrentAssignment(
         epoch=epoch, previous_epoch=current.epoch, state=state, assigned=assigned, revoking=revoking
     )

@@ -1,6 +1,7 @@
 """Encodes and decodes the records of KIP-848 groups in `__consumer_offsets`, as Kafka 4.3 writes them.
 
-A change has a record type, a name (a member id, a regular expression, or empty) and the new value. None deletes it.
+A decoded record is a `ConsumerGroupChange`. It has a record type, a name and the new value. The name is a member id, a
+regular expression, or empty. A value of None is a tombstone.
 """
 
 from __future__ import annotations
@@ -183,7 +184,8 @@ def _read_epochs(topics: list[stored.TopicPartitions], member_epoch: int) -> Par
     """Convert stored partitions into a mapping from each partition to its assignment epoch."""
     epochs: dict[bytes, dict[int, int]] = {}
     for topic in topics:
-        # Kafka 4.2 and older store no assignment epochs. Assuming the member epoch rejects old commits, which is safe.
+        # Kafka 4.2 and older store no assignment epochs, so use the member epoch instead. This is safe, because it can
+        # only cause commits with older epochs to be rejected.
         since = topic.assignment_epochs
         if since is None or len(since) != len(topic.partitions):
             since = [max(member_epoch, NO_EPOCH)] * len(topic.partitions)

@@ -27,7 +27,7 @@ class ConsumerHeartbeatParams:
     regex: str | None = None
     assignor: str | None = None
     owned: Partitions | None = None
-    # Limits regular expressions to the topics that the client may describe. None: all topics.
+    # Regular expressions match only topics for which this returns True. If it is None, all topics can match.
     may_describe: Callable[[str], bool] | None = None
 
     @property

@@ -1,7 +1,8 @@
 """Compiles a parsed regular expression to a DFA, which costs two look-ups per character whatever the pattern.
 
-The tree becomes an NFA, whose states ("places") consume a character or fork. Each reachable set of places is one row of
-the DFA's table. Both steps count their work, so an expensive pattern is rejected before it is matched.
+The syntax tree is first turned into an NFA, whose states are called places. A place either consumes a character, or is
+a fork that consumes nothing. Each reachable set of places then becomes one row of the DFA's table. Both steps count
+their work, so an expensive pattern is rejected before it is matched.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from moldau.core.coordinators.group.regex.syntax import (
 PLACES_MAX = 2_000
 EFFORT_MAX = 100_000
 
-# The accepting place, which is the first of every pattern.
+# The bit of the accepting NFA state, which is always state 0.
 _FINAL = 1
 
 # What is on one side of a position: a word character, another character, or the start or end of the name.
@@ -141,7 +142,7 @@ class _DfaBuilder:
         self.accepting: list[bool] = []
         self._sets = [(self._open(places.first, self._always), _EDGE)]
         self._numbers = {self._sets[0]: 0}
-        for reached, before in self._sets:  # grows during the loop
+        for reached, before in self._sets:  # `_add` appends to this list during the loop
             self._add(reached, before)
 
     def _characters(self) -> list[tuple[str, int]]:

@@ -1,7 +1,8 @@
 """Matches names against a client's RE2 pattern: topics for `SubscribedTopicRegex`, ids for ListTransactions.
 
-Matching runs on the event loop, so its cost must not depend on the pattern: the pattern is compiled to a DFA first, and
-rejected if that is too large. This limit, Unicode scripts and non-ASCII literals are the differences from RE2/J.
+Matching runs on the event loop, so its cost must not depend on the pattern. The pattern is therefore compiled to a DFA
+first, and rejected if the DFA is too large. Apart from this limit, the engine differs from Kafka's RE2/J only in its
+limited support for Unicode scripts and non-ASCII literals.
 
 google-re2 is not used because it has no such limit. Its time is linear in the text, but a hostile pattern of 98
 characters takes 2 seconds on 10,000 topic names. This engine rejects that pattern within 100 ms.

@@ -20,7 +20,7 @@ _CODE_MAX = 0x10FFFF
 
 LENGTH_MAX = 10_000
 REPEATS_MAX = 1000  # RE2's own limit for {n,m}
-DEPTH_MAX = 100  # of nested groups
+DEPTH_MAX = 100  # how deeply groups may be nested
 
 
 class BadPattern(Exception):
@@ -101,7 +101,7 @@ _UNICODE = {
 _CONTROLS = {"a": 7, "f": 12, "n": 10, "r": 13, "t": 9, "v": 11}
 _BORDERS = {"A": "start", "z": "end", "b": "word", "B": "inside"}
 
-# The set that a literal matches, by its code: case-sensitive, and case-insensitive.
+# These tables map a literal's code to the mask of the characters that it matches. `_FOLDED` ignores case.
 _PLAIN = {code: 1 << code for code in range(len(ASCII))}
 _FOLDED = {
     **{ord(character): 1 << ord(character.upper()) | 1 << ord(character.lower()) for character in ASCII},

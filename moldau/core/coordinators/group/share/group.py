@@ -18,7 +18,8 @@ from moldau.core.protocol.schema import declared_in
 from moldau.core.protocol.stored import share_groups as stored
 
 _KEYS, _VALUES = declared_in([stored], "coordinator-key"), declared_in([stored], "coordinator-value")
-# The field of ShareGroup for each key type. Kafka can only replay tombstones in the order listed here.
+# These tables map each key type to its field in ShareGroup. Keep their order: tombstones are written in this order, and
+# Kafka cannot replay them in any other.
 _OF_MEMBER: dict[type[Any], str] = {
     stored.ShareGroupCurrentMemberAssignmentKey: "assignments",
     stored.ShareGroupTargetAssignmentMemberKey: "targets",

@@ -50,7 +50,7 @@ class ShareGroupManager:
 
     def heartbeat(self, request: ShareHeartbeat, waiter: Pending[Any], now: ClockReading) -> CoordinatorResult:
         """Handle ShareGroupHeartbeat, and reply with a `ShareHeartbeatResult` or a Refusal."""
-        noun = "Group" if request.epoch == LEAVING_EPOCH else "Share group"  # Kafka's words
+        noun = "Group" if request.epoch == LEAVING_EPOCH else "Share group"  # as in Kafka's message
         draft = self._draft(request.group_id, noun, create=request.epoch == JOINING_EPOCH)
         if isinstance(draft, Refusal):
             return read_result(waiter, draft)

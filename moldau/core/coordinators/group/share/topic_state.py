@@ -32,8 +32,8 @@ def missing(group: ShareGroup, image: MetadataImage, topics: Iterable[bytes] | N
     """Return a start offset for each partition that has no share state yet.
 
     `topics` defaults to the subscribed topics. A partition starts at 0 if it was added to one of the group's topics, or
-    if its topic was created after a member subscribed. Otherwise, `share.auto.offset.reset=latest` would skip its first
-    records. All other partitions get UNSET.
+    if its topic was created after a member subscribed. This prevents `share.auto.offset.reset=latest` from skipping its
+    first records. All other partitions get UNSET.
     """
     initialized = group.initialized
     known_names = {topic.topic_name for topic in group.topics.initialized_topics}
@@ -132,7 +132,7 @@ def _write(
     gone = [
         topic for topic in draft.topics.initialized_topics if topic.topic_id in ids and topic.topic_name not in names
     ]
-    topics += gone[:DELETED_TOPICS_MAX]  # the latest come first
+    topics += gone[:DELETED_TOPICS_MAX]  # keep only the most recently deleted topics, which come first
     value = ShareGroupStatePartitionMetadataValue(listed(initializing), topics, to_delete)
     if value != draft.topics:
         draft.put(value)
