@@ -1,9 +1,9 @@
 """Generates the Python source of an encoder for one version of a declared message.
 
-The source is one flat function that collects pieces and joins them once. Adjacent fixed-size fields are written by one
-struct, together with a following length that fits one byte. Short strings come from a cache. A field that the version
-lacks is dropped if it is ignorable or has its default; otherwise the encoder raises CannotEncode. Tagged fields are
-written in tag order, and only if they differ from their default.
+The source is one flat function that collects pieces and joins them once. Adjacent fixed-size fields, and a one-byte
+length that follows them, are written with a single `struct` call. Short strings come from a cache. A field that does
+not exist in this version is dropped if it is ignorable or has its default value. Otherwise the encoder raises
+CannotEncode. Tagged fields are written in tag order, and only if they differ from their default.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def text_cache(compact: bool, lenient: bool) -> primitives.TextCache:
 
 
 class CannotEncode(InvariantBroken):
-    """A value that the wanted version of a message cannot carry."""
+    """A value cannot be encoded in the requested version of a message."""
 
 
 class EncoderSource:

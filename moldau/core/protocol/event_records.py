@@ -6,8 +6,9 @@ A record's key is the name of its stream. A stream without records has the versi
     moldau.id        optional: the id of the append, which makes retries safe
     moldau.expect    optional, repeatable: VERSION:KEY, the version that a key must have before the batch
 
-A key that starts with `moldau.receipt.PARTITION:` is a receipt. A receipt stores an id without changing the version of
-any other stream. Its name contains its partition, so that it can be written in one batch with the streams it concerns.
+A record whose key starts with `moldau.receipt.PARTITION:` is a receipt. It stores the id of a command or transaction
+without changing the version of any other stream. The key names a partition, so that the receipt can be written in the
+same batch as the events that it belongs to.
 
 A record with DELETED_VERSION marks its stream as deleted. It may follow any version, and every later append conflicts.
 """
@@ -21,7 +22,7 @@ ID_HEADER = b"moldau.id"
 EXPECT_HEADER = b"moldau.expect"
 ID_BYTES_MAX = 36
 DELETED_TYPE = "moldau.deleted"
-DELETED_VERSION = 10**18 - 1  # the greatest that the header can hold
+DELETED_VERSION = 10**18 - 1  # the highest version that the header can hold
 
 RECEIPT_PREFIX = "moldau.receipt."
 
@@ -30,7 +31,7 @@ _PARTITION_DIGITS_MAX = 9
 
 
 def receipt_name(partition: int, id: str, stream: str = "") -> str:
-    """Return the record key of the receipt that stores the id of a command on `stream`, or of a transaction.
+    """Return the key of a receipt, which is a record that stores the id of a command or transaction.
 
     The key includes the id's length, because ids and stream names may contain colons.
     """

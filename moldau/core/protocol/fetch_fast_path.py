@@ -1,8 +1,8 @@
 """Fast path for a follower's Fetch of a single partition: one struct each for the request and the response.
 
-This is the usual Fetch while only one partition is written to. The generic codec would build five nested objects in
-each direction. Everything else, including malformed input, falls back to it. Versions 15 and later only, where a tagged
-field identifies the follower.
+Followers send this kind of Fetch whenever only one partition has new records. The generic codec would build five nested
+objects for the request and five for the response. All other requests, including malformed ones, use the generic codec.
+The fast path needs version 15 or later, where a tagged field identifies the follower.
 """
 
 from __future__ import annotations
@@ -27,13 +27,17 @@ from moldau.core.protocol.primitives import Buffer, uvarint
 SINCE = 15
 ONE = 2  # the compact encoding of an array length of one
 
-# Wait, sizes, isolation, session; one topic; one partition; the fixed trailer; the follower; no more tags.
+# The request's layout: wait time, size limits, isolation level and session; one topic with one partition; `_TRAILER`;
+# the follower's id and epoch; an empty list of tags.
 _REQUEST = struct.Struct(">iiibiiB16sBiiqiqi7siqB")
-# No tags on the partition or topic, no forgotten topics and no rack. Then the request's only tag: number 1, 13 bytes.
+# These fixed bytes say that the partition and topic have no tags, and that there are no forgotten topics and no rack.
+# They end with the header of the request's only tagged field, which has tag 1 and 13 bytes.
 _TRAILER = b"\0\0\1\1\1\1\x0d"
 _pack_request = _REQUEST.pack
-DEFAULT_REPLICA_STATE, DEFAULT_PARTITION = ReplicaState(), FetchPartition()  # defaults, which are not encoded
-# Throttle time, error, session; one topic; one partition: index, error, offsets, no transactions, no other replica.
+# Tagged fields that have these default values are not encoded.
+DEFAULT_REPLICA_STATE, DEFAULT_PARTITION = ReplicaState(), FetchPartition()
+# The response's layout: throttle time, error and session; one topic; one partition with its index, error and offsets,
+# and with no aborted transactions and no preferred read replica.
 _RESPONSE = struct.Struct(">ihiB16sBihqqqBi").pack
 _TAGS = bytes(3)  # no tags for the partition, the topic and the response
 
@@ -50,7 +54,7 @@ class SinglePartitionFetch(msgspec.Struct, gc=False):
     asked: FetchPartition
     follower: int
     follower_epoch: int
-    metered: bool = False  # what it reads counts against a quota
+    metered: bool = False  # whether the fetched bytes count against a quota
 
     def whole(self) -> FetchRequest:
         """Convert this flat request to a regular FetchRequest."""

@@ -3,8 +3,9 @@
     request    int32 size | int16 api key | int16 api version | int32 correlation id | client id | tags | body
     response   int32 size | int32 correlation id | tags | body
 
-The client id is a classic nullable string in every header version. Only flexible headers have tags (see `ApiSpec`). The
-session reads the size and HEAD itself, as they come first in every version.
+The client id is a nullable string with an int16 length in every header version. Only flexible headers have tags (see
+`ApiSpec`). The broker's session code reads the size and the fields in `HEAD` directly, because they are the same in
+every version.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from moldau.core.protocol.primitives import SHORT_LIMIT, Buffer, skip_tags
 SIZE = struct.Struct(">i")
 HEAD = struct.Struct(">hhi")  # api key, api version, correlation id
 
-_NULL_LENGTH = 1 << 15  # lengths from here on are negative
+_NULL_LENGTH = 1 << 15  # an unsigned length from this value on is negative as an int16, and means null
 _RESPONSE = struct.Struct(">ii")
 _FLEXIBLE_RESPONSE = struct.Struct(">iix")
 _TEXT = text_readers()
@@ -73,7 +74,7 @@ class HeaderReader:
             if read(buffer, start)[0] == known and start + size <= end:
                 return start + size
         except struct.error:
-            pass  # a shorter header than the last one, at the end of the buffer
+            pass  # this header is shorter than the cached one, so parse it below
         self.client_id, body = parse_request_header(buffer, start, end, flexible)
         size = body - start
         layout = struct.Struct(f"{HEAD.size}x{size - HEAD.size}s")

@@ -16,8 +16,8 @@ from moldau.core.base.errors import CorruptData
 Buffer = bytes | bytearray | memoryview
 
 MAX_ARRAY = 1_000_000
-# The limit for all arrays of one request together. It bounds the decoded size (about 25 MB) and the time: each name
-# takes 3 to 5 us from decoding to the encoded response.
+# The limit on the total number of array items in one request. It bounds the decoded size to about 25 MB. It also bounds
+# the processing time, which is 3 to 5 microseconds for an item such as a topic name.
 MAX_ITEMS = 150_000
 MAX_TAGS = 10_000
 MAX_STRING = 32_767
@@ -76,7 +76,7 @@ class TextCache(dict[str, bytes]):
 
 def zigzag(value: int) -> bytes:
     """Encode a signed number of up to 64 bits as a zig-zag varint."""
-    if 0 <= value < 64:  # most lengths and counts in a record
+    if 0 <= value < 64:  # fast path, which covers most lengths and counts in a record
         return BYTES[value << 1]
     return uvarint(value << 1 if value >= 0 else (-value << 1) - 1)
 
@@ -144,7 +144,8 @@ def _text_octets(buffer: Buffer, position: int, first: int) -> tuple[Buffer | No
 def read_zigzag(buffer: Buffer, position: int, max_bytes: int = _VARINT_BYTES) -> tuple[int, int]:
     """Read a zig-zag varint of at most `max_bytes`, and return it with the next position."""
     value = buffer[position]
-    if value < 128:  # most varints have one or two bytes, and the loop is three times slower
+    # Handle the common varints of one or two bytes directly, which is three times faster than the loop.
+    if value < 128:
         return (value >> 1) ^ -(value & 1), position + 1
     if (byte := buffer[position + 1]) < 128:
         value += (byte << 7) - 128

@@ -1,8 +1,8 @@
 """Fast path for a Produce request with a single batch: one struct reads it and one writes the response.
 
-The generic codec builds four nested objects for the request and four for the response, a quarter of such a request's
-CPU time. Everything else (more topics or partitions, a transactional id, tags, long names, malformed input) falls back
-to it. Flexible versions only (9 and later).
+The generic codec builds four nested objects for the request and four for the response, which takes a quarter of such a
+request's CPU time. The fast path needs a flexible version (9 or later). The generic codec still handles requests with
+several topics or partitions, a transactional id, tags or long names, and malformed input.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from moldau.core.protocol.primitives import SHORT_LIMIT, Buffer
 SINCE = 9  # the first flexible version
 IDS_SINCE = 13
 ID_BYTES = 16
-NAME_AT = 8  # after the transactional id, acks, timeout and topic count
+NAME_AT = 8  # the position of the topic, after the transactional id, acks, timeout and topic count
 ONE = 2  # the compact encoding of an array length of one
 TAGS = bytes(3)  # no tags for the partition, the topic and the request
 RESPONSE_BODY_AT = 9  # after the size, the correlation id and the header's tags
@@ -59,8 +59,8 @@ _BY_NAME = tuple(struct.Struct(f">bhibx{max(0, n - 1)}sbiBB").unpack_from for n 
 _BY_ID = struct.Struct(f">bhib{ID_BYTES}sbiBB").unpack_from
 read_tags = struct.Struct(f"{len(TAGS)}s").unpack_from
 
-# Responses: topics, name length, name, partitions, index, error, base offset, append time, log start offset, record
-# errors; the remaining fields are zero.
+# Response writers. They write the topic count, topic name or id, partition count, partition index, error, base offset,
+# append time, log start offset, and an empty list of record errors. The remaining fields are zero.
 _NAMED = tuple(struct.Struct(f">BB{n}sBihqqqB8x").pack for n in range(SHORT_LIMIT))
 _WITH_ID = struct.Struct(f">B{ID_BYTES}sBihqqqB8x").pack
 
@@ -115,11 +115,11 @@ def encode_response(single: SingleBatchProduce, base_offset: int, append_time_ms
     return _WITH_ID(ONE, key, ONE, single.index, 0, base_offset, append_time_ms, log_start_offset, 1)
 
 
-# A plain tuple, because it is unpacked for each request:
-# - a reader of frame size, `api_key << 16 | version`, correlation id, common bytes, partition, and two bytes of varint
-# - the common bytes: from the client id to the partition count
-# - the position of the varint, which is the size of the records plus one
-# - a writer of size, correlation id, common bytes, partition, base offset, append time, log start offset, and 1
+# The precomputed layout of repeated Produce requests. It is a plain tuple, which is fast to unpack. Its items are:
+# - a function that reads frame size, API key and version, correlation id, common bytes, partition and records' length
+# - the common bytes, which are equal in all these requests: from the client id to the partition count
+# - the position of the records' length, a varint of up to two bytes that holds their size plus one
+# - a function that writes the whole response frame
 # - the response's size and its common bytes
 RepeatedLayout = tuple[Callable[[Buffer], tuple[Any, ...]], bytes, int, Callable[..., bytes], int, bytes]
 
@@ -127,7 +127,7 @@ RepeatedLayout = tuple[Callable[[Buffer], tuple[Any, ...]], bytes, int, Callable
 def repeated_layout(header: bytes, single: SingleBatchProduce) -> RepeatedLayout:
     """Precompute the structs that read further Produce requests like `single` and write their responses.
 
-    They fit whole frames with the same header, acks, timeout and topic.
+    The structs cover whole frames, and apply only to requests with the same header, acks, timeout and topic.
     """
     topic = bytes([ONE, len(single.key) + 1] if single.topic else [ONE]) + single.key + bytes([ONE])
     common = header[HEAD.size :] + struct.pack(">xhi", single.acks, single.timeout_ms) + topic

@@ -1,6 +1,7 @@
 """Computes the checksums by which a dead letter identifies its original record.
 
-An offset is not enough: after a topic is recreated, restored or truncated, it belongs to a different record.
+An offset alone is not enough. After a topic is recreated, restored or truncated, the same offset can belong to a
+different record.
 
 The checksums are stored in dead letters, so the formulas must not change.
 """

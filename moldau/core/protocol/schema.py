@@ -35,7 +35,8 @@ MessageKind = Literal["request", "response", "data", "metadata", "coordinator-ke
 EntityType = Literal["topicName", "groupId", "transactionalId", "producerId", "brokerId"]
 
 MAX_VERSION = 32767
-EXTENSION_TAGS_FROM = 10_000  # tags of Moldau's own fields; Kafka numbers its tags from 0, and skips unknown ones
+# The first tag number of Moldau's own fields. Kafka numbers its tags from 0, and skips unknown tags.
+EXTENSION_TAGS_FROM = 10_000
 
 
 class Versions(NamedTuple):
@@ -79,11 +80,11 @@ _TYPE_DEFAULTS: dict[str, Any] = {
 
 
 class FieldOptions(TypedDict, total=False):
-    nullable: str  # the versions in which null is a value
+    nullable: str  # the versions in which the field may be null
     default: Any
-    tag: int  # makes the field tagged, in the versions `tagged` or by default in all its versions
+    tag: int  # makes this a tagged field; `tagged` can limit that to some versions
     tagged: str
-    ignorable: bool  # silently dropped when encoding a version without it
+    ignorable: bool  # if True, encoding silently drops the field in versions that lack it
     entity: EntityType
 
 
@@ -175,7 +176,7 @@ def declared_in(modules: Iterable[ModuleType], kind: MessageKind) -> dict[int, t
 
 
 # --- fields -----------------------------------------------------------------------------------------------------
-# The helpers return a FieldSpec, typed as the value it declares: to a type checker it reads as that field's default.
+# Each helper returns a FieldSpec, but is annotated with the field's type, so that type checkers accept it as a default.
 
 
 def int8(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
@@ -306,7 +307,7 @@ def _declare(
         module=cls.__module__,
         namespace={"__doc__": cls.__doc__ or schema.name, "__qualname__": cls.__qualname__, "__schema__": schema},
         frozen=frozen,
-        gc=False,  # a message is a tree: nothing in it ever points back
+        gc=False,  # safe, because messages never contain reference cycles
     )
     return cast("type[T]", struct_class)
 

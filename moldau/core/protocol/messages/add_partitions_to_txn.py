@@ -20,7 +20,8 @@ from moldau.core.protocol.schema import (
 class AddPartitionsToTxnTopic:
     name: str = string(entity="topicName")
     partitions: list[int] = array(int32())
-    topic_id: bytes = uuid("4+", tag=EXTENSION_TAGS_FROM, ignorable=True)  # Apache Kafka skips the field
+    # A Moldau extension, which Apache Kafka ignores.
+    topic_id: bytes = uuid("4+", tag=EXTENSION_TAGS_FROM, ignorable=True)
 
 
 @struct
@@ -34,7 +35,7 @@ class AddPartitionsToTxnTransaction:
 
 @message("request", 24, "0-5", flexible="3+")
 class AddPartitionsToTxnRequest:
-    """Up to v3, one transaction from a client; from v4, several from a broker."""
+    """The partitions to add. Clients send one transaction (up to v3), and brokers send several (from v4)."""
 
     transactions: list[AddPartitionsToTxnTransaction] = array(AddPartitionsToTxnTransaction, "4+")
     v3_and_below_transactional_id: str = string("0-3", entity="transactionalId")

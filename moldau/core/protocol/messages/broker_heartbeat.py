@@ -18,10 +18,11 @@ from moldau.core.protocol.schema import (
     uuid,
 )
 
-UNUSABLE_LOG = -1  # the end offset of a replica that is offline, or knows that it has lost its newest records
-# Topic id, partition, size and traffic. These rows are packed, so that the controller's loop need not decode them.
+UNUSABLE_LOG = -1  # reported as the end offset if a replica is offline or has lost its newest records
+# One replica's topic id, partition, size and traffic. The rows are sent as packed bytes, so that the controller does
+# not have to decode them on its event loop.
 REPLICA_LOAD = Struct(">16siqq")
-UNMEASURED = -1  # the traffic of a new replica
+UNMEASURED = -1  # reported as the traffic of a replica that is too new to have been measured
 
 
 @struct
@@ -85,8 +86,10 @@ class BrokerHeartbeatRequest:
     want_shut_down: bool = boolean()
     offline_log_dirs: list[bytes] = array(uuid(), "1+", tag=0)
     cordoned_log_dirs: list[bytes] | None = array(uuid(), "2+", tag=1, nullable="2+", default=None)
-    log_ends: list[ReplicaLogEnd] = array(ReplicaLogEnd, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
-    loads: list[BrokerLoadReport] = array(BrokerLoadReport, tag=EXTENSION_TAGS_FROM + 1)  # one report every few seconds
+    # The next two fields are Moldau extensions, which Apache Kafka ignores.
+    log_ends: list[ReplicaLogEnd] = array(ReplicaLogEnd, tag=EXTENSION_TAGS_FROM)
+    # Usually empty. Every few seconds, a heartbeat carries one report.
+    loads: list[BrokerLoadReport] = array(BrokerLoadReport, tag=EXTENSION_TAGS_FROM + 1)
 
 
 @message("response", 63, "0-2", flexible="0+")

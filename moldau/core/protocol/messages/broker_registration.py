@@ -45,7 +45,8 @@ class BrokerRegistrationRequest:
     is_migrating_zk_broker: bool = boolean("1+")
     log_dirs: list[bytes] = array(uuid(), "2+", ignorable=True)
     previous_broker_epoch: int = int64("3+", default=-1, ignorable=True)
-    rejoins: bool = boolean(tag=EXTENSION_TAGS_FROM)  # lets a removed broker register; Apache Kafka skips the field
+    # A Moldau extension that lets a removed broker register again. Apache Kafka ignores it.
+    rejoins: bool = boolean(tag=EXTENSION_TAGS_FROM)
 
 
 @message("response", 62, "0-4", flexible="0+")

@@ -28,7 +28,7 @@ class CreatableTopic:
 
 @message("request", 19, "2-7", flexible="5+")
 class CreateTopicsRequest:
-    """Topics with counts or explicit assignments, and configs."""
+    """The topics to create, each with its configs and either partition and replica counts or explicit assignments."""
 
     topics: list[CreatableTopic] = array(CreatableTopic)
     timeout_ms: int = int32(default=60000)

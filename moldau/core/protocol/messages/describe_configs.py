@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from moldau.core.protocol.schema import array, boolean, int8, int16, int32, message, string, struct
 
-# Moldau only: a read-only broker config, returned only when asked for by name. JSON: [{topic, partition, reason}].
+# The name of a read-only broker config that only Moldau has. It is returned only if a request names it. Its value is a
+# JSON list of objects with `topic`, `partition` and `reason`.
 DAMAGED_REPLICAS = "moldau.damaged.replicas"
 
 

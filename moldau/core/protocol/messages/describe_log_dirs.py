@@ -48,8 +48,8 @@ class DescribeLogDirsPartition:
     offset_lag: int = int64()
     is_future_key: bool = boolean()
     traffic: int = int64("2+", tag=EXTENSION_TAGS_FROM, ignorable=True)  # Moldau only: produced bytes per second
-    # Moldau only, for a tiered replica. The size includes segments that are also local. It is -1 until the manifest is
-    # read.
+    # The next fields are Moldau extensions for tiered replicas. The remote size includes segments that also exist
+    # locally, and is -1 until the broker has read the manifest.
     remote_size: int = int64("2+", tag=EXTENSION_TAGS_FROM + 1, ignorable=True, default=-1)
     local_start_offset: int = int64("2+", tag=EXTENSION_TAGS_FROM + 2, ignorable=True, default=-1)
     remote_errors: list[RemoteStorageError] = array(

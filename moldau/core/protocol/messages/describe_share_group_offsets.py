@@ -33,7 +33,7 @@ class DescribeShareGroupOffsetsRequestGroup:
 @message("request", 90, "0-1", flexible="0+")
 class DescribeShareGroupOffsetsRequest:
     groups: list[DescribeShareGroupOffsetsRequestGroup] = array(DescribeShareGroupOffsetsRequestGroup)
-    in_flight_only: bool = boolean(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
+    in_flight_only: bool = boolean(tag=EXTENSION_TAGS_FROM)  # A Moldau extension, which Apache Kafka ignores.
 
 
 @struct

@@ -33,7 +33,7 @@ class DescribeUserScramCredentialsResult:
 
 @message("response", 50, "0", flexible="0+")
 class DescribeUserScramCredentialsResponse:
-    """Mechanism and iterations by user; no salt and no key."""
+    """The mechanism and iteration count of each user's credentials. Salts and keys are never returned."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

@@ -65,7 +65,7 @@ class StreamQueryData:
 
     key: bytes = octets()
     after: int = int64()
-    upto: int = int64(default=-1)  # -1: the latest
+    upto: int = int64(default=-1)  # -1 means up to the latest version
     limit: int = int32()
     backwards: bool = boolean()  # return the newest records instead of the oldest
     id: bytes = octets()
@@ -87,8 +87,8 @@ class FetchRequest:
     topics: list[FetchTopic] = array(FetchTopic)
     forgotten_topics_data: list[ForgottenTopic] = array(ForgottenTopic, "7+")
     rack_id: str = string("11+", ignorable=True)
-    # The queries apply to the request's only partition. They are declared here, so that other fetches have no extra
-    # cost per partition.
+    # A request with queries has exactly one partition, to which they apply. The field is on the request instead of the
+    # partition, so that ordinary fetches have no extra cost per partition.
     stream_queries: list[StreamQueryData] | None = array(
         StreamQueryData, "12+", nullable="12+", default=None, tag=STREAMS_TAG, ignorable=True
     )
@@ -150,7 +150,10 @@ class NodeEndpoint:
 
 @struct
 class StreamResult:
-    """Moldau only. The key's version, and the last record of the append with the requested id, if there is one."""
+    """A Moldau extension that answers a query with the key's current version.
+
+    If the query names the id of an append, the result also identifies the last record of that append.
+    """
 
     error_code: int = int16()
     version: int = int64()
@@ -160,14 +163,15 @@ class StreamResult:
 
 @message("response", 1, "4-18", flexible="12+")
 class FetchResponse:
-    """Whole stored batches per partition."""
+    """The fetched record batches of each partition, as they are stored."""
 
     throttle_time_ms: int = int32(ignorable=True)
     error_code: int = int16("7+", ignorable=True)
     session_id: int = int32("7+")
     responses: list[FetchableTopicResponse] = array(FetchableTopicResponse)
     node_endpoints: list[NodeEndpoint] = array(NodeEndpoint, "16+", tag=0)
-    # The results of the first queries, in request order. The matching batches are in the partition's `records`.
+    # The results in request order. Later queries may be left unanswered. The matching batches are in the partition's
+    # `records`.
     stream_results: list[StreamResult] | None = array(
         StreamResult, "12+", nullable="12+", default=None, tag=STREAMS_TAG, ignorable=True
     )

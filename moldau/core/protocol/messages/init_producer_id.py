@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import boolean, int16, int32, int64, message, s
 
 @message("request", 22, "0-6", flexible="2+")
 class InitProducerIdRequest:
-    """A plain idempotent producer, or a transactional one by its id."""
+    """Requests a producer id. A producer that is idempotent but not transactional sends no transactional id."""
 
     transactional_id: str | None = string(nullable="0+", entity="transactionalId")
     transaction_timeout_ms: int = int32()

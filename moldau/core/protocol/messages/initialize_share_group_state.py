@@ -11,7 +11,7 @@ class PartitionData:
     partition: int = int32()
     state_epoch: int = int32()
     start_offset: int = int64()
-    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # this field and the next are Moldau extensions
     log_epoch_start: int = int64(tag=EXTENSION_TAGS_FROM + 1)
 
 

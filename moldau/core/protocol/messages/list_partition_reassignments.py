@@ -29,7 +29,7 @@ class ListPartitionReassignmentsRequest:
     topics: list[ListPartitionReassignmentsTopics] | None = array(
         ListPartitionReassignmentsTopics, nullable="0+", default=None
     )
-    wants_balancer: bool = boolean(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
+    wants_balancer: bool = boolean(tag=EXTENSION_TAGS_FROM)  # A Moldau extension, which Apache Kafka ignores.
 
 
 @struct

@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import array, int16, int32, int64, message, str
 
 @message("request", 66, "0-2", flexible="0+")
 class ListTransactionsRequest:
-    """The filters; an empty list, -1 or null disables one."""
+    """The filters for the listing. A filter that is empty, -1 or null matches everything."""
 
     state_filters: list[str] = array(string())
     producer_id_filters: list[int] = array(int64(), entity="producerId")
@@ -24,7 +24,7 @@ class TransactionState:
 
 @message("response", 66, "0-2", flexible="0+")
 class ListTransactionsResponse:
-    """Ids with their producers and states."""
+    """The matching transactional ids, each with its producer id and state."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

@@ -32,7 +32,7 @@ class PartitionResult:
     state_epoch: int = int32()
     start_offset: int = int64()
     state_batches: list[StateBatch] = array(StateBatch)
-    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # this field and the next are Moldau extensions
     log_epoch_start: int = int64(tag=EXTENSION_TAGS_FROM + 1)
 
 

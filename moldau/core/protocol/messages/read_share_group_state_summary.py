@@ -17,7 +17,8 @@ from moldau.core.protocol.schema import (
     uuid,
 )
 
-STATE_CREATED, STATE_CHANGED, LEADER_CHANGED = 1, 2, 3  # notices to the leader of the partitions
+# The events of which this request can notify a partition's leader. This is a Moldau extension.
+STATE_CREATED, STATE_CHANGED, LEADER_CHANGED = 1, 2, 3
 
 
 @struct
@@ -30,7 +31,7 @@ class ReadStateSummaryData:
 class ReadShareGroupStateSummaryRequest:
     group_id: str = string()
     topics: list[ReadStateSummaryData] = array(ReadStateSummaryData)
-    wants_backup_age: bool = boolean(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    wants_backup_age: bool = boolean(tag=EXTENSION_TAGS_FROM)  # this field and the next are Moldau extensions
     notice: int = int8(tag=EXTENSION_TAGS_FROM + 1)
 
 

@@ -1,6 +1,7 @@
 """SaslHandshake (API key 17): selects a SASL mechanism. Declarations only.
 
-After version 0, the client sends raw SASL tokens. After version 1, it sends SaslAuthenticate requests.
+After a version 0 handshake, the client sends raw SASL tokens. After a version 1 handshake, it sends SaslAuthenticate
+requests.
 """
 
 from __future__ import annotations

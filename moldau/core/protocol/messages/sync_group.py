@@ -13,7 +13,7 @@ class SyncGroupRequestAssignment:
 
 @message("request", 14, "0-5", flexible="4+")
 class SyncGroupRequest:
-    """The member; the leader also sends the assignment."""
+    """A member's request for its assignment. The leader's request also contains the assignments of all members."""
 
     group_id: str = string(entity="groupId")
     generation_id: int = int32()

@@ -8,7 +8,7 @@ from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, boolean, int16, int
 @message("request", 64, "0", flexible="0+")
 class UnregisterBrokerRequest:
     broker_id: int = int32(entity="brokerId")
-    only_if_drained: bool = boolean(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
+    only_if_drained: bool = boolean(tag=EXTENSION_TAGS_FROM)  # A Moldau extension, which Apache Kafka ignores.
 
 
 @message("response", 64, "0", flexible="0+")

@@ -14,7 +14,7 @@ class PartitionData:
     start_offset: int = int64()
     delivery_complete_count: int = int32("1+", default=-1, ignorable=True)
     state_batches: list[StateBatch] = array(StateBatch)
-    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # this field and the next are Moldau extensions
     log_epoch_start: int = int64(tag=EXTENSION_TAGS_FROM + 1)
 
 

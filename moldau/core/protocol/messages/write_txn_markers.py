@@ -21,7 +21,7 @@ from moldau.core.protocol.schema import (
 class WritableTxnMarkerTopic:
     name: str = string(entity="topicName")
     partition_indexes: list[int] = array(int32())
-    topic_id: bytes = uuid(tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
+    topic_id: bytes = uuid(tag=EXTENSION_TAGS_FROM)  # A Moldau extension, which Apache Kafka ignores.
 
 
 @struct

@@ -25,7 +25,7 @@ class ConsumerGroupMetadataValue:
 
 @message("coordinator-key", 4, "0")
 class ConsumerGroupPartitionMetadataKey:
-    """The topics of a group; read, never written."""
+    """The key of a group's topic metadata. Moldau reads this record, but never writes it."""
 
     group_id: str = string()
 
@@ -46,7 +46,7 @@ class TopicMetadata:
 
 @message("coordinator-value", 4, "0", flexible="0+")
 class ConsumerGroupPartitionMetadataValue:
-    """Topics as they were when the group was last assigned; read, never written."""
+    """A group's topics at its last assignment. Moldau reads this record, but never writes it."""
 
     topics: list[TopicMetadata] = array(TopicMetadata)
 

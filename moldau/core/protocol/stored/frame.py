@@ -2,8 +2,8 @@
 
     uvarint 1 | uvarint record type | uvarint version | message
 
-Reading raises CorruptData. An unknown record type reads as None, and the caller decides what that means. As in Kafka,
-trailing bytes are an error.
+Decoding raises CorruptData for malformed input. As in Kafka, that includes trailing bytes. An unknown record type
+decodes to None, and the caller decides how to handle it.
 """
 
 from __future__ import annotations

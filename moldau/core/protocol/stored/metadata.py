@@ -36,9 +36,9 @@ class ReplicaDeparture:
 class MoveDetails:
     """A Moldau extension that records why a reassignment began.
 
-    `goal` is the planner's goal, or 0 for an operator's request. `is_pinned` keeps the balancer from undoing the move
-    for a while. `state` is set only in snapshots. `departures` lists the brokers that the partition recently left for
-    balance, in this move or earlier moves.
+    `goal` is the balancer's goal, or 0 for an operator's request. `is_pinned` keeps the balancer from undoing the move
+    for a while. `state` is set only in snapshots. `departures` lists the brokers from which the balancer recently moved
+    this partition.
     """
 
     goal: int = int8()
@@ -55,7 +55,7 @@ class MoveDetails:
 
 @message("metadata", 3, "0-2", flexible="0+")
 class PartitionRecord:
-    """A partition was created; in a snapshot, its complete state."""
+    """Creates a partition. In a snapshot, this record holds the partition's complete state."""
 
     partition_id: int = int32(default=-1)
     topic_id: bytes = uuid()
@@ -74,7 +74,7 @@ class PartitionRecord:
     last_known_elr: list[int] | None = array(int32(), "2+", nullable="2+", default=None, tag=2, entity="brokerId")
     # The replicas before the current reassignment. Only Moldau's snapshots have this field; Apache Kafka skips it.
     original_replicas: list[int] = array(int32(), tag=EXTENSION_TAGS_FROM, entity="brokerId")
-    move: list[MoveDetails] = array(MoveDetails, tag=EXTENSION_TAGS_FROM + 1)  # at most one: the latest
+    move: list[MoveDetails] = array(MoveDetails, tag=EXTENSION_TAGS_FROM + 1)  # empty, or the latest reassignment
 
 
 @message("metadata", 4, "0", flexible="0+")
@@ -229,12 +229,12 @@ class BeginTransactionRecord:
 
 @message("metadata", 24, "0", flexible="0+")
 class EndTransactionRecord:
-    """The open transaction of records takes effect."""
+    """Commits the open metadata transaction, so that its records take effect."""
 
 
 @message("metadata", 25, "0", flexible="0+")
 class AbortTransactionRecord:
-    """The open transaction of records is dropped."""
+    """Aborts the open metadata transaction, so that its records are discarded."""
 
     reason: str | None = string(nullable="0+", default=None, tag=0)
 
@@ -311,6 +311,6 @@ class RemoveDelegationTokenRecord:
 
 @message("metadata", 21, "0", flexible="0+")
 class ZkMigrationStateRecord:
-    """The state of a migration from ZooKeeper; read, never written."""
+    """The state of a migration from ZooKeeper. Moldau reads this record, but never writes it."""
 
     zk_migration_state: int = int8()

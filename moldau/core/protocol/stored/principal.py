@@ -12,4 +12,5 @@ class DefaultPrincipalData:
     type: str = string()
     name: str = string()
     token_authenticated: bool = boolean()
-    groups: list[str] = array(string(), tag=EXTENSION_TAGS_FROM)  # principals; Apache Kafka skips the field
+    # The groups that the principal belongs to. This is a Moldau extension, which Apache Kafka ignores.
+    groups: list[str] = array(string(), tag=EXTENSION_TAGS_FROM)

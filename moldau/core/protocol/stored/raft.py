@@ -72,11 +72,11 @@ class VotersRecord:
 
 @message("data", -1, "0", flexible="0+")
 class SnapshotHeaderRecord:
-    """Control record: the first of a snapshot."""
+    """The control record that starts a snapshot."""
 
     version: int = int16()
     last_contained_log_timestamp: int = int64()
-    # Moldau only, after a recovery of the quorum: see `moldau.core.quorum.recovery`.
+    # The next fields are Moldau extensions that are set after a quorum recovery. See `moldau.core.quorum.recovery`.
     recovery_epoch: int = int32(tag=EXTENSION_TAGS_FROM)
     recovered_last_epoch: int = int32(tag=EXTENSION_TAGS_FROM + 1)
     recovered_end_offset: int = int64(tag=EXTENSION_TAGS_FROM + 2)
@@ -84,6 +84,6 @@ class SnapshotHeaderRecord:
 
 @message("data", -1, "0", flexible="0+")
 class SnapshotFooterRecord:
-    """Control record: the last of a snapshot."""
+    """The control record that ends a snapshot."""
 
     version: int = int16()

@@ -41,7 +41,7 @@ class ShareSnapshotValue:
     create_timestamp: int = int64()
     write_timestamp: int = int64()
     state_batches: list[StateBatch] = array(StateBatch)
-    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # this field and the next are Moldau extensions
     log_epoch_start: int = int64(tag=EXTENSION_TAGS_FROM + 1)
 
 
@@ -59,5 +59,5 @@ class ShareUpdateValue:
     start_offset: int = int64()
     delivery_complete_count: int = int32(default=-1, tag=0)
     state_batches: list[StateBatch] = array(StateBatch)
-    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips these two
+    log_epoch: int = int32(default=-1, tag=EXTENSION_TAGS_FROM)  # this field and the next are Moldau extensions
     log_epoch_start: int = int64(tag=EXTENSION_TAGS_FROM + 1)
