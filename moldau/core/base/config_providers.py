@@ -86,7 +86,7 @@ class ConfigProviders:
             if not allowlist.fullmatch(key):
                 raise ConfigError(f"{key} does not match allowlist.pattern")
             return self._environment.get(key)
-        description = class_name or "one without a class"
+        description = class_name or "a provider without a class"
         raise ConfigError(f"provider {name}: only Kafka's own providers can be loaded, not {description}")
 
 
@@ -107,7 +107,7 @@ def _read(path: Path, allowed_paths: str, pick: Callable[[bytes], str | None]) -
         return pick(resolved.read_bytes())
     except OSError as error:
         if isinstance(error, FileNotFoundError) and str(path.absolute()).startswith(CREDENTIALS):
-            raise CredentialsUnavailable(f"{path} is there only while its unit runs") from None
+            raise CredentialsUnavailable(f"{path} exists only while its systemd unit is running") from None
         raise ConfigError(f"{path}: {error.strerror}") from None
     except ValueError:
         raise ConfigError(f"{path}: not a valid properties file") from None

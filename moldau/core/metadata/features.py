@@ -140,7 +140,7 @@ def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int, i
     if level < 0:
         return "A feature version cannot be less than 0."
     if name == TENANT_VERSION:
-        text = "It follows from whether tenants exist: use `moldau tenant create` or `moldau tenant delete`."
+        text = "Its level depends on whether tenants exist: use `moldau tenant create` or `moldau tenant delete`."
         return None if level == image.features.get(name, 0) else text
     supported = SUPPORTED.get(name)
     if supported is None:

@@ -134,7 +134,7 @@ def prepare_directories(
     owner = next((meta.cluster_id for meta in properties.values() if meta is not None), "")
     if not cluster_id and not owner and formatter.endpoint is None:
         raise ConfigError(
-            f"{metadata_directory} is new, and this node belongs to a cluster of several: set moldau.cluster.id, the "
+            f"{metadata_directory} is new, and this node belongs to a multi-node cluster: set moldau.cluster.id, the "
             "same on every node (`moldau storage random-uuid` generates one)"
         )
     chosen = cluster_id or owner or uuid_text(random_uuid(formatter.random(16)))
@@ -177,7 +177,7 @@ def _check_owners(properties: Mapping[str, MetaProperties | None], node_id: int,
     if owner and properties[first] is None:
         raise StorageError(
             f"{first} is new, but it would have to hold the metadata of cluster {owner}: name another "
-            "metadata.log.dir, or put it after the others in log.dirs"
+            "metadata.log.dir, or move the new directory to the end of log.dirs"
         )
 
 
@@ -192,7 +192,7 @@ def _check_metadata(files: Files, properties: Mapping[str, MetaProperties | None
     for path, inside in names.items():
         if METADATA_DIRECTORY in inside:
             raise StorageError(
-                f"the metadata is in {path}, not in {first}: name it first in log.dirs, or as metadata.log.dir"
+                f"the metadata is in {path}, not in {first}: put {path} first in log.dirs, or set metadata.log.dir"
             )
     for path, inside in names.items():
         for name in inside:

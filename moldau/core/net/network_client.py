@@ -31,8 +31,8 @@ NONCE_BYTES = 24
 IDLE_MS = 600_000  # an unused connection is closed after at least this long, and at most twice as long
 RENEW_AT = 0.85  # fraction of a SASL session's lifetime after which the connection is replaced
 SCRAM_HINT = (
-    ". If that node was down when the user was created or changed, restart this one with its earlier login until that "
-    "node has caught up"
+    ". If the other node was down when the user was created or changed, it does not know the new login yet. Restart "
+    "this node with its earlier login until the other node has caught up"
 )
 
 

@@ -158,7 +158,7 @@ def verify_partition(path: str, files: Files) -> PartitionReport:
         last = number == len(report.segments) - 1
         if number and base < next_offset:
             report.problems.append(
-                FileProblem(_file(path, base), f"begins below offset {next_offset}, where the previous ends")
+                FileProblem(_file(path, base), f"begins below offset {next_offset}, where the previous segment ends")
             )
         next_offset = _check_segment(report, base, max(base, next_offset), files, last=last, aborts=aborts)
         if report.cut is not None:

@@ -88,7 +88,7 @@ def test_secrets_that_only_the_running_unit_has_are_not_missed(
     assert "delegation.token.secret.key is not checked" in capsys.readouterr().err
     assert run(["storage", "info", "-c", str(file)]) == Exit.NOT_FOUND  # of the directory
     assert run(["serve", "-c", str(file)]) == Exit.USAGE, "a start never takes the reference for the secret"
-    assert "is there only while its unit runs" in capsys.readouterr().err
+    assert "exists only while its systemd unit is running" in capsys.readouterr().err
 
 
 def test_validate_rejects_conflicting_settings(capsys: pytest.CaptureFixture[str]) -> None:

@@ -73,14 +73,14 @@ def test_another_directory_joins_behind_the_first() -> None:
     more = prepare_directories(formatter(files)._replace(random=lambda size: b"r" * size), ["/d", "/new"], 1, "")
     assert (more.cluster_id, more.directory_ids[0]) == (identity.cluster_id, identity.directory_ids[0])
     assert files.list("/new") == ["meta.properties"]
-    with pytest.raises(StorageError, match="put it after the others"):
+    with pytest.raises(StorageError, match="move the new directory to the end"):
         prepare_directories(formatter(files), ["/newer", "/d"], 1, "")
 
 
 def test_no_metadata_begins_beside_partitions() -> None:
     """With an empty metadata log nobody would know them: they would be set aside as strays."""
     files, identity = formatted("/d", "/e")
-    with pytest.raises(StorageError, match=r"the metadata is in /d, not in /e: name it first in log.dirs"):
+    with pytest.raises(StorageError, match=r"the metadata is in /d, not in /e: put /d first in log.dirs"):
         prepare_directories(formatter(files), ["/e", "/d"], 1, "")
     with pytest.raises(StorageError, match=r"the metadata is in /d, not in /e"):
         prepare_directories(formatter(files), ["/d", "/e"], 1, "", "/e")

@@ -119,7 +119,7 @@ def test_a_sasl_listener_needs_the_right_login(tmp_path: Path, login: NodeLogin,
 def test_a_failed_scram_login_says_that_the_other_node_may_be_outdated(tmp_path: Path, caplog) -> None:
     with InProcessBroker(tmp_path, {**SASL, "sasl.enabled.mechanisms": "SCRAM-SHA-256"}) as broker:
         ask(NodeAddress("127.0.0.1", broker.port, "SASL_PLAINTEXT"), NodeLogin(None, "SCRAM-SHA-256", "new", "secret"))
-    assert "restart this one with its earlier login" in caplog.text
+    assert "Restart this node with its earlier login" in caplog.text
 
 
 def test_a_tls_listener_needs_a_trusted_certificate(tmp_path: Path) -> None:

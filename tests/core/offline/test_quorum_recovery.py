@@ -130,7 +130,7 @@ def test_wrong_settings_and_wrong_directories_are_rejected() -> None:
     with stopped_node(files, configs()) as node:
         with pytest.raises(StorageError, match="belongs to cluster"):
             node.source("/other")
-        with pytest.raises(StorageError, match="has not met a recovered quorum"):
+        with pytest.raises(StorageError, match="knows of no recovered quorum"):
             node.check_rejoin()
 
 

@@ -205,7 +205,7 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(
     assert node.wait(90) == 0
     options = ["--data-dir", str(node.data_dir), "--listener", "9092", "--listener", node.more_listeners[-1]]
     run(["storage", "recover-quorum", "--rejoin", *options, "--command-config", str(client)])
-    assert "has not met a recovered quorum" in capsys.readouterr().err  # so its settings are complete
+    assert "knows of no recovered quorum" in capsys.readouterr().err  # so its settings are complete
 
     client.write_text(tls)
     with pytest.raises(StartFailed, match=r"this node needs listener\.name\.controller\.plain\.sasl\.jaas\.config"):

@@ -118,7 +118,7 @@ def _directories_problem(image: MetadataImage, request: BrokerRegistrationReques
         problem = "Duplicate directory ID in request"
     for broker in image.brokers.values():
         if broker.id != request.broker_id and not set(named).isdisjoint(broker.directories):
-            problem = problem or f"Broker {broker.id} is already registered with a log directory of this one"
+            problem = problem or f"Broker {broker.id} is already registered with one of this broker's log directories"
     return None if problem is None else Refusal(ErrorCode.INVALID_REGISTRATION, problem)
 
 

@@ -16,7 +16,7 @@ from moldau.security.tenants.settings import TENANT_RESOURCE, tenant_from
 
 CONDITION = "moldau.append.condition"
 
-TOO_LONG = f"Names and values of configs have {SHORT_MAX} bytes at most."
+TOO_LONG = f"A config name or value may have {SHORT_MAX} bytes at most."
 
 
 def topic_options() -> Mapping[str, Option]:

@@ -138,7 +138,7 @@ def mixed_cluster_problem(image: MetadataImage, keys: Iterable[str], voters: Col
     if not nodes:
         return None
     return (
-        f"{key} needs Moldau on every node. These run Apache Kafka or have not registered yet: {some_of(nodes)}. "
+        f"{key} needs Moldau on every node. These nodes run Apache Kafka or are not registered: {some_of(nodes)}. "
         "Remove Apache Kafka's nodes first (docs/migration.md)."
     )
 

@@ -97,7 +97,7 @@ def cluster_problem(image: MetadataImage) -> str | None:
     lacking = [broker for _, broker in sorted(image.brokers.items()) if REMOTE_STORAGE_VERSION not in broker.features]
     if foreign := [str(broker.id) for broker in lacking if not is_moldau_broker(broker)]:
         return (
-            f"Tiered storage needs Moldau on every node, but broker {', '.join(foreign[:NAMED])} is Apache Kafka's, "
+            f"Tiered storage needs Moldau on every node, but broker {', '.join(foreign[:NAMED])} runs Apache Kafka, "
             "which keeps remote segments in another format. Finish the migration first (docs/migration.md)."
         )
     if len(lacking) == len(image.brokers):  # use Kafka's message if no broker has tiered storage
@@ -107,7 +107,7 @@ def cluster_problem(image: MetadataImage) -> str | None:
         )
     if lacking:
         ids = ", ".join(str(broker.id) for broker in lacking[:NAMED])
-        return f"Tiered storage needs {SYSTEM_ENABLE}=true on every node: restart broker {ids} with it."
+        return f"Tiered storage needs {SYSTEM_ENABLE}=true on every node: restart broker {ids} with this setting."
     return None
 
 
@@ -126,7 +126,7 @@ def _topic_problem(name: str, config: LogConfig) -> str | None:
     }
     for unit, (local, total) in limits.items():
         if total >= 0 and (local == -1 or local > total):
-            return f"local.retention.{unit}={local} must not exceed retention.{unit}={total}, which includes it."
+            return f"local.retention.{unit}={local} must not exceed retention.{unit}={total}, the total retention."
         if config.remote_log_copy_disable and local not in (-2, total):
             return (
                 f"With remote.log.copy.disable=true, new records exist only locally: set local.retention.{unit} to -2 "

@@ -236,8 +236,8 @@ class QuorumController:
             if isinstance(result, Refusal) and result.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not self._denied:
                 self._denied = True
                 log.warning(
-                    "the active controller does not let this node create the topic %s: give the user of the nodes "
-                    "Create on the cluster, or name it in super.users",
+                    "the active controller does not let this node create the topic %s: grant the nodes' user "
+                    "the permission Create on the cluster, or add that user to super.users",
                     name,
                 )
 

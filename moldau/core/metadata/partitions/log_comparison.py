@@ -207,7 +207,7 @@ class LogComparisons:
             return True
         log.warning(
             "%s-%d: broker %s did not return within %d ms (%s). Broker %d %s and now leads: if "
-            "its disk lost records that only the absent replicas have, they may be lost",
+            "only the absent replicas have some records, those records may be lost",
             *(topic.name, index, awaited, self._wait_ms, WAIT_CONFIG, comparison.leader, why),
         )
         return False

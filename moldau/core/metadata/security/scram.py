@@ -179,7 +179,7 @@ def _lockout_warning(
         if not isinstance(record, UserScramCredentialRecord) or not login.matches(_credential_in(record)):
             text = (
                 f"the cluster's nodes log in to each other as {login.name}, and can no longer reconnect. Restart each "
-                "with a valid login now, and the active controller last: until then, an election stops the cluster"
+                "node with a valid login now, the active controller last. Until then, an election stops the cluster"
             )
             return Refusal(ErrorCode.NONE, text)
     return None

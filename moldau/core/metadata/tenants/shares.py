@@ -29,7 +29,7 @@ def shares_problem(image: MetadataImage, reader: str, settings: Mapping[str, str
             return f"Tenant {reader} already reads {before[alias]} as {alias}: end that share first."
         twin = next((other for other, stored in after.items() if stored == topic and other != alias), None)
         if twin is not None:
-            return f"Tenant {reader} already reads {topic} as {twin}, and a topic can have only one name there."
+            return f"Tenant {reader} already reads {topic} as {twin}, and a shared topic can have only one alias."
         problem = _topic_problem(image, reader, topic) or _alias_problem(image, reader, alias)
         if problem is not None:
             return problem

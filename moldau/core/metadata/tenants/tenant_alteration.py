@@ -119,7 +119,7 @@ def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collecti
         return Refusal(ErrorCode.DUPLICATE_RESOURCE, f"Tenant {name} already exists.")
     if nodes := _nodes_without_tenants(image, voters):
         text = (
-            "Tenants need an authorizer and a release of Moldau that supports them on every node. These have no "
+            "Tenants need an authorizer and a release of Moldau that supports them on every node. These nodes have no "
             "authorizer.class.name, run Apache Kafka or an earlier release, or have not registered yet: "
             f"{some_of(nodes)}. Restart them with an authorizer, upgrade them, or remove them first."
         )
@@ -179,7 +179,7 @@ def _decide_deletion(image: MetadataImage, name: str, *, keep_data: bool) -> Dec
     records = [item.removal for item in tenant_resources.belongings(image, name, group_configs=not keep_data)]
     records += shares.shares_of_topics(image, tenant_resources.topics(image, name))
     if len(records) > OPERATIONS_MAX:
-        text = f"Tenant {name} is too large for one request: repeat it."
+        text = f"Tenant {name} is too large to delete in one request: repeat the request."
         return Decision(records[:OPERATIONS_MAX], [Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED, text)])
     if keep_data and name in image.tenants:
         records += records_for_kept_groups(image, image.tenants[name])

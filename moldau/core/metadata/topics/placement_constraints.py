@@ -45,4 +45,4 @@ def constraint_problem(image: MetadataImage, settings: Mapping[str, str], replic
     """Return why these brokers cannot host a topic with these configs, or None if they can."""
     keys = moldau_configs(settings)
     others = [id for id in replicas if keys and id in image.brokers and not is_moldau_broker(image.brokers[id])]
-    return f"Broker {others[0]} is Apache Kafka's, and does not know {keys[0]}" if others else None
+    return f"Broker {others[0]} runs Apache Kafka, which does not know {keys[0]}" if others else None

@@ -106,7 +106,7 @@ def back_up(
     known = [os.path.abspath(path) for path in paths]
     for path in known:
         if not os.path.isdir(path):
-            raise StorageError(f"There is no data directory {path}: name the broker's with --data-dir or -c FILE")
+            raise StorageError(f"There is no data directory {path}: give the right one with --data-dir or -c FILE")
     broker = connect_to_broker(known)
     if broker is None:
         return _back_up_stopped(known, target)

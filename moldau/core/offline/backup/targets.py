@@ -57,7 +57,7 @@ class FolderTarget:
         if MANIFEST in names:
             raise StorageError(f"{path} has a backup already: name a new folder")
         if names:
-            raise StorageError(f"{path} is not empty: name a new folder, or delete it if a backup was killed there")
+            raise StorageError(f"{path} is not empty: name a new folder, or delete it if it holds a failed backup")
         try:
             os.makedirs(path, mode=0o700, exist_ok=True)
         except OSError as error:

@@ -19,7 +19,7 @@ def refusal(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> str | N
     by_state = {peer.state: peer for peer in reversed(peers)}
     if peer := by_state.get(PeerState.HAS_LEADER):
         return (
-            f"{peer} is or follows an active controller, so the cluster has a quorum: start this node as usual. If the "
+            f"{peer} knows an active controller, so the cluster has a quorum: start this node as usual. If the "
             "majority was lost only seconds ago, try again"
         )
     if peer := by_state.get(PeerState.UNKNOWN):
@@ -30,7 +30,7 @@ def refusal(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> str | N
     if peer := by_state.get(PeerState.AHEAD):
         return (
             f"{peer} has a longer metadata log. Stop it and run this command there. If it is only a broker, copy its "
-            "meta.properties and __cluster_metadata-0 into a directory here, and pass that with --metadata-from"
+            "meta.properties and __cluster_metadata-0 into a local directory, and pass it with --metadata-from"
         )
     return None
 
@@ -46,8 +46,8 @@ def report(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> list[str
         f"in place of nodes {_listed(stored.voters.ids)}.",
         *([f"The metadata log comes from node {supplier}, which counts as surviving."] if supplier != me.id else []),
         *(f"No response from {peer}: {peer.detail}." for peer in silent),
-        "If one of those nodes still has its disk, start it and run this command again. If they only cannot be",
-        "reached from here, stop them first: otherwise there will be two clusters.",
+        "If one of those nodes still has its disk, start it and run this command again. If any of them is",
+        "running but unreachable from here, stop it first: otherwise there will be two clusters.",
         "",
         "What may be lost:",
         *_metadata_losses(stored),
@@ -87,7 +87,7 @@ def _record_losses(stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
         yield from (f"    {name}: {_listed(indexes)}" for name, indexes in gone.items())
     if stale:
         yield "- The newest records of these partitions, whose in-sync replicas are all on nodes that do not respond."
-        yield "  They have no leader until one returns, or until `moldau cluster elect --unclean`:"
+        yield "  They have no leader until such a node returns, or you run `moldau cluster elect --unclean`:"
         yield from (f"    {name}: {_listed(indexes)}" for name, indexes in stale.items())
     yield "- The newest records of any partition whose surviving replicas left the ISR after that offset."
     if not gone and not stale:
@@ -96,11 +96,11 @@ def _record_losses(stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
 
 def _next_steps(me: ReplicaKey, stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
     """Yield the instructions that the operator follows after a quorum recovery."""
-    yield f"1. Start node {me.id} and all other surviving nodes. Running brokers find it without a restart, if it was a"
-    yield f"   voter or is in their {BOOTSTRAP}."
+    yield f"1. Start node {me.id} and all other surviving nodes. Running brokers need no restart if node"
+    yield f"   {me.id} was a voter or is in their {BOOTSTRAP}."
     yield "2. Every partition elects a leader again: the replica with the newest records. A partition with a replica"
-    yield f"   on a lost node first waits for it, for {WAIT_CONFIG} (30 seconds by default)."
-    yield "   Writes with acks=all resume once it has min.insync.replicas in-sync replicas."
+    yield f"   on a lost node first waits for that node, up to {WAIT_CONFIG} (30 seconds by default)."
+    yield "   Writes with acks=all resume once the partition has min.insync.replicas in-sync replicas."
     yield "3. Check ACLs, users and topics, and repeat the changes that are missing."
     yield "4. Add controllers with `moldau serve --join` and a controller listener. A controller that returns with"
     yield "   its old settings votes again only with controller.quorum.auto.join.enable=true."

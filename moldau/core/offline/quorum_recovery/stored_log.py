@@ -96,7 +96,7 @@ class _LogReader:
                 if batch.next_offset <= expected:
                     continue
                 if batch.base_offset != expected:
-                    return entries, f"offset {batch.base_offset} follows where {expected} should"
+                    return entries, f"expected offset {expected}, but found {batch.base_offset}"
                 entries += read_entries(bytes(batch.data()))
                 expected = batch.next_offset
         except CorruptData as error:

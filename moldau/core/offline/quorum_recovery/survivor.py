@@ -85,7 +85,7 @@ class StoppedNode:
         if CONTROLLER not in self._configs.broker.process_roles or not self._nodes.endpoints:
             raise ConfigError(
                 f"node {self.key.id} needs the controller role and a controller listener: pass the same options as to "
-                "`moldau serve`, or add them if no controller has survived"
+                "`moldau serve`, or add the role and the listener if no controller has survived"
             )
         if self.has_missed_recovery:
             raise StorageError("the quorum was already recovered from another node: start this one, or use --rejoin")
@@ -123,7 +123,7 @@ class StoppedNode:
 
     def check_rejoin(self) -> None:
         if not self.has_missed_recovery:
-            raise StorageError(f"node {self.key.id} has not met a recovered quorum that it must rejoin: start it")
+            raise StorageError(f"node {self.key.id} knows of no recovered quorum to rejoin: start the node as usual")
 
     def rejoin(self, copy_id: bytes) -> str:
         """Allow the node to replace its metadata with the recovered quorum's.

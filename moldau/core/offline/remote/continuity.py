@@ -43,8 +43,8 @@ def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Fi
     unlisted = list(islice(_unlisted_offsets(bucket, path, manifest, folders), 2))
     if len(unlisted) > 1:
         problems.append(
-            f"{key} ends before offset {manifest.end_offset}, but segments up to one at offset {unlisted[0]} were "
-            "uploaded, so it is not the latest version"
+            f"{key} ends before offset {manifest.end_offset}, but segments up to offset {unlisted[0]} were "
+            "uploaded, so this manifest is not the latest version"
         )
     elif unlisted and only_remote is None:
         return Findings(

@@ -61,7 +61,7 @@ def kept_records(
     if uncompared:
         warn(
             f"partition {partition}: the log may have the printed records at offsets {uncompared.start} to "
-            f"{uncompared.stop - 1} too, but has not uploaded these offsets yet. Compare them before you produce them"
+            f"{uncompared.stop - 1} too, but has not uploaded these offsets yet. Check for duplicates before producing"
         )
 
 

@@ -161,7 +161,7 @@ def test_strings_that_are_too_long_for_kafka_are_rejected() -> None:
     ):
         (problem,) = request_problems([asked])
         assert problem is not None
-        assert problem.message == "Names and values of configs have 32767 bytes at most."
+        assert problem.message == "A config name or value may have 32767 bytes at most."
     assert request_problems([topic(("a", AlterConfigOp.SET, "x" * 32_767))]) == [None]
     (problem,) = request_problems([topic(("a", AlterConfigOp.SET, "\u00e9" * 16_384))])
     assert problem is not None

@@ -52,7 +52,7 @@ def test_settings_can_only_be_removed_beside_a_kafka_broker(kind, name, key, val
     answer(node, node.controller.create_topics([LETTERS]))
     rejected = alter(joined(node, 2), kind, name, key, value)
     assert rejected.code == ErrorCode.INVALID_CONFIG
-    assert "Apache Kafka or have not registered yet: broker 2" in rejected.message
+    assert "Apache Kafka or are not registered: broker 2" in rejected.message
     assert alter(node, kind, name, key, None) is None
 
 

@@ -49,7 +49,7 @@ def test_the_log_says_once_which_right_the_nodes_lack(
     monkeypatch.setattr(channel, "ask", lambda _request, heard, _ms: heard(CreateTopicsResponse(topics=[denied])))
     for _ in range(2):
         assert isinstance(other.controller.ensure_topics(["__consumer_offsets"]).value["__consumer_offsets"], Refusal)
-    assert caplog.text.count("__consumer_offsets: give the user of the nodes Create on the cluster") == 1
+    assert caplog.text.count("__consumer_offsets: grant the nodes' user the permission Create on the cluster") == 1
 
 
 def test_directories_are_assigned_on_the_active_controller() -> None:

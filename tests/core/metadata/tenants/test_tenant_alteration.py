@@ -136,7 +136,7 @@ def test_similar_names_and_wildcards_do_not_overlap() -> None:
         ("red", {"share.__consumer_offsets": "blue.own"}, "internal"),
         ("red", {"share.a b": "blue.own"}, "invalid"),
         ("red", {"share." + "x" * 246: "blue.own"}, "longer"),
-        ("blue", {"share.again": "red.orders"}, "only one name"),
+        ("blue", {"share.again": "red.orders"}, "only one alias"),
         ("blue", {"share.theirs": "red.other"}, "end that share first"),
     ],
 )
