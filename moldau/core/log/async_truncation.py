@@ -7,11 +7,13 @@ snapshot. It then runs in three steps:
 2. Truncate and sync the segment files on a thread.
 3. Finish with an ordinary truncation, which is now fast.
 
-During step 1 the log is unchanged and the truncation can be cancelled. From step 2 on it must be completed: whoever
-takes over the log calls `finish`. Meanwhile nothing is appended, and nothing is read after the new end.
+During step 1 the log is unchanged and the truncation can be cancelled. From step 2 on, the truncation must be
+completed, so code that needs the log sooner calls `finish`. Until the truncation is complete, nothing is appended, and
+nothing is read after the new end.
 
-The checkpoints are lowered before step 2. After a crash the log ends at or after the new end, possibly with a torn
-batch, and its leader makes it truncate again.
+Before step 2, the log's offsets in the checkpoint files are lowered to the new end. If the broker crashes during step
+2, the log ends at or after the new end, possibly with an incomplete batch. This is safe, because the replica compares
+its log with the leader's after the restart and truncates again.
 """
 
 from __future__ import annotations
@@ -35,8 +37,8 @@ from moldau.core.log.segments.log_segment import LogSegment
 
 logger = logging.getLogger(__name__)
 
-LONG_BYTES = 8 * MIB  # freeing or syncing this much takes some milliseconds
-REPLAY_BYTES_MAX = 128 * KIB  # scanning this much means at most 2,000 batches
+LONG_BYTES = 8 * MIB  # freeing or syncing more bytes takes milliseconds, so a thread does it
+REPLAY_BYTES_MAX = 128 * KIB  # a longer scan (which may exceed 2,000 batches) is spread over several loop turns
 
 # The limits of the scan per loop turn.
 SLICE_BATCHES = 500
@@ -151,7 +153,8 @@ class AsyncTruncation:
                 begin = segment.find(start, segment.size)
                 if begin is None:
                     continue
-                # A throwaway segment: the real one has already indexed these aborted transactions.
+                # Replay into a temporary segment, because the real segment has already indexed these aborted
+                # transactions.
                 scratch = LogSegment(log.files, log.directory, segment.base_offset)
                 scan = BatchScan(log.files, file.handle, begin, segment.size, check=False, below=end)
                 seen, seen_to = 0, begin
@@ -187,7 +190,7 @@ class AsyncTruncation:
             logger.warning("%s cannot be truncated: %s", log.directory, error)
             return
         log.fence()
-        log.checkpoint.block()  # so that no checkpoint touches its files
+        log.checkpoint.block()  # a checkpoint must not touch the log's files during the truncation
         self._sizes = sizes
         pieces = list(zip(held, sizes.values(), strict=True))
         self._around.worker.submit(partial(self._shorten_files, pieces), partial(self._shortened, held))

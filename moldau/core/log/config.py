@@ -23,7 +23,7 @@ from moldau.core.base.sync_method import SETTING as SYNC_METHOD
 SYNCED = "synced"
 PAGE_CACHE = "page-cache"
 
-AS_TOTAL_RETENTION = -2  # the value of local.retention.* that defers to retention.*
+AS_TOTAL_RETENTION = -2  # if local.retention.* has this value, retention.* applies
 RESTORE_ID = "moldau.remote.restore.topic.id"
 RESTORE_EPOCH = "moldau.remote.restore.leader.epoch"
 KEY_VERSION = "key-version"
@@ -32,10 +32,12 @@ _COMPRESSIONS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
 
 
 def _topic_id(text: str) -> str | None:
+    """Validate a config value. Return an error message unless `text` is empty or a topic id."""
     return None if re.fullmatch(r"([\w-]{22})?", text, re.ASCII) else "must be a topic id"
 
 
 def _gzip_level(level: int) -> str | None:
+    """Validate a gzip compression level. Return an error message if it is out of range."""
     return None if level == -1 or 1 <= level <= 9 else "Value must be between 1 and 9 or equal to -1"
 
 
@@ -91,9 +93,9 @@ class LogConfig:
         "flush.messages",
         LONG_MAX,
         at_least=1,
-        doc="Sync after this many records. With 1 the topic is synced, whatever moldau.durability says.",
+        doc="Sync after this many records. A value of 1 has the same effect as moldau.durability=synced.",
     )
-    flush_ms: int = option("flush.ms", LONG_MAX, at_least=0, doc="Sync records at the latest after this time.")
+    flush_ms: int = option("flush.ms", LONG_MAX, at_least=0, doc="The maximum time until a record is synced.")
     retention_bytes: int = option(
         "retention.bytes",
         -1,
@@ -240,7 +242,7 @@ class LogConfig:
         "",
         check=_topic_id,
         internal=True,
-        doc="The id of the topic whose remote segments this one continues. Set by `moldau remote restore`.",
+        doc="The id of the topic from which this topic was restored. Set by `moldau remote restore`.",
     )
     remote_restore_epoch: int = int32_option(
         RESTORE_EPOCH,
@@ -248,7 +250,7 @@ class LogConfig:
         at_least=0,
         at_most=1 << 30,
         internal=True,
-        doc="The first leader epoch of a restored topic, above those of its remote segments.",
+        doc="The first leader epoch of a restored topic. It is higher than all epochs in the remote segments.",
     )
     durability: str = option(
         "moldau.durability",
@@ -310,7 +312,7 @@ class DirectoryConfig:
         SYNC_METHOD,
         "auto",
         choices=METHODS,
-        doc="How changed files are synced: fdatasync of each file, one syncfs for all, or auto, by their number. "
+        doc="How files are synced: fdatasync for each, or one syncfs for all. auto chooses by the number of files. "
         "syncfs is never used where it may not report lost pages: before Linux 5.8, and on file systems other than "
         "ext4, xfs and btrfs.",
     )
@@ -326,8 +328,8 @@ class DirectoryConfig:
         2,
         at_least=1,
         doc="With sync method auto, up to this many changed files and directories are also synced one by one, as long "
-        "as most syncs cover a single file. A rare syncfs can take long, because much else has been written since. "
-        "Set it to 1 if each sync is slow and nothing else writes to the file system.",
+        "as most syncs cover a single file. A rare syncfs can take long, because other data has piled up by then. "
+        "Use 1 if each sync is slow and nothing else writes to the file system.",
     )
     reserve_bytes: int = option(
         "moldau.log.reserve.bytes",
@@ -335,7 +337,7 @@ class DirectoryConfig:
         at_least=0,
         doc="The size of a file that reserves space on each log directory's disk (at most a sixteenth of it). It is "
         "removed when the disk is full, so that the broker can start and topics can be deleted. Records are rejected "
-        "until it fits again. 0 disables it.",
+        "until the file fits again. 0 disables the reserve.",
     )
     inline_write_bytes: int = option(
         "moldau.log.inline.write.bytes",
@@ -347,33 +349,33 @@ class DirectoryConfig:
         "moldau.log.slow.sync.ms",
         50,
         at_least=0,
-        doc="While a sync takes longer than this, writes are made on a thread, since they may have to wait for it.",
+        doc="While a sync takes longer than this, writes are made on a thread, because the sync may block them.",
     )
     pending_bytes_max: int = option(
         "moldau.log.pending.bytes.max",
         64 * MIB,
         at_least=MIB,
-        doc="The maximum number of bytes that wait to be written. Above a quarter of it clients are slowed down, above "
-        "it their batches are rejected.",
+        doc="The maximum number of bytes that wait to be written. Clients are slowed down at a quarter of this limit, "
+        "and their batches are rejected above the limit.",
     )
     unsynced_bytes_max: int = option(
         "moldau.log.unsynced.bytes.max",
         16 * MIB,
         at_least=MIB,
-        doc="In synced mode, writing pauses while this many bytes wait for a sync. It limits what a start after a crash"
+        doc="In synced mode, writing pauses while this many bytes wait for a sync. This limits how much crash recovery"
         " has to scan.",
     )
     checkpoint_bytes: int = option(
         "moldau.log.checkpoint.bytes",
         64 * MIB,
         at_least=KIB,
-        doc="Bytes written to a directory between two checkpoints. It limits what a start after a crash has to scan.",
+        doc="Bytes written to a directory between two checkpoints. This limits how much crash recovery has to scan.",
     )
     scan_bytes_max: int = option(
         "moldau.log.scan.bytes.max",
         256 * MIB,
         at_least=MIB,
-        doc="Writes wait for a checkpoint if a start after a crash would have to scan more than this.",
+        doc="Writes wait for a checkpoint if crash recovery would have to scan more than this many bytes.",
     )
     checkpoint_batch_bytes: int = option(
         "moldau.log.checkpoint.batch.bytes",
@@ -386,7 +388,7 @@ class DirectoryConfig:
         "moldau.log.recovery.checkpoint.bytes",
         256 * MIB,
         at_least=KIB,
-        doc="Bytes written between two recovery points, which are also valid after a power loss.",
+        doc="Bytes written between two recovery points. A recovery point is a checkpoint that survives a power loss.",
     )
     checkpoint_interval_ms: int = int32_option(
         "log.flush.offset.checkpoint.interval.ms",
@@ -427,5 +429,5 @@ class DirectoryConfig:
         MS_PER_DAY,
         at_least=1,
         update=CLUSTER_WIDE,
-        doc="The sequence numbers of a producer are forgotten when it was inactive for this time.",
+        doc="The sequence numbers of a producer are forgotten after it has been inactive for this long.",
     )

@@ -1,9 +1,9 @@
 """Stops background jobs from touching the files of a partition that was deleted, moved or truncated.
 
-Background jobs name files by path. While one is queued or running, the loop may rename the partition's directory, reuse
-its name or truncate its files. So each job gets the partition's current `FencedFiles`, and the loop calls `fence`
-before such a change. From then on the job's path operations raise `FilesGone`, which is not a disk failure. A job that
-covers several partitions continues with the others.
+Background jobs name files by path. While a job is queued or running, the loop may rename the partition's directory,
+reuse the directory's name or truncate files. So each job gets the partition's current `FencedFiles`, and the loop calls
+`fence` before such a change. From then on the job's path operations raise `FilesGone`, which is not a disk failure. A
+job that covers several partitions skips the fenced partition and continues.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from moldau.core.log.file_names import TEMPORARY_SUFFIX
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
-# Errors that may be temporary. Any other means that the disk or its data is lost.
+# These errors may be temporary. Any other error means that the disk or its data is lost.
 TRANSIENT_ERRNOS = frozenset(
     (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EINTR, errno.EAGAIN)
 )
@@ -68,6 +68,7 @@ class FencedFiles:
             return call(*arguments, **options)
 
     def _check(self) -> None:
+        """Raise FilesGone if the files have been fenced."""
         if self.gone:
             raise FilesGone(errno.ENOENT, "the files were deleted, moved or truncated meanwhile")
 
@@ -127,7 +128,7 @@ class FencedFiles:
         try:
             self._files.sync_directory(path)
         except FileNotFoundError:
-            self._check()  # fenced during the call
+            self._check()  # raise FilesGone instead if the files were fenced during the call
             raise
 
     # Calls that name no path.

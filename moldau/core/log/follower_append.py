@@ -63,5 +63,6 @@ def lacks_offsets(records: Buffer, next_offset: int) -> bool:
 
 
 def _corrupt(log: PartitionLog, offset: int, why: str) -> Refusal:
+    """Return the refusal of a replicated batch that is corrupt."""
     text = f"{log.topic}-{log.partition}: the batch at offset {offset} cannot be appended: {why}"
     return Refusal(ErrorCode.CORRUPT_MESSAGE, text)

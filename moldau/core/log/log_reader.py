@@ -76,9 +76,9 @@ class LogReader:
         self.synced_at: LogPosition = self.written_at
         # Caches where reads started and ended, so that tailing consumers need no index lookup.
         self._positions: dict[int, LogPosition] = {}
-        self._opened: tuple[LogSegment, ...] = ()  # an empty list would cost each idle partition memory
+        self._opened: tuple[LogSegment, ...] = ()  # a tuple, because empty lists would cost memory for idle logs
         self.damage: Damage | None = None
-        # Offset gaps between segments found at startup. They are damage unless the topic is compacted.
+        # Offset gaps between segments, found at startup. Unless the topic is compacted, a gap means lost records.
         self.gaps: tuple[tuple[int, int], ...] = ()
 
     def mark_damaged(self, reason: str, below: int | None = None) -> None:
@@ -103,6 +103,7 @@ class LogReader:
         self.damage = load_damage(self.files, self.directory)
 
     def add_gap(self, start: int, end: int) -> None:
+        """Record that startup found no segment for the offsets from `start` to `end`."""
         self.gaps += ((start, end),)
 
     def resolve_gaps(self, *, compacted: bool) -> None:
@@ -149,6 +150,7 @@ class LogReader:
 
     @property
     def end_mark(self) -> EndMark:
+        """The current end of the log, to be passed to `bytes_since` later."""
         return self.segments[-1].base_offset, self.segments[-1].size
 
     def bytes_since(self, mark: EndMark) -> int:
@@ -356,6 +358,7 @@ class LogReader:
         return self._positions.get(upto) or self.position_of(upto)
 
     def _following(self, segment: LogSegment) -> LogSegment:
+        """Return the segment after `segment`."""
         return self.segments[bisect_right(self.segments, segment.base_offset, key=_base_offset)]
 
     def _batch_size(self, file: OpenFile, position: int) -> int:

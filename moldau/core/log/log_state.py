@@ -1,6 +1,6 @@
 """Holds the parts of a partition log's state that the writer, the checkpoints and replication change.
 
-Any module may read their attributes. Only their own methods change them, on the loop.
+Any module may read the attributes of these classes, but must change them only through their methods, on the loop.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from moldau.core.log.write_path.pending_write import PendingWrite
 class WriteState:
     """Tracks whether a log's buffered appends must wait, and how much was written since the log was opened."""
 
-    in_flight: PendingWrite | None = None  # the write that the write thread has
+    in_flight: PendingWrite | None = None  # the write that is running on the write thread
     held: bool = False  # writing waits for a sync round or a checkpoint
     batches: int = 0
     size: int = 0
@@ -31,9 +31,11 @@ class WriteState:
         self.in_flight = None
 
     def hold(self) -> None:
+        """Make the log's writes wait for a sync round or a checkpoint."""
         self.held = True
 
     def release(self) -> None:
+        """Let the log's writes continue after `hold`."""
         self.held = False
 
     def mark_rolled(self) -> None:
@@ -52,19 +54,21 @@ class CheckpointState:
     """Tracks a log's unwritten index entries and producer snapshots, and its existing snapshot files."""
 
     unindexed: dict[LogSegment, None] = field(default_factory=dict)  # segments with unwritten index entries
-    # Tuples, because empty lists would cost each idle partition memory.
+    # The next two fields are tuples, because empty lists would cost memory for each idle partition.
     captured: tuple[LogSegment, ...] = ()  # segments whose indexes a checkpoint is writing
     snapshots: tuple[tuple[int, bytes], ...] = ()  # unwritten snapshots, with their offsets
     snapshot_offsets: dict[int, bool] = field(default_factory=dict)  # by offset: whether the file is known to be valid
     blockers: int = 0  # background jobs during which no checkpoint may touch the log's files
 
     def block(self) -> None:
+        """Keep checkpoints away from the log's files until `unblock` is called."""
         self.blockers += 1
 
     def unblock(self) -> None:
         self.blockers -= 1
 
     def add_segment(self, segment: LogSegment) -> None:
+        """Record that `segment` has index entries for the next checkpoint to write."""
         self.unindexed[segment] = None
 
     def drop_segments(self, segments: Iterable[LogSegment]) -> None:
@@ -87,7 +91,7 @@ class CheckpointState:
         self.snapshots = tuple(snapshot for snapshot in self.snapshots if snapshot[0] not in snapshot_offsets)
 
     def postpone(self, segments: Iterable[LogSegment]) -> None:
-        """Give up the capture, and leave `segments` to the next checkpoint."""
+        """Abandon the running checkpoint of this log, and leave the indexes of `segments` to the next checkpoint."""
         self.unindexed.update(dict.fromkeys(segments))
         self.captured = ()
 
@@ -115,9 +119,9 @@ class CheckpointState:
 class ReplicaState:
     """The replication state of a log, which is kept when the replica changes between leader and follower."""
 
-    replicated_offset: int = LONG_MAX  # the end offset of all in-sync replicas; unlimited if alone
+    replicated_offset: int = LONG_MAX  # how far all in-sync replicas have the log; LONG_MAX without followers
     under_replicated: bool = False  # an assigned replica is out of sync: compaction keeps tombstones and markers
-    last_watermark: int = 0  # the high watermark from its previous role or from the checkpoint
+    last_watermark: int = 0  # the high watermark from the replica's previous role or from the checkpoint
     recovered_end: int = -1  # the end offset after a crash, which may have lost uncheckpointed records
     min_truncation_offset: int = LONG_MAX  # the lowest end offset since `reset_truncation`
 
@@ -128,6 +132,7 @@ class ReplicaState:
         self.under_replicated = under_replicated
 
     def keep_watermark(self, high_watermark: int) -> None:
+        """Remember the high watermark for the replica's next role as leader or follower."""
         self.last_watermark = high_watermark
 
     def mark_recovered(self, end_offset: int) -> None:

@@ -42,7 +42,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Codec 0 to 4, and none of the bits for timestamp type, transaction and control.
+# `attributes & _PLAIN_MASK <= _PLAIN_LAST` holds for an ordinary batch: its codec is 0 to 4, and the bits for timestamp
+# type, transaction and control are not set.
 _PLAIN_MASK = 0x3F
 _PLAIN_LAST = 4
 
@@ -58,7 +59,7 @@ _pack_head = HEAD.pack
 _crc32c = google_crc32c.value
 
 
-@dataclass(slots=True)  # built for every write, and faster to build than a named tuple
+@dataclass(slots=True)  # not a named tuple, because every write builds one and a dataclass is faster
 class LastWrite:
     """The last write, if it was small. Followers that are caught up fetch it without a file read."""
 
@@ -81,7 +82,11 @@ class LogListener(Protocol):
         """Handle an advance of the log's `start_offset`, after older records were deleted."""
 
     def on_failed(self, error: ErrorCode) -> None:
-        """Fail the appends at or after the rolled-back `end_offset`, or all waiting appends if the log is offline."""
+        """Handle a failed write.
+
+        The log has been rolled back, so fail the waiting appends at or after its `end_offset`. If the log is offline,
+        fail all waiting appends.
+        """
 
 
 class RunningTruncation(Protocol):
@@ -101,7 +106,7 @@ class StartPreparer(Protocol):
 class StreamIndex(Protocol):
     """The part of an event topic's `VersionIndexStore` that trimming and the cleaner use."""
 
-    is_loaded: bool  # a leader's index has seen the whole log
+    is_loaded: bool  # whether the index has replayed the whole log; only true on a leader
 
     @property
     def last_marker(self) -> int:
@@ -231,10 +236,10 @@ class PartitionLog(LogReader):
         self.fencing = LogFencing(files)
         self.append_time = NO_TIMESTAMP  # the last batch's LogAppendTime; -1 with CreateTime
         self.topic_id_written = False  # partition.metadata is written, though maybe not synced
-        self.file_pending = False  # its segment file must be created although it is empty
-        self.truncation: RunningTruncation | None = None  # no appends meanwhile
+        self.file_pending = False  # whether the file of the empty active segment must still be created
+        self.truncation: RunningTruncation | None = None  # nothing may be appended while this is set
         self.unsynced: dict[LogSegment, None] = {}  # segments written to since their last sync
-        self._closed_cleanly = False  # its files were complete and synced when it was loaded
+        self._closed_cleanly = False  # whether the files were complete and synced when the log was loaded
         self._refusal: Refusal | None = None
         self._unsynced_since_ms: int | None = None
         self._buffered: list[Buffer] = []
@@ -264,7 +269,7 @@ class PartitionLog(LogReader):
     ) -> None:
         """Take over the segments, offsets and epochs that recovery loaded. `clean` is true after a clean shutdown."""
         self._closed_cleanly = clean
-        self.writer.remember(None)  # its offsets may be reused
+        self.writer.remember(None)  # forget the cached last write, because its offsets may be reused
         self.segments = segments
         self.leader_epochs = epochs
         has_remote_part = self.earliest_offset < self.start_offset
@@ -347,10 +352,12 @@ class PartitionLog(LogReader):
     ) -> int | DuplicateBatch | Refusal:
         """Buffer one batch for this loop turn's write, and return its base offset.
 
-        `batch` is one partition's records field of a Produce request; it may be reused after the call. `internal`
-        batches come from the broker and may hold control records and have any size. `transactional` means that the
-        coordinator knows the transaction; without it, transactional batches are rejected. A `DuplicateBatch` is already
-        in the log, and its response must wait until it is committed.
+        `batch` is one partition's records field of a Produce request; the caller may reuse the buffer afterwards.
+        `internal` batches come from the broker and may hold control records and have any size. `transactional` means
+        that the coordinator has confirmed the transaction. If it is false, transactional batches are rejected.
+
+        Return a Refusal if the batch is rejected, and a `DuplicateBatch` if it is already in the log. The response to a
+        duplicate must wait until the original batch is committed.
         """
         size = len(batch)
         if size < HEADER_SIZE:
@@ -488,7 +495,7 @@ class PartitionLog(LogReader):
         """
         if self.writes.in_flight is not None or self._buffered:
             raise InvariantBroken(f"{self.directory} is truncated while a write is pending")
-        if offset < self.end_offset:  # so something is written, and the directory exists
+        if offset < self.end_offset:  # otherwise there is nothing to remove, and perhaps no directory yet
             self.writer.truncate(self, max(offset, self.start_offset))
 
     def can_trim(self, offset: int, retry: Callable[[], None]) -> bool:
@@ -520,7 +527,7 @@ class PartitionLog(LogReader):
 
     @property
     def is_searching(self) -> bool:
-        """Whether the log is empty only because its records have not been looked for in the bucket yet."""
+        """Whether the log is empty, but the bucket must still be searched for its records."""
         return self.remote is not None and self.remote.is_searching
 
     def attach_remote(self, remote: RemoteLog) -> RemoteLog:
@@ -672,7 +679,10 @@ class PartitionLog(LogReader):
     # Rolling.
 
     def roll_soon(self) -> None:
-        """Close the active segment: now if no write is pending, otherwise at the next append or call."""
+        """Close the active segment and start a new segment.
+
+        If a write is pending, this is postponed until the next append or the next call of this method.
+        """
         if self.written_offset < self.end_offset or self.writes.in_flight is not None:
             self._roll_at = 0
         elif self._refusal is None and self.truncation is None and not self.file_pending:
@@ -706,7 +716,7 @@ class PartitionLog(LogReader):
         if active.max_timestamp != NO_TIMESTAMP:
             active.times.append(active.max_timestamp, active.max_timestamp_offset)
             if active.times.flushed < len(active.times):
-                self.checkpoint.add_segment(active)  # a checkpoint may have run since its last batch
+                self.checkpoint.add_segment(active)  # make the next checkpoint write the new entry
 
     def _activate(self) -> None:
         """Make the last segment active, appending after its written bytes."""
@@ -825,7 +835,7 @@ class PartitionLog(LogReader):
             self.writer.mark_offline(f"{segment.path()} cannot be trimmed to its content: {error}")
             return
         segment.preallocation = None
-        self.unsynced[segment] = None  # without a sync, a power loss could restore zeros in the middle of the log
+        self.unsynced[segment] = None  # sync the trim, or a power loss could bring back zeros inside the log
 
     def flush_ms_due(self, now_ms: int) -> bool:
         """Return whether the log has been unsynced for `flush.ms`, counted from the first call that noticed it."""
@@ -842,7 +852,10 @@ class PartitionLog(LogReader):
             self._refusal = refusal or self._hold
 
     def hold_appends(self, refusal: Refusal | None) -> None:
-        """Reject appends with `refusal` until this method is called with None. `reject_appends` cannot lift this."""
+        """Reject appends with `refusal` until this method is called with None.
+
+        The rejection stays in force even if `reject_appends(None)` is called.
+        """
         self._hold = refusal
         self.reject_appends(self.writer.refusal(self))
 
@@ -862,7 +875,7 @@ class PartitionLog(LogReader):
         self._buffered, self._parts = [], []
         self.unsynced.clear()
         if self.writes.in_flight is None:
-            self.close()  # otherwise when the write thread is done
+            self.close()  # if a write is running, the log is closed after that write
 
     def close(self) -> None:
         for segment in self.segments:

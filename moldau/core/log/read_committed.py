@@ -1,8 +1,9 @@
 """Finds the aborted transactions for a read_committed fetch, and verifies index entries from before a restart.
 
-A transaction index has no checksum, and a missing file looks like a segment without aborts. So a transactional record
-from before the broker started is sent only after its marker was read and the indexes agree with it. The marker may be
-in any later segment. This check runs once per range, on the thread pool for cold reads.
+A transaction index has no checksum, and a missing file looks like a segment without aborts. So the broker does not
+trust the index entries that it loaded at startup. Before it sends an older transactional record, it reads the
+transaction's marker and checks that the indexes agree. The marker may be in any later segment. This check runs once per
+range, on the thread pool for reads from the disk.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from moldau.core.protocol.batch import TRANSACTIONAL
 
 logger = logging.getLogger(__name__)
 
-MARKERS_AT_ONCE = 10_000  # bounds the memory for the markers within a long transaction
+MARKERS_AT_ONCE = 10_000  # markers are checked in groups of this size, to limit memory during a long scan
 
 _base_offset = attrgetter("base_offset")
 
@@ -72,9 +73,9 @@ def _aborted_between(segments: list[LogSegment], offset: int, upto: int) -> list
 
 
 class _OutcomeCheck:
-    """Compares the indexes with the markers of all transactions in a slice of the first of `segments`.
+    """Checks that the transaction indexes agree with the markers of all transactions in a fetched slice.
 
-    Positions count from the start of that segment, and continue through the later ones.
+    The slice is in the first of `segments`. Byte positions are counted as if all `segments` were a single file.
     """
 
     def __init__(
@@ -109,7 +110,7 @@ class _OutcomeCheck:
         if problem is None:
             outcomes.add(VerifiedRange(self._start, self._confirmed, 0))
         elif self._is_outdated():
-            raise FilesGone(f"{path} was truncated or compacted meanwhile")  # no damage: the client fetches again
+            raise FilesGone(f"{path} was truncated or compacted meanwhile")  # not damage, so the client retries
         else:
             outcomes.fail(path, self._start, problem, self._log.end_offset, readers="read_committed consumers")
 
@@ -131,8 +132,8 @@ class _OutcomeCheck:
     def _markers(self) -> Generator[ScannedMarker, None, None]:
         """Yield the markers from the start of the slice until all its transactions have ended.
 
-        The scan then continues for as many bytes as it has gone past the slice. This confirms later slices too, and
-        keeps the total work linear.
+        If that point is N bytes after the end of the slice, the scan continues for another N bytes. This verifies the
+        following slices in advance, so that they do not scan the same bytes again and again.
         """
         transactions = AbortScan(self._offset)
         passed, start, stop = 0, self._start, None
@@ -158,4 +159,4 @@ class _OutcomeCheck:
                     self._unreadable = f"a transaction continues past damage in {segment.path()}: {scan.problem}"
                 return
             passed, start = passed + size, 0
-        self._confirmed = max(self._confirmed, self._end)  # a marker that is not in the log contradicts nothing
+        self._confirmed = max(self._confirmed, self._end)  # still open transactions have no marker to check

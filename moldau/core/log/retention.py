@@ -1,8 +1,8 @@
 """Deletes a log's oldest segments according to `retention.bytes` and `retention.ms`.
 
-As in Kafka, only committed segments of topics with `delete` in their cleanup policy are deleted, first by size and then
-by age. A segment is deleted if the rest of the log still has `retention.bytes`, or if its largest timestamp is older
-than `retention.ms`. A non-empty active segment is replaced by an empty one.
+As in Kafka, retention applies only to committed segments of topics with `delete` in their cleanup policy. It checks the
+size first and then the age. A segment is deleted if the log is still at least `retention.bytes` large without it, or if
+its largest timestamp is older than `retention.ms`. If the active segment is deleted, an empty segment replaces it.
 
 A tiered log deletes local segments only after their upload, according to `local.retention.*`. The partition's upload
 task triggers that.
@@ -30,10 +30,11 @@ logger = logging.getLogger(__name__)
 # Logs checked per loop turn.
 SLICE = 200
 
-# Clocks differ, and by default a broker accepts timestamps up to an hour ahead.
+# A timestamp counts as far in the future beyond this distance. Smaller differences are normal, because clocks differ
+# and a broker by default accepts timestamps up to an hour ahead.
 FAR_MS = MS_PER_HOUR
 
-# Partitions that one check names in the log; the others are only counted.
+# One check warns about at most this many partitions by name, and reports only the number of the rest.
 NAMED = 10
 
 
@@ -180,8 +181,8 @@ class RetentionChecker:
         self._logs = logs
         self._call_soon = call_soon
         self._todo: list[PartitionLog] = []
-        self._held: dict[PartitionLog, int] = {}  # base offsets blocked by future timestamps
-        self._held_before: dict[PartitionLog, int] = {}  # the same at the last check; already logged
+        self._held: dict[PartitionLog, int] = {}  # the segments that a future timestamp protects, by log
+        self._held_before: dict[PartitionLog, int] = {}  # `_held` of the last check, to avoid repeated warnings
 
     def begin(self, now_ms: int) -> None:
         """Start a check of all hosted logs, unless one is running. `now_ms` is wall-clock time."""
@@ -220,7 +221,8 @@ class RetentionChecker:
 
 
 def _date(timestamp_ms: int) -> str:
+    """Format a timestamp as an ISO date, or as a plain number if it is out of range."""
     try:
         return datetime.fromtimestamp(timestamp_ms / 1000, UTC).isoformat(timespec="seconds")
-    except (OverflowError, ValueError, OSError):  # microseconds taken for milliseconds are in the year 50,000
+    except (OverflowError, ValueError, OSError):  # for example, a producer sent microseconds instead of milliseconds
         return f"timestamp {timestamp_ms}"

@@ -55,8 +55,8 @@ def find_by_timestamp(log: LogReader, timestamp: int, upto: int, since: int = 0)
 def find_max_timestamp(log: LogReader, upto: int) -> TimestampAndOffset | None:
     """Return the first record below `upto` with the largest timestamp, or None.
 
-    As in Kafka, the record may be below the log start offset, because finding the next largest could take seconds.
-    Raise OSError or CorruptData if the log cannot be read.
+    As in Kafka, the result may be a deleted record below the log start offset. Excluding such records would need a scan
+    that could take seconds. Raise OSError or CorruptData if the log cannot be read.
     """
     best: tuple[int, LogSegment, int] | None = None
     for segment in log.segments:
@@ -98,7 +98,7 @@ def timestamp_at_offset(log: LogReader, offset: int) -> int | None:
 def _start(log: LogReader, segment: LogSegment, timestamp: int) -> int:
     """Return the offset at which to start searching a segment for `timestamp`. All earlier records are older."""
     entry = segment.times.floor(timestamp)
-    if entry is not None and entry[1] >= log.written_offset:  # its batch is not written yet
+    if entry is not None and entry[1] >= log.written_offset:  # the entry points to a batch that is not written yet
         entry = segment.times.last_below(log.written_offset, 1)
     if entry is None or entry[1] < log.start_offset:
         return segment.base_offset

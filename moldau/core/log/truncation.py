@@ -1,7 +1,7 @@
 """Truncates the files of a log, for example on a follower that diverged from its leader.
 
-It blocks. The caller lowers the checkpoints first and reloads the log afterwards. Files only become shorter, newest
-first, so recovery can load the directory after any step.
+The functions block. The caller lowers the checkpoints first and reloads the log afterwards. Files are only shortened or
+deleted, starting with the newest, so recovery can load the directory after a crash at any step.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def truncate_files(files: Files, log: PartitionLog, offset: int) -> None:
         if parsed is not None and parsed[1] == SNAPSHOT_SUFFIX and parsed[0] > offset:
             files.unlink(f"{log.directory}/{name}")
     versions = f"{log.directory}/{VERSIONS_FILE}"
-    if files.exists(versions):  # the stream index of earlier releases, which would trust it after a downgrade
+    if files.exists(versions):  # delete the old-format stream index, or a downgraded broker would trust it
         files.unlink(versions)
         files.sync_directory(log.directory)
     log.leader_epochs.truncate_to(offset)
@@ -46,4 +46,4 @@ def _flush_indexes(files: Files, log: PartitionLog, last: int) -> None:
                 if content := index.unflushed(LONG_MAX):
                     write_at(files, index.path, index.flushed * index.layout.size, content)
                 else:
-                    index.trim_file()  # recovery may have left untrusted entries there
+                    index.trim_file()  # remove stale entries that recovery may have left in the file

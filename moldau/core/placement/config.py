@@ -63,15 +63,15 @@ class BalancerConfig:
         at_least=10,
         at_most=95,
         update=CLUSTER_WIDE,
-        doc="Replicas move off a broker whose disks are fuller than this, to brokers that stay 5 points below it. "
-        "New partitions avoid such a broker, also while the balancer is off.",
+        doc="Replicas move off a broker whose disks are fuller than this, to brokers that stay 5 percentage points "
+        "below this limit. New partitions avoid a full broker even while the balancer is off.",
     )
     replica_tolerance: int = int32_option(
         "moldau.balancer.tolerance.replicas",
         1,
         at_least=1,
         update=CLUSTER_WIDE,
-        doc="By how much the brokers' numbers of replicas of one topic may differ.",
+        doc="The allowed difference between brokers in the number of replicas of one topic.",
     )
     load_tolerance_percent: int = int32_option(
         "moldau.balancer.tolerance.percent",
@@ -86,7 +86,7 @@ class BalancerConfig:
         at_least=1,
         at_most=LONG_MAX,
         update=CLUSTER_WIDE,
-        doc="A broker may always be this far from the mean in its bytes, and in its traffic of ten seconds.",
+        doc="A distance from the mean that is always allowed: in stored bytes, or in bytes produced per ten seconds.",
     )
     traffic_window_ms: int = int32_option(
         "moldau.balancer.traffic.window.ms",
@@ -102,13 +102,13 @@ class BalancerConfig:
         at_most=LONG_MAX,
         update=CLUSTER_WIDE,
         doc="For this long after a partition has moved for balance, it does not move back, and does not move for bytes "
-        "or traffic. After an operator's reassignment or cancellation, it only leaves a broker that is gone.",
+        "or traffic. After an operator's reassignment or cancellation, it moves only if one of its brokers is gone.",
     )
     excluded_topics: tuple[str, ...] = option(
         "moldau.balancer.excluded.topics",
         (),
         update=CLUSTER_WIDE,
-        doc="Topics whose replicas the balancer moves only off a broker that is gone. `*` matches any text.",
+        doc="The balancer moves replicas of these topics only if their broker is gone. `*` matches any text.",
     )
     internal_topics: tuple[str, ...] = option(
         "moldau.balancer.internal.topics",
@@ -123,7 +123,7 @@ class BalancerConfig:
         at_least=1,
         at_most=LONG_MAX // 2,
         update=CLUSTER_WIDE,
-        doc="What each broker sends for the balancer's moves, and what it receives. The produce rate of the moving "
+        doc="The limit for each broker's sending and receiving of moved replicas. The produce rate of the moving "
         "partitions is added, so that they can catch up.",
     )
     moves_max: int = int32_option(
@@ -131,16 +131,16 @@ class BalancerConfig:
         50,
         at_least=1,
         update=CLUSTER_WIDE,
-        doc="How many partitions the balancer copies at once. Healing does not count running moves for full disks and "
-        "internal topics, so there can be up to twice as many.",
+        doc="How many partitions the balancer copies at once. Moves that replace lost replicas do not wait for moves "
+        "that relieve full disks or grow internal topics, so up to twice as many moves can run.",
     )
     broker_moves_max: int = int32_option(
         "moldau.balancer.max.moves.per.broker",
         10,
         at_least=1,
         update=CLUSTER_WIDE,
-        doc="How many partitions the balancer copies to one broker at once. Healing can exceed it, as for "
-        "moldau.balancer.max.moves.",
+        doc="How many partitions the balancer copies to one broker at once. Replacing lost replicas can exceed this "
+        "limit: see moldau.balancer.max.moves.",
     )
 
     def tolerances(self, *, evens_out: bool = True) -> Tolerances:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from moldau.core.placement.model import Broker, BrokerState, Goal, Partition, PartitionMove, Tolerances
 
 DISK_FULL = 0.95
-# Moves fill a disk only to this far below the disk limit, so that growing data does not soon force a move back.
+# Moves leave this much room below the disk limit, so that growing data does not soon force a move back.
 DISK_HEADROOM = 0.05
 SAME_USAGE = 0.01
 COMBINED_REASON = "it evens out replicas and load, together with other moves"
@@ -29,7 +29,7 @@ class Layout:
         self.active = sorted(id for id, broker in self.brokers.items() if broker.state is BrokerState.ACTIVE)
         self.racks = {id: broker.rack for id, broker in self.brokers.items()}
         self.replicas = [list(partition.replicas) for partition in partitions]
-        self.reasons: dict[int, tuple[Goal, str]] = {}  # of each partition's first change
+        self.reasons: dict[int, tuple[Goal, str]] = {}  # the goal and reason of each partition's first change
         self._first_changes: dict[int, tuple[int | None, int | None]] = {}  # the giver and the taker
         self.changes = 0
         self.held: dict[int, set[int]] = {id: set() for id in self.brokers}
@@ -38,7 +38,8 @@ class Layout:
         self.counts = dict.fromkeys(self.brokers, 0)
         self.topic_counts: defaultdict[str, Counter[int]] = defaultdict(Counter)
         self.by_topic: defaultdict[str, list[int]] = defaultdict(list)
-        # Space that a move frees does not count, because all moves may run at once.
+        # The bytes that move to each broker. Bytes that move away are not subtracted, because all moves may run at
+        # once.
         self._incoming = dict.fromkeys(self.brokers, 0)
         self._usage = {id: broker.used_bytes / (broker.disk_bytes or 1) for id, broker in self.brokers.items()}
         for number, partition in enumerate(partitions):
@@ -65,7 +66,7 @@ class Layout:
         first_giver, first_taker = self._first_changes.setdefault(number, (giver, taker))
         first_goal = self.reasons[number][0]
         if first_goal >= Goal.TOPIC_COUNT and (first_taker not in replicas or first_giver in replicas):
-            # The first reason names a broker that is no longer involved.
+            # Use a general reason, because the first reason names a broker that is no longer involved.
             self.reasons[number] = (first_goal, COMBINED_REASON)
         self.changes += 1
 
@@ -122,6 +123,7 @@ class Layout:
         return used.count(rack) < used.count(giver_rack)
 
     def may_move(self, number: int, giver: int, taker: int) -> bool:
+        """Return whether a replica may move from broker `giver` to `taker` for balance, given racks and disk space."""
         return (
             self.is_welcome(number, taker)
             and self.keeps_racks(number, giver, self.racks[taker])

@@ -1,8 +1,8 @@
 """Plans moves that balance three measures in turn: the brokers' bytes, traffic and replica counts.
 
-Balancing starts only when a broker is outside the tolerance, and continues to half the tolerance, so that noise causes
-no moves. Each step reduces the squared distance of its measure from the target range, and worsens no earlier measure.
-Planning therefore terminates.
+Balancing starts only when a broker is outside the tolerance, and continues until the brokers are within half the
+tolerance. This keeps small fluctuations from causing moves. Each step reduces the squared distance of its measure from
+the target range, and worsens no earlier measure. Planning therefore terminates.
 
 The search is bounded. In a large cluster it may leave an imbalance that some combination of moves would fix.
 """
@@ -18,13 +18,13 @@ from moldau.core.base.quantities import size_text
 from moldau.core.placement.layout import Layout
 from moldau.core.placement.model import Goal, Mobility
 
-TRAFFIC_SECONDS = 10  # differences below `min_bytes` in this many seconds are ignored
-# Limits on replicas that are examined without finding a move: per measure, per sweep over all pairs of brokers, and the
-# minimum that each pair gets.
+TRAFFIC_SECONDS = 10  # traffic differences of less than `min_bytes` per this many seconds are ignored
+# The search gives up after examining too many replicas that cannot move. These are the limits for one measure and for
+# one sweep over all pairs of brokers, and the minimum number of attempts for each pair.
 FAILURES_MAX, FAILURES_PER_SWEEP, FAILURES_PER_PAIR = 150_000, 200_000, 16
 SWAP_PARTNERS = 4  # how many replicas are tried in a swap with one replica
-MIN_WEIGHT = 0.05  # fraction of the giver's mean replica weight; moving lighter ones mostly upsets the counts
-MIN_GAIN = 0.1  # the least improvement, as a fraction of the weight that moves
+MIN_WEIGHT = 0.05  # replicas below this fraction of the giver's mean weight are not worth moving
+MIN_GAIN = 0.1  # a move must improve the balance by at least this fraction of the moved weight
 
 Candidate = tuple[int, int, int]  # a partition's weight, negated size, and number
 
@@ -68,11 +68,13 @@ def even_out_load(layout: Layout) -> None:
 
 
 def _bytes(layout: Layout) -> Measure:
+    """Build the balancing target for the stored bytes per broker."""
     weights = [partition.size for partition in layout.partitions]
     return _continuous(layout, Goal.BYTES, weights, layout.bytes, layout.tolerances.min_bytes)
 
 
 def _traffic(layout: Layout) -> Measure:
+    """Build the balancing target for the produce rate per broker."""
     weights = [partition.traffic for partition in layout.partitions]
     measure = _continuous(layout, Goal.TRAFFIC, weights, layout.traffic, layout.tolerances.min_bytes / TRAFFIC_SECONDS)
     return measure._replace(text=lambda total: f"{size_text(total)}/s")
@@ -147,7 +149,7 @@ class _Search:
         start = bisect_left(candidates, (lightest,))
         middle = max(start, bisect_left(candidates, (max(1, self._need(giver, taker)) + 0.5,)))
         lighter, heavier = candidates[start:middle], candidates[middle:]
-        # The heaviest replicas are the best ones to swap.
+        # Finally, try the heaviest replicas again, because they are the best candidates for a swap.
         for group in (reversed(lighter), heavier, heavier[: -SWAP_PARTNERS - 1 : -1]):
             failures = 0
             for _, _, number in group:
@@ -217,6 +219,7 @@ class _Search:
         )
 
     def _reason(self, giver: int, taker: int) -> str:
+        """Return the explanation of a move for the user: the load of both brokers before this balancing step."""
         heavy, light = (self._measure.text(self._initial[id]) for id in (giver, taker))
         return f"broker {giver} would have {heavy}, and broker {taker} {light}"
 

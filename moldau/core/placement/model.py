@@ -12,10 +12,10 @@ from moldau.core.base.options import MIB
 
 class BrokerState(IntEnum):
     ACTIVE = 0
-    CORDONED = 1  # keeps its replicas, and gets no more
-    DOWN = 2  # like CORDONED, and its leaders and disk usage are not balanced
-    LEAVING = 3  # loses all replicas
-    GONE = 4  # loses all replicas because it is not expected back
+    CORDONED = 1  # keeps its replicas, but gets no new replicas
+    DOWN = 2  # like CORDONED; in addition, its leaders and disk usage are not balanced
+    LEAVING = 3  # all its replicas must move away
+    GONE = 4  # is not expected back, so all its replicas must be replaced
 
 
 class Broker(Struct, frozen=True, array_like=True):
@@ -38,9 +38,9 @@ class Broker(Struct, frozen=True, array_like=True):
 class Mobility(IntEnum):
     """The goals for which a partition may move. Each level includes the lower levels."""
 
-    NONE = 0  # it only counts as load
-    REQUIRED = 1  # off a broker that is leaving or gone, and to its replication factor
-    COUNTS = 2  # for racks, disks, the replica counts of its topic, and leaders
+    NONE = 0  # never moves, but counts towards the load of its brokers
+    REQUIRED = 1  # may move off a broker that is leaving or gone, or to reach its replication factor
+    COUNTS = 2  # may also move to balance racks, disks, its topic's replica counts, and leaders
     LOAD = 3
 
 

@@ -16,7 +16,8 @@ from moldau.core.placement.safety import place_required, relieve_disks, spread_o
 from moldau.core.placement.topic_counts import even_out_topics
 
 DEFAULT_TOLERANCES = Tolerances()
-# A later goal's moves can make room for an earlier one. Large clusters leave that to the next plan.
+# Balancing runs in several rounds, because the moves for a later goal can enable more moves for an earlier goal. A
+# cluster with more than REPEATED_PARTITIONS_MAX partitions gets only one round per plan.
 ROUNDS_MAX, REPEATED_PARTITIONS_MAX = 5, 10_000
 
 

@@ -26,7 +26,7 @@ def place_required(layout: Layout) -> list[str]:
         if partition.mobility >= Mobility.REQUIRED
         and (partition.factor not in (0, len(partition.replicas)) or not leaving.isdisjoint(partition.replicas))
     ]
-    affected.sort(key=lambda number: -layout.partitions[number].size)  # small ones fill the gaps
+    affected.sort(key=lambda number: -layout.partitions[number].size)  # largest first, so small ones can fill the gaps
     by_cause: dict[str, list[int]] = {}
     for number in affected:
         if cause := _place(layout, number, leaving):
@@ -86,7 +86,7 @@ def _best_taker(layout: Layout, number: int, brokers: list[int], ignored: Iterab
 
     def cost(id: int) -> tuple[float, ...]:
         usage = layout.peak_usage(id, partition.size)
-        # Disks that are about equally full are no reason to prefer one of them.
+        # Round the usage, so that small differences between disks do not decide the choice.
         fullness = 0 if usage <= limit else 1 + usage // DISK_HEADROOM
         return racks.get(home[id], 0), fullness, counts.get(id, 0), totals[id]
 
@@ -94,6 +94,7 @@ def _best_taker(layout: Layout, number: int, brokers: list[int], ignored: Iterab
 
 
 def _why_impossible(layout: Layout, number: int, factor: int, able: list[int]) -> str:
+    """Return a message that explains why a partition cannot get `factor` replicas."""
     partition = layout.partitions[number]
     if able:
         return f"has {size_text(partition.size)}, and no broker that could host it has room: {_listed(able)}"

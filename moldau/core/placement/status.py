@@ -77,4 +77,4 @@ class BalancerStatus(Struct, frozen=True):
     past: list[MoveStatus]
     problems: list[str]
     notes: list[str]
-    maintenance_nodes: list[int] = []  # also controllers, and nodes that have left
+    maintenance_nodes: list[int] = []  # may include controllers, and nodes that have left the cluster

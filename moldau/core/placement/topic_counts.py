@@ -46,9 +46,9 @@ class _Pass:
                 self._movable.setdefault(broker_id, []).append((partition.size, number))
         for candidates in self._movable.values():
             candidates.sort()
-        # Candidate lists by giver and target rack. Candidates that cannot go to that rack are removed, so that each is
-        # examined once. A taker that rejects many candidates gets its own list. A list for every taker would need too
-        # much memory.
+        # The replicas that may still move, by giver and target rack. A replica that cannot go to that rack is removed
+        # from the list, so that it is examined only once. If a taker rejects many replicas, it gets its own list in
+        # `_to_taker`. Keeping such a list for every taker would need too much memory.
         self._to_rack: dict[tuple[int, str], list[Candidate]] = {}
         self._to_taker: dict[tuple[int, int], list[Candidate]] = {}
 
@@ -74,6 +74,7 @@ class _Pass:
         return layout.changes > changes
 
     def _rank(self, broker_id: int) -> Rank:
+        """Return the key that sorts brokers by their number of this topic's replicas, and then by their load."""
         return self._counts[broker_id], self._layout.bytes[broker_id], self._layout.counts[broker_id], broker_id
 
     def _give(self, giver: int, taker: int) -> bool:

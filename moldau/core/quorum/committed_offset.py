@@ -1,12 +1,12 @@
 """Remembers, across restarts, the offset up to which a replica's metadata log is committed.
 
-Raft lets a follower truncate whatever the leader lacks, because a majority never forgets. But voters that lost their
-disks do forget, and start another log with the same epochs and offsets. So a follower checks that each new leader has
-its last committed batch, and never truncates below that batch.
+In Raft, a follower truncates any records that the leader lacks. This assumes that a majority of the voters never loses
+committed records. But if a majority loses its disks, it starts a new log that reuses the same epochs and offsets. So a
+follower checks that each new leader has the follower's last committed batch, and never truncates below that batch.
 
-The file `committed-offset` beside the log holds "OFFSET EPOCH": the committed end offset and the epoch of its last
-batch. Crash safety: it is replaced atomically, at most once a second. It is a lower bound, and is ignored if it is
-missing, unreadable or does not match the log.
+The file `committed-offset` beside the log holds "OFFSET EPOCH": the committed end offset and the epoch of the last
+committed batch. The file is replaced atomically, at most once a second, so its offset is only a lower bound. The file
+is ignored if it is missing or unreadable, or does not match the log.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class CommittedOffsetFile:
     def __init__(self, owner: _Owner, directory: str) -> None:
         self._owner = owner
         self._path = f"{directory}/{FILE}"
-        self._loaded = 0  # from the file and the log, at startup
+        self._loaded = 0  # the committed offset that the file and the log showed at startup
         self._epoch_opened = 0
         self._written = 0
         self._writing = False
@@ -64,8 +64,9 @@ class CommittedOffsetFile:
     def scan(self, batch: bytes) -> None:
         """Infer the committed offset from a stored batch. Call this for each batch, in log order.
 
-        A leader of several voters appends data only after the batch that opens its epoch is committed. This gives a
-        lower bound even where the file is missing, as in a backup.
+        In a quorum of several voters, a leader appends data only after the first batch of its epoch is committed. So a
+        data batch proves that this first batch was committed. This gives a lower bound even if the committed offset was
+        not saved, as in a backup.
         """
         view = RecordBatch(batch)
         if not view.is_control:
@@ -108,10 +109,11 @@ class CommittedOffsetFile:
         """Record that the file was written, and schedule the next write after a pause."""
         if error is not None:
             log.warning("%s cannot be written: %s", self._path, error)
-        self._written = offset  # after a failure the next commit tries again
+        self._written = offset  # also after a failure, so that only the next commit causes a retry
         self._owner.host.after(WRITE_INTERVAL_MS, self._write_again)
 
     def _write_again(self) -> None:
+        """End the pause between two writes, and save the high watermark if it has advanced."""
         self._writing = False
         self.advanced()
 

@@ -64,7 +64,7 @@ class QuorumDriver(QuorumReplica):
         self.membership = VoterChangeHandler(self)
         self._machine: StateMachine | None = None
         self._reported_leadership = QuorumLeadership(-1, -1)  # the leadership last reported to the state machine
-        self._applied = 0  # the state machine has everything below
+        self._applied = 0  # the state machine has applied all entries below this offset
         self._replaying = False
         self._timer_due_ms = NEVER_MS
 
@@ -127,7 +127,7 @@ class QuorumDriver(QuorumReplica):
         progress = self.raft.progress
         if progress is not None and self.log.end_offset <= progress.epoch_start:
             try:
-                self._open_epoch([self.me.id])  # the only voter stays leader even if that write failed
+                self._open_epoch([self.me.id])  # a sole voter retries the failed first write of its epoch
             except StorageError as error:
                 return Refusal(ErrorCode.KAFKA_STORAGE_ERROR, str(error))
         return self._append(data_batch(values, 0, self.epoch, self.host.clock.wall_ms()), len(values))
@@ -160,7 +160,7 @@ class QuorumDriver(QuorumReplica):
     def _snapshot_taken(self, id: SnapshotId) -> None:
         """Adopt a snapshot that this node has written, and delete the snapshots and log that nobody needs any more."""
         if self.snapshot is not None and self.snapshot.offset >= id.offset:
-            self.snapshots.forget_before(self.snapshot)  # a newer one came from the leader meanwhile
+            self.snapshots.forget_before(self.snapshot)  # the leader has sent a newer snapshot meanwhile
             return
         self.snapshot = id
         still_read = self._request_handler.snapshots_in_use()
@@ -243,7 +243,7 @@ class QuorumDriver(QuorumReplica):
             self._execute(self.raft.take())
         except OSError as error:
             self.halted = True
-            self._leading = False  # an append would have an epoch that this node may never have been in
+            self._leading = False  # prevent appends, because the current epoch may not be stored
             self.host.fail(f"{self._directory} cannot be written: {error}")
             return
         except StorageError as error:
@@ -343,14 +343,20 @@ class QuorumDriver(QuorumReplica):
             self._machine.lead(self.epoch)
 
     def _time_commits(self, high_watermark: int) -> None:
-        """Record the commit latency of the appends below `high_watermark`, divided by their entry count as in Kafka."""
+        """Record the commit latency of each append below `high_watermark`.
+
+        As in Kafka, the latency is divided by the number of entries in the append.
+        """
         now_ms = self._now_ms()
         while self._uncommitted and self._uncommitted[0][0] <= high_watermark:
             _, count, begun_ms = self._uncommitted.popleft()
             self.commit_ms.add((now_ms - begun_ms) / count, now_ms)
 
     def _open_epoch(self, granted: Sequence[int]) -> None:
-        """Append the LeaderChange batch, with the voter set if the log has none or this node's endpoints changed."""
+        """Begin this leader's epoch by appending a LeaderChange batch.
+
+        The batch also includes the voter set if the log has none yet, or if this node's endpoints have changed.
+        """
         change = LeaderChangeMessage(
             leader_id=self.me.id,
             voters=leader_change_voters(self.voters.ids),
@@ -434,7 +440,7 @@ class QuorumDriver(QuorumReplica):
 
     def _on_timer(self, due_ms: int) -> None:
         if self._timer_due_ms != due_ms or self.retired:
-            return  # an earlier timer replaced this one
+            return  # this timer was replaced by a timer with an earlier deadline, or the node is stopping
         self._timer_due_ms = NEVER_MS
         now_ms = self._now_ms()
         self.raft.tick(now_ms)
@@ -507,10 +513,12 @@ class QuorumDriver(QuorumReplica):
             self._snapshot_generator.recovery = recovery_of(header)
 
     def _stored_snapshot(self, id: SnapshotId) -> Iterator[LogEntry]:
+        """Yield the entries of the stored snapshot `id`."""
         with self._storage_errors():
             yield from _entries_of(id, self.snapshots.read(id))
 
     def _stored_log(self) -> Iterator[LogEntry]:
+        """Yield the entries of the metadata log that follow the newest snapshot."""
         offset = self.snapshot.offset if self.snapshot is not None else 0
         with self._storage_errors():
             self._check_no_gap(offset)
@@ -518,6 +526,7 @@ class QuorumDriver(QuorumReplica):
                 yield from read_entries(batch)
 
     def _stored_election(self) -> ElectionState:
+        """Read the stored epoch, leader and vote. Return the initial state if there is no file."""
         path = f"{self._directory}/{quorum_state.FILE}"
         with self._storage_errors():
             if not self.host.files.exists(path):
@@ -535,7 +544,8 @@ class QuorumDriver(QuorumReplica):
         """Raise StorageError if this node is not the sole voter and has no way to reach the other voters."""
         voters, me = self.voters, self.me
         others = [voter for voter in voters.voters if voter.key.id != me.id]
-        # The first node of a grown cluster has no addresses in its settings, but its log has them.
+        # A node that began as a single-node cluster has no addresses of other voters in its settings. It finds them in
+        # its log instead.
         has_grown = bool(others and self.nodes.endpoints) and all(voter.endpoints for voter in others)
         knows_others = has_grown or self.nodes.voters or self.nodes.bootstrap
         if voters.is_alone(me) or (self.host.links is not None and knows_others):
@@ -546,7 +556,7 @@ class QuorumDriver(QuorumReplica):
                 f"this node is {me.id}, and its controller.quorum.bootstrap.servers does not say where they are"
             )
         raise StorageError(
-            f"{self._directory}: the voter is another directory of node {me.id}: this directory was reformatted "
+            f"{self._directory}: the quorum knows node {me.id} by another directory id: this directory was reformatted "
             "or copied from elsewhere"
         )
 

@@ -1,7 +1,7 @@
 """Fetches the metadata log from the leader, and discovers the leader if it is unknown.
 
-One request is in flight at a time. The next is sent only after the last response is synced, because the leader treats
-the fetch offset as durable.
+One request is in flight at a time. The next request is sent only after the fetched records are synced, because the
+leader assumes that everything below the fetch offset is durable.
 """
 
 from __future__ import annotations
@@ -58,18 +58,18 @@ class QuorumFetcher:
         self._quorum = quorum
         self._round = 0  # rises with each role change; responses of older rounds are ignored
         self._busy = False  # a request is in flight, a snapshot is being written, or a backoff runs
-        self._failures = 0  # in a row
+        self._failures = 0  # the number of consecutive failed requests
         self._snapshot: _SnapshotDownload | None = None
         self._update_due_ms = 0
-        self._introduced = False  # a static voter sends UpdateRaftVoter to each leader, for a later upgrade
+        self._introduced = False  # whether this static voter has sent its endpoints to the current leader
         self._join_warning_due_ms: int | None = None  # None unless this controller is asking to become a voter
-        self._join_problem = ""  # the leader's last reason for rejecting that
+        self._join_problem = ""  # the leader's last reason for not adding this controller as a voter
         self._warnings = LogLimiter(log)
         self._verified = False  # the leader's log has this replica's committed records
-        self._anchor: CommittedBatch | None = None  # the batch that the current request fetches, to compare it
+        self._anchor: CommittedBatch | None = None  # the batch being fetched for comparison with the leader's log
         self._sent_ms = LONG_AGO_MS  # when the last request was sent
         self._watermark = -1  # the leader's high watermark in the last response
-        self.up_to_date_ms = LONG_AGO_MS  # this replica has all that the leader had committed at that time
+        self.up_to_date_ms = LONG_AGO_MS  # this replica has everything that the leader had committed at this time
 
     def role_changed(self) -> None:
         """Reset after a change of role, epoch or leader."""
@@ -128,7 +128,7 @@ class QuorumFetcher:
             )
         self._anchor = None if self._verified else self._last_committed()
         if self._anchor is not None:
-            # Without a replica id, so that the leader does not take this offset for the end of this log.
+            # Send no replica id. Otherwise the leader would treat the fetch offset as the end of this replica's log.
             anonymous, before = quorum.me._replace(id=-1), self._anchor.before
             return raft_messages.fetch_request(cluster_id, anonymous, epoch, before, -1, -1, max_wait_ms=0, max_bytes=1)
         self._verified = True
@@ -177,7 +177,7 @@ class QuorumFetcher:
             self._update_due_ms = 0  # check again before the next fetch
             return None
         self._warn_if_join_is_late()
-        if known is not None:  # an earlier directory of this node
+        if known is not None:  # first remove the voter entry of this node's previous directory
             return RemoveRaftVoterRequest(cluster_id, *known.key)
         listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
         return AddRaftVoterRequest(cluster_id, quorum.config.request_timeout_ms, *mine.key, listeners, False)
@@ -211,10 +211,11 @@ class QuorumFetcher:
             quorum.host.after(max(RETRY_MS, quorum.config.retry_backoff_ms), partial(self._try_again, round))
         elif round == self._round:
             self._failures = 0
-            self._busy = self._snapshot is not None and self._snapshot.is_whole  # it is being written
+            self._busy = self._snapshot is not None and self._snapshot.is_whole  # until the snapshot is stored
         quorum.process_ready()
 
     def _try_again(self, round: int) -> None:
+        """End the backoff and fetch again, unless the replica's role has changed meanwhile."""
         if round == self._round:
             self._busy = False
             self.poll()
@@ -228,7 +229,7 @@ class QuorumFetcher:
                 self._join_problem = response.error_message or ErrorCode(response.error_code).name
                 log.info("not a voter yet: %s", self._join_problem)
             return True
-        if isinstance(response, UpdateRaftVoterResponse):  # the next fetch says more
+        if isinstance(response, UpdateRaftVoterResponse):  # a change of leader is noticed by the next fetch
             self._introduced = response.error_code in (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
             if response.error_code == ErrorCode.REQUEST_TIMED_OUT:  # the leader is busy with another change
                 self._update_due_ms = now_ms + RETRY_MS
@@ -240,7 +241,7 @@ class QuorumFetcher:
                 log.warning("%s:%d rejects metadata fetches: %s", address.host, address.port, code.name)
             return False
         if not raft.observe_leader(*leadership, now_ms):
-            if quorum.committed.offset:  # only voters that forgot an epoch can give it a second leader
+            if quorum.committed.offset:  # two leaders in one epoch mean that voters have lost their data
                 quorum.halt_diverged(leadership.leader_id)
             return False
         partition = raft_messages.partition_of(response)
@@ -257,7 +258,7 @@ class QuorumFetcher:
                 self._take_records(partition)
                 self._watermark = partition.high_watermark
         except (CorruptData, OSError) as error:
-            if not self._failures:  # retried many times a second
+            if not self._failures:  # log only the first failure, because retries are frequent
                 log.error("the metadata that node %d sent cannot be appended: %s", leadership.leader_id, error)
             self._snapshot = None
             return False
@@ -299,7 +300,7 @@ class QuorumFetcher:
         quorum = self._quorum
         local = quorum.log
         known, end = local.leader_epochs.end_offset_for(epoch, local.end_offset)
-        if epoch > quorum.log_end().epoch:  # a leader whose log is only a snapshot can name no older epoch
+        if epoch > quorum.log_end().epoch:  # the leader has only a snapshot, whose epoch is newer than this log
             known, end = epoch, local.end_offset
         at = min(end, end_offset) if known == epoch or end < 0 else end
         if at < quorum.committed.offset:
@@ -318,7 +319,7 @@ class QuorumFetcher:
             return
         id = SnapshotId(piece.snapshot_id.end_offset, piece.snapshot_id.epoch)
         if piece.error_code or id != download.id or piece.position != len(download.content):
-            self._snapshot = None  # the leader has a newer one: the next fetch names it
+            self._snapshot = None  # the leader has a newer snapshot, which the next fetch response will name
             return
         download.content += piece.unaligned_records
         download.size = piece.size

@@ -1,8 +1,8 @@
 """Tracks the quorum leader's view of the replicas: end offsets, fetch times and the high watermark.
 
 A replica has everything below its fetch offset on disk. The high watermark is the offset that a majority of the voters
-has. It never moves back, and advances only to offsets of the leader's own epoch: earlier records are committed together
-with the batch that opens the epoch, never by counting replicas.
+has reached. It never moves back, and it advances only to offsets of the leader's own epoch. So records of earlier
+epochs become committed only when the first batch of the current epoch does.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from moldau.core.quorum.voters import ReplicaKey, VoterSet
 # An observer that has not fetched for this long is dropped.
 OBSERVER_SESSION_MS = 300_000
 
-# A replica that never fetched.
+# The offset or time of a replica that has never fetched.
 NEVER = -1
 
 

@@ -2,8 +2,8 @@
 
     {"leaderId":1,"leaderEpoch":2,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}
 
-Crash safety: the file is replaced atomically (temporary file, sync, rename). It is durable before anything that depends
-on it is sent, so a voter never votes twice in an epoch and never leads one twice.
+Crash safety: the file is replaced atomically (temporary file, sync, rename). It is durable before the node sends any
+message that depends on it. So a voter never votes twice in an epoch, and never leads the same epoch twice.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from moldau.core.base.ids import ZERO_UUID, uuid_from_text, uuid_text
 FILE = "quorum-state"
 NO_NODE = -1
 
-# 0: static voters, by id only. 1: with directory ids (KIP-853).
+# Version 0 identifies voters by node id only. Version 1 adds directory ids (KIP-853).
 _VERSIONS = (0, 1)
 _WRITTEN = 1
 

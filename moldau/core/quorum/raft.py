@@ -38,12 +38,12 @@ BACKOFF_MIN_MS = 50
 
 
 class RaftRole(Enum):
-    UNATTACHED = "unattached"  # it knows no leader
-    PROSPECTIVE = "prospective"  # it asks whether it would be elected (KIP-996)
+    UNATTACHED = "unattached"  # the replica knows no leader
+    PROSPECTIVE = "prospective"  # the replica asks whether it would be elected (KIP-996)
     CANDIDATE = "candidate"
     LEADER = "leader"
     FOLLOWER = "follower"
-    RESIGNED = "resigned"  # it led this epoch, and must not lead it again
+    RESIGNED = "resigned"  # the replica led this epoch, and must not lead it again
 
 
 class LogEnd(NamedTuple):
@@ -114,8 +114,8 @@ class Raft:
         self.voters = voters  # the latest voter set, committed or not
         self.votes = voters.includes(me)
         self.alone = voters.is_alone(me)  # there is no other voter
-        # Whether this replica may become a candidate. A voter may still do so while its removal is uncommitted, because
-        # its log may be the only one with that record. Its own vote does not count then.
+        # Whether this replica may become a candidate. A voter that is being removed may still be a candidate until its
+        # removal is committed, because no other log may have the removal record. Its own vote does not count then.
         self.may_be_candidate = self.votes
         self.election = election
         self.role = RaftRole.UNATTACHED
@@ -123,7 +123,8 @@ class Raft:
         self.endpoints = endpoints  # where this node's controller listens
         self.leader_endpoints: tuple[VoterEndpoint, ...] = ()
         self.progress: LeaderState | None = None  # set while this replica leads
-        # With an empty log, wait this long for all voters: a majority may have lost their disks.
+        # If the log is empty, the first election waits this long for all voters. A majority may have lost their disks,
+        # and a missing voter may have the only copy of the metadata.
         self.first_wait_ms = 0
         self._first_wait_ends_ms = NEVER_MS
         self._log_end = log_end
@@ -132,7 +133,7 @@ class Raft:
         self._ready = RaftActions()
         self._deadline_ms = NEVER_MS
         self._heard_ms = NEVER  # when this epoch's leader last responded to a fetch
-        self._leader_left = False  # it resigned, or its process is gone: no pre-vote is needed
+        self._leader_left = False  # the leader has resigned or exited, so no pre-vote is needed
         self._losses = 0
         self._granted: set[int] = set()
         self._rejected: set[int] = set()
@@ -167,7 +168,7 @@ class Raft:
         elif election.leader_id == self.me.id:
             self._resign(now_ms)
         else:
-            # A candidacy is not resumed: the votes were for a log whose tail may be lost.
+            # Do not resume a candidacy. The voters judged this log before the restart, which may have shortened it.
             leader = self.voters.find(election.leader_id)
             if leader is not None and leader.endpoints:
                 self._become_follower(election.epoch, leader.key.id, leader.endpoints, now_ms)
@@ -304,7 +305,7 @@ class Raft:
         self._request_votes(now_ms)
 
     def _request_votes(self, now_ms: int) -> None:
-        self._granted, self._rejected = {self.me.id}, set()  # it counts only if this replica votes
+        self._granted, self._rejected = {self.me.id}, set()  # this replica's own vote counts only if it is a voter
         if self.role is RaftRole.CANDIDATE:
             self._reset_election_timer(now_ms)
         for voter in self.voters.voters:
@@ -365,7 +366,7 @@ class Raft:
             return
         (self._granted if granted else self._rejected).add(sent.to.key.id)
         if not granted:
-            self._first_wait_ends_ms = NEVER_MS  # that voter may have the metadata, and should then win
+            self._first_wait_ends_ms = NEVER_MS  # restart the wait: that voter may have the metadata
         if self.voters.is_majority(self._granted):
             if self.role is RaftRole.CANDIDATE:
                 self._become_leader(now_ms)
@@ -410,7 +411,7 @@ class Raft:
     def on_epoch_response(self, sent: RaftRequest, now_ms: int) -> None:
         """Handle a voter's response to BeginQuorumEpoch or EndQuorumEpoch."""
         if self._is_current(sent) and self.role is RaftRole.LEADER:
-            # BeginQuorumEpoch is repeated unless the voter fetches.
+            # Plan to send BeginQuorumEpoch again. Each fetch from the voter postpones this.
             self._asked.discard(sent.to.key.id)
             self._retry_ms[sent.to.key.id] = now_ms + self._timing.fetch_timeout_ms // 2
 
@@ -428,7 +429,7 @@ class Raft:
         if epoch < self.epoch:
             return True
         if leader_id == self.me.id and (epoch > self.epoch or self.role not in (RaftRole.LEADER, RaftRole.RESIGNED)):
-            if epoch > self.epoch:  # this directory has forgotten that it led
+            if epoch > self.epoch:  # this node led that epoch, but has lost its data since
                 self._become_unattached(epoch, now_ms)
             return True
         voter = self.voters.find(leader_id)
@@ -469,7 +470,10 @@ class Raft:
         return True
 
     def _leader_is_alive(self, now_ms: int) -> bool:
-        """Return whether this node leads or has recently heard from the leader, which answers fetches within 500 ms."""
+        """Return whether this node is the leader, or has recently heard from the leader.
+
+        A healthy leader answers every fetch within 500 ms.
+        """
         if self.role is RaftRole.FOLLOWER:
             return self._heard_ms != NEVER and now_ms - self._heard_ms < self._timing.fetch_timeout_ms // 2
         return self.role is RaftRole.LEADER
@@ -495,10 +499,11 @@ class Raft:
             self._deadline_ms = now_ms + self._timing.fetch_timeout_ms
 
     def on_leader_exited(self, now_ms: int) -> None:
-        """Schedule an early election, because the leader refuses connections and so has exited.
+        """Schedule an early election after the leader has refused a connection, which means that it has exited.
 
-        The other voters see that too, so no pre-vote is needed. They become candidates in turn, to avoid a split vote.
-        A replica that never reached this leader does nothing, because its own configuration may be wrong.
+        The other voters notice this too, so no pre-vote is needed. The voters become candidates one after another, to
+        avoid a split vote. A replica that never reached this leader does nothing, because its own configuration may be
+        wrong.
         """
         if self.role is not RaftRole.FOLLOWER or self._heard_ms == NEVER or not self.may_be_candidate:
             return
@@ -550,6 +555,7 @@ class Raft:
                 self._retry_ms[key.id] = now_ms + self._timing.fetch_timeout_ms // 2
 
     def _maybe_commit(self, progress: LeaderState) -> None:
+        """Advance the high watermark if a majority of the voters now has more of the log."""
         agreed = progress.update_high_watermark_alone() if self.alone else progress.update_high_watermark(self.voters)
         if agreed and progress.high_watermark is not None:
             self.advance_high_watermark(progress.high_watermark)

@@ -44,10 +44,12 @@ class QuorumLeadership(NamedTuple):
         return next(((self.leader_id, endpoint.host, endpoint.port) for endpoint in same or self.endpoints), None)
 
     def as_reported_to(self, asker: int, led: int = -1) -> QuorumLeadership:
-        """Return the leadership to report to node `asker`, hiding the leader where Apache Kafka would crash.
+        """Return the epoch and leader to report to the node `asker`.
 
-        The leader is hidden if its endpoints are unknown. It is also hidden from the leader itself, which may have lost
-        its disk or resigned. The exception is a node that claims to have led this epoch, by passing it as `led`.
+        In two cases the leader is reported as unknown, because an Apache Kafka node would crash otherwise. The first
+        case is that the leader's endpoints are unknown. The second is that `asker` is itself the leader, since it may
+        have lost its disk or resigned. The second case does not apply if `asker` says that it led this epoch; `led` is
+        then that epoch.
         """
         is_known = self.endpoints and (asker != self.leader_id or led == self.epoch)
         return self if is_known else QuorumLeadership(self.epoch, -1)
@@ -139,7 +141,7 @@ def partition_of(message: Any) -> Any:
 
 
 _USUAL_NAMES = ("topic_name", "partition_index")
-# The field names of topic and partition, where they differ.
+# The field names for the topic and the partition in the message types that do not use `_USUAL_NAMES`.
 _NAMES: dict[type[Any], tuple[str, str]] = {
     fetch.FetchTopic: ("topic", "partition"),
     fetch.FetchableTopicResponse: ("topic", "partition_index"),

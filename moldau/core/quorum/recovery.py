@@ -10,7 +10,7 @@ this decision:
 
     EPOCH OFFSET            the log end that may be dropped
 
-Crash safety: the file is replaced atomically, and counts only for a log with this end.
+Crash safety: the file is replaced atomically. It has no effect unless the log ends at exactly this epoch and offset.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from moldau.core.protocol.stored.raft import SnapshotHeaderRecord
 from moldau.core.quorum.entries import LogEntry
 
 EPOCH_JUMP = 1_000_000
-OFFSET_JUMP = 1_000_000_000  # broker epochs are offsets, so they jump too
+OFFSET_JUMP = 1_000_000_000  # this also raises broker epochs, which are offsets in the metadata log
 
 REJOIN_FILE = "rejoin"
 
@@ -36,7 +36,8 @@ class Recovery(NamedTuple):
     def includes(self, last_epoch: int, end_offset: int) -> bool:
         """Return whether the recovered quorum has all records of a log with this end.
 
-        Return False for a log from before an earlier recovery, because the answer is then unknown.
+        If the log is so old that it has also missed a previous recovery, the answer is unknown, and the result is
+        False.
         """
         shorter = (last_epoch, end_offset) <= (self.last_epoch, self.end_offset)
         return shorter and not recovered_between(last_epoch, self.last_epoch)

@@ -36,7 +36,7 @@ from moldau.core.quorum.voters import (
 
 log = logging.getLogger("moldau.quorum")
 
-_OFFSET_BYTES = 8  # a batch begins with its offset, which the log gives it
+_OFFSET_BYTES = 8  # the size of a batch's base offset, which is zeroed because the log assigns it
 
 
 class QuorumReplica(ABC):
@@ -61,7 +61,7 @@ class QuorumReplica(ABC):
         self._rejoin_path = f"{directory}/{recovery.REJOIN_FILE}"
         self.snapshots = SnapshotStore(host.files, directory)
         self.snapshot: SnapshotId | None = None  # the newest snapshot
-        # The snapshot at the log's start; an old one stays while replicas read it.
+        # The snapshot at the log's start offset. It is older than `snapshot` while other replicas still download it.
         self.oldest: SnapshotId | None = None
         # A node with only bootstrap servers learns the voters from the leader.
         first = self.nodes.voters or (() if self.nodes.bootstrap else (Voter(me),))
@@ -72,12 +72,13 @@ class QuorumReplica(ABC):
         self._leading = False  # `StateMachine.lead` was called
         self._leader_watermark = 0  # the leader's high watermark; this log may end below it
         self.retired = False
-        # Whether auto-join is allowed now: a node that is about to stop would take a vote with it.
+        # Returns whether auto-join is allowed now. A node that is about to stop must not join, because the quorum would
+        # gain a voter that is offline.
         self.may_join: Callable[[], bool] = lambda: True
         self.halted = False  # after a fatal error, the node stops responding and exits
         self._snapshot_generator = SnapshotGenerator(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
         self._uncommitted: deque[tuple[int, int, int]] = deque()  # end offset, entry count, append time
-        self.appended = WindowedStat()  # entries
+        self.appended = WindowedStat()  # the number of appended entries
         self.commit_ms = WindowedStat()  # time from append to commit
 
     @abstractmethod
@@ -93,6 +94,7 @@ class QuorumReplica(ABC):
         """Delete the log and snapshots that are obsolete now that this node has written the snapshot `id`."""
 
     def _prepare_log(self) -> None:
+        """Give the metadata log its topic id and config."""
         self.log.identify(METADATA_TOPIC_ID)  # a directory that Apache Kafka formatted has no partition.metadata yet
         self.log.reconfigure(self.config.log_config())
 
@@ -146,7 +148,7 @@ class QuorumReplica(ABC):
         return self.history.latest
 
     def leader_error(self, epoch: int) -> ErrorCode:
-        """Return NONE if this replica leads `epoch`, or else the error code for a request that assumes so."""
+        """Return NONE if this replica is the leader of `epoch`. Otherwise return the error code for the request."""
         if epoch < self.epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
         if epoch > self.epoch:
@@ -229,7 +231,10 @@ class QuorumReplica(ABC):
     # --- halting ------------------------------------------------------------------------------------------------------
 
     def halt_diverged(self, leader_id: int) -> None:
-        """Stop the node because the leader lacks metadata that is committed here. Following would erase topics."""
+        """Stop the node because the leader lacks metadata that this node has committed.
+
+        Following that leader would erase topics.
+        """
         self._halt(
             f"the leader of the metadata quorum, node {leader_id}, does not have the metadata that node {self.me.id} "
             f"has committed up to offset {self.committed.offset}: a majority of the controllers probably started with "
@@ -271,6 +276,7 @@ class QuorumReplica(ABC):
         self.host.files.unlink(self._rejoin_path)
 
     def _halt(self, why: str) -> None:
+        """Stop taking part in the quorum, and stop the node with the message `why`."""
         if not self.halted:
             self.halted = self.retired = True
             self._leading = False

@@ -37,10 +37,10 @@ log = logging.getLogger("moldau.quorum")
 
 NO_WATERMARK = -1
 
-# A replica that is silent for this long has abandoned its snapshot download. It needs time to write the snapshot to
-# disk before it fetches the log after it.
+# A replica that sends no request for this long has abandoned its snapshot download. The timeout is generous, because a
+# replica sends nothing while it writes the snapshot to disk.
 SNAPSHOT_READER_TIMEOUT_MS = 60_000
-SNAPSHOT_READERS_MAX = 1000  # further replicas may have to restart their download
+SNAPSHOT_READERS_MAX = 1000  # the most downloads to track; an untracked download may lose its snapshot and restart
 
 
 class _DelayedFetch(NamedTuple):
@@ -63,7 +63,7 @@ class QuorumRequestHandler:
         self._quorum = quorum
         self.waiting: list[_DelayedFetch] = []
         self._readers: dict[ReplicaKey, _SnapshotReader] = {}
-        self._was_fetched = False  # by a node of this cluster
+        self._was_fetched = False  # whether a node of this cluster has ever fetched from this node
         self._kinds: dict[type[Any], Callable[[Any, Any, int, str], Any]] = {
             VoteRequest: self._vote,
             BeginQuorumEpochRequest: self._begin_epoch,
@@ -102,6 +102,7 @@ class QuorumRequestHandler:
     # --- elections ---------------------------------------------------------------------------------------------------
 
     def _vote(self, request: VoteRequest, asked: AskedVote, version: int, listener: str) -> VoteResponse:
+        """Handle a Vote request: decide on the vote or pre-vote, store it, and return the response."""
         quorum = self._quorum
         raft, now_ms = quorum.raft, self._now_ms()
         code, granted = ErrorCode.NONE, False
@@ -121,6 +122,7 @@ class QuorumRequestHandler:
     def _begin_epoch(
         self, request: BeginQuorumEpochRequest, asked: BegunEpoch, version: int, listener: str
     ) -> BeginQuorumEpochResponse:
+        """Handle a BeginQuorumEpoch request, in which a new leader announces itself."""
         quorum = self._quorum
         code = ErrorCode.NONE
         if asked.leader_epoch < quorum.epoch:
@@ -168,16 +170,16 @@ class QuorumRequestHandler:
         progress = self._quorum.raft.progress
         if progress is not None and asked.current_leader_epoch == self._quorum.epoch:
             replica = progress.replica(ReplicaKey(_replica_id(request), asked.replica_directory_id))
-            if replica is not None:  # not in `_read`, which is repeated for a fetch that waits
+            if replica is not None:  # record the contact here, because `_read` runs repeatedly for a waiting fetch
                 replica.contact.record_request(self._now_ms())
-        self._quorum.process_ready()  # this fetch may complete a majority
+        self._quorum.process_ready()  # this fetch may have advanced the high watermark
         if request.max_wait_ms <= 0 or self._is_worth_sending(request, answer):
             return answer
         waiting: Pending[FetchResponse] = Pending()
         delayed = _DelayedFetch(request, version, listener, self._now_ms() + request.max_wait_ms, waiting)
         waiting.on_abandoned = lambda: self.waiting.remove(delayed) if delayed in self.waiting else None
         self.waiting.append(delayed)
-        self._quorum.process_ready()  # sets the timer
+        self._quorum.process_ready()  # set the timer for this fetch's deadline
         return waiting
 
     def _read(self, request: FetchRequest, version: int, listener: str) -> FetchResponse:
@@ -212,8 +214,9 @@ class QuorumRequestHandler:
         offset, epoch = asked.fetch_offset, asked.last_fetched_epoch
         if newest is not None and oldest is not None and newest.offset > 0:
             if epoch > newest.epoch and 0 < offset <= local.start_offset:
-                # The replica's tail was never committed and must be truncated first. A snapshot does not replace a log
-                # with a newer epoch, and Apache Kafka crashes on a snapshot that replaces nothing.
+                # The end of the replica's log was never committed, so make the replica truncate it before sending a
+                # snapshot. The replica would not replace a log that has a newer epoch than the snapshot, and an Apache
+                # Kafka replica crashes in that situation.
                 answer.diverging_epoch = fetch.EpochEndOffset(newest.epoch, newest.offset)
                 return
             outdated = offset < local.start_offset or (epoch < oldest.epoch and offset <= oldest.offset)
@@ -246,6 +249,7 @@ class QuorumRequestHandler:
     def _fetch_snapshot(
         self, request: FetchSnapshotRequest, asked: AskedSnapshot, version: int, listener: str
     ) -> FetchSnapshotResponse:
+        """Return a piece of a snapshot, and remember that the replica is downloading this snapshot."""
         quorum = self._quorum
         answer = PartitionSnapshot(0, self._quorum.leader_error(asked.current_leader_epoch), unaligned_records=b"")
         id = SnapshotId(asked.snapshot_id.end_offset, asked.snapshot_id.epoch)
@@ -266,7 +270,7 @@ class QuorumRequestHandler:
             return ErrorCode.SNAPSHOT_NOT_FOUND
         try:
             piece, size = quorum.snapshots.read_piece(id, max(position, 0), max(max_bytes, 0))
-        except FileNotFoundError:  # a newer one took its place
+        except FileNotFoundError:  # a newer snapshot has replaced it
             return ErrorCode.SNAPSHOT_NOT_FOUND
         except OSError as error:
             log.error("snapshot %s cannot be read: %s", id.file, error)
@@ -278,7 +282,10 @@ class QuorumRequestHandler:
         return ErrorCode.NONE
 
     def _reads_log(self, key: ReplicaKey, offset: int) -> None:
-        """Track a replica that fetches the log after its downloaded snapshot, until it reaches the newest snapshot."""
+        """Record the progress of a replica that has downloaded a snapshot and is now fetching the log.
+
+        The downloaded snapshot stays in use until the replica reaches the offset of the newest snapshot.
+        """
         newest, reader = self._quorum.snapshot, self._readers[key]
         if newest is None or offset >= newest.offset:
             del self._readers[key]
@@ -327,7 +334,8 @@ def _replica_id(request: FetchRequest) -> int:
 def _is_valid(asked: AskedVote | BegunEpoch | EndedEpoch | FetchPartition | AskedSnapshot) -> bool:
     """Return whether the ids, epochs and offsets in a request's partition are possible."""
     if isinstance(asked, AskedVote):
-        # Only for a pre-vote may the log end in the request's epoch.
+        # A candidate's log must end in an earlier epoch. A pre-vote does not raise the epoch, so the log may then end
+        # in the request's epoch.
         latest = asked.replica_epoch if asked.pre_vote else asked.replica_epoch - 1
         return asked.replica_id >= 0 and asked.last_offset >= 0 and 0 <= asked.last_offset_epoch <= latest
     if isinstance(asked, FetchPartition):

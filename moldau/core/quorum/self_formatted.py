@@ -1,8 +1,10 @@
 """Detects a node that formatted an empty directory by itself, but is a member of an existing cluster.
 
-Such a node has probably lost its disk. A node that formats itself writes the empty marker file `self-formatted`. Once
-another cluster addresses the node as its member, the file holds that cluster's id, and the node does not start. Crash
-safety: the file is written before meta.properties, and replaced atomically.
+Such a node has probably lost its disk. A node that formats itself writes the empty marker file `self-formatted`. If
+another cluster then treats the node as its member, the node writes that cluster's id into the file and refuses to start
+from then on.
+
+Crash safety: the file is written before meta.properties, and replaced atomically.
 """
 
 from __future__ import annotations
@@ -30,11 +32,13 @@ def is_claim(request: Any, cluster_id: str, me: ReplicaKey, *, alone: bool, just
         return False
     foreign = request.cluster_id not in (None, cluster_id)
     if isinstance(request, VoteRequest | BeginQuorumEpochRequest):
-        # With moldau.cluster.id both clusters have the same id, but the old cluster names the lost directory.
+        # If moldau.cluster.id is set, the old and the new cluster have the same id. The old cluster can still be
+        # recognized, because its requests name the id of the lost directory.
         replaced = alone and asked.voter_directory_id not in (ZERO_UUID, me.directory_id)
         return request.voter_id == me.id and (foreign or replaced)
-    # Brokers whose only controller lost its disk send only fetches, which do not name their recipient. A fetch counts
-    # only in a new cluster, so that one broker with a wrong address cannot stop an established cluster.
+    # If a cluster's only controller has lost its disk, the brokers send it only fetches. A fetch does not name its
+    # recipient, so it may also come from a broker with a wrong address. Such a broker must not stop an established
+    # cluster, so a fetch is taken as evidence only if this cluster was just founded.
     return isinstance(request, FetchRequest) and foreign and just_founded and asked.fetch_offset > 0
 
 
@@ -42,7 +46,7 @@ def claimed_message(directory: str, node_id: int, other_cluster_id: str) -> str:
     """Return the message for a node that formatted itself, although another cluster counts it as a member."""
     return (
         f"node {node_id} found an empty data directory and formatted it, but the existing cluster {other_cluster_id} "
-        "addresses it as its member: its disk was probably lost or is not mounted. Mount the disk. If it is lost, move "
+        "addresses it as its member. The disk was probably lost or is not mounted. Mount the disk. If it is lost, move "
         "this data directory aside (records that it accepted are not in that cluster) and start the node with the "
         f"settings from `moldau cluster join --id {node_id}`, or restore a backup if it was the only controller. If "
         f"the other cluster is the one that is wrong, stop it and remove {directory}/{FILE}"

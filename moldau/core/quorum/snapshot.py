@@ -4,9 +4,9 @@
     data batches    the records that rebuild the state
     control batch   SnapshotFooter
 
-Crash safety: a snapshot is written under a temporary name and renamed once it is durable, so a file with this name is
-complete. Older snapshots and the log before it are deleted only after that. Partial files are removed at the next
-start.
+Crash safety: a snapshot is written under a temporary name and renamed once it is durable, so a `.checkpoint` file is
+always complete. Older snapshots and the log before the new snapshot are deleted only after the rename. Partial files
+are removed at the next start.
 """
 
 from __future__ import annotations

@@ -14,8 +14,8 @@ from moldau.core.quorum.voters import VoterSet
 
 log = logging.getLogger("moldau.quorum")
 
-# Every start appends a record per partition. A start that replayed more than this, and more than twice the size of the
-# newest snapshot, triggers a snapshot. Otherwise each start would be slower than the last.
+# Startup triggers a snapshot if it has replayed more than this many bytes, and more than twice the size of the newest
+# snapshot. Every start appends a record per partition, so otherwise each start would be slower than the last.
 REPLAY_BYTES = 256 * KIB
 
 
@@ -34,7 +34,7 @@ class SnapshotGenerator:
         self._due_bytes = due_bytes
         self._on_taken = on_taken
         self.requested = False
-        self.recovery: Recovery | None = None  # each snapshot passes it on to the next
+        self.recovery: Recovery | None = None  # the latest quorum recovery, repeated in each snapshot's header
         self._running = False
 
     def replayed(self, snapshot_size: int) -> None:
@@ -65,6 +65,7 @@ class SnapshotGenerator:
         self._host.worker.submit(lambda: self._store.write(id, content), lambda _none, error: self._written(id, error))
 
     def _written(self, id: SnapshotId, error: BaseException | None) -> None:
+        """Report that the snapshot is on disk, or log why it could not be written."""
         self._running = False
         if error is None:
             self._on_taken(id)

@@ -110,6 +110,7 @@ class VoterChangeHandler:
     # --- RemoveRaftVoter ---------------------------------------------------------------------------------------------
 
     def _remove(self, request: RemoveRaftVoterRequest, _listener: str) -> Any:
+        """Handle a RemoveRaftVoter request. Return an error response, or a `Pending` that completes at the commit."""
         voters = self._quorum.voters
         key = ReplicaKey(request.voter_id, request.voter_directory_id)
         refusal = self._refusal(request.cluster_id)
@@ -128,6 +129,7 @@ class VoterChangeHandler:
     # --- UpdateRaftVoter ---------------------------------------------------------------------------------------------
 
     def _update(self, request: UpdateRaftVoterRequest, listener: str) -> UpdateRaftVoterResponse:
+        """Handle an UpdateRaftVoter request, in which a voter reports its endpoints and supported versions."""
         quorum = self._quorum
         code = quorum.leader_error(request.current_leader_epoch)
         if self._is_foreign(request.cluster_id):
@@ -240,6 +242,7 @@ class VoterChangeHandler:
         return self._change is not None or committed is None or quorum.history.offset >= committed
 
     def _begin(self, response: type[Any]) -> _PendingVoterChange:
+        """Register a new pending voter change with its deadline, and return it."""
         quorum = self._quorum
         deadline_ms = quorum.host.clock.monotonic_ms() + quorum.config.request_timeout_ms
         self._change = _PendingVoterChange(Pending(), response, deadline_ms)

@@ -24,8 +24,8 @@ class ReplicationConfig:
         "moldau.replica.silence.max.ms",
         2000,
         at_least=500,
-        doc="A follower that has not fetched for this time while acknowledgements wait for it is removed from the "
-        "in-sync replicas, if min.insync.replicas are left without it.",
+        doc="A follower that delays acknowledgements and has not fetched for this long is removed from the "
+        "in-sync replicas, provided that min.insync.replicas replicas remain.",
     )
     fetch_max_bytes: int = int32_option(
         "replica.fetch.max.bytes",

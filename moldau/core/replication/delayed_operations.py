@@ -13,7 +13,8 @@ from moldau.core.base.pending import WEIGHT, Pending
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.produce import ProduceResponse
 
-# The minimum timeout. Kafka's timeout covers only other replicas, but here it also covers the leader's own sync.
+# The minimum timeout of a Produce request. In Kafka the timeout covers only the wait for other replicas, but here it
+# also covers the leader's own sync.
 SHORTEST_MS = 500
 
 
@@ -59,6 +60,7 @@ class DelayedProduce(DelayedResponse):
                 listener(self.value)
 
     def failed(self, part: Any, code: ErrorCode) -> None:
+        """Put the error `code` into one partition's part of the Produce response."""
         part.error_code = code
         if code is not ErrorCode.REQUEST_TIMED_OUT:  # after a timeout the batch is in the log, and its offset is valid
             part.base_offset = -1
@@ -66,7 +68,10 @@ class DelayedProduce(DelayedResponse):
 
 
 class DelayedSingleProduce(DelayedProduce):
-    """The already encoded response to a `SingleBatchProduce`. The `part` of its wait is the API version."""
+    """A delayed response to a `SingleBatchProduce`, which is kept in encoded form.
+
+    Callers pass the request's API version as `part`.
+    """
 
     __slots__ = ()
 
@@ -83,7 +88,7 @@ class LegacyDelayedProduce(DelayedProduce):
 
 
 class CallbackWaiter:
-    """A plain function that waits for an offset (coordinators, ListOffsets)."""
+    """Calls a function when an offset is reached. Coordinators and ListOffsets use it."""
 
     __slots__ = ("_then", "deadline_ms")
 

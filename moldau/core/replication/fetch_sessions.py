@@ -1,8 +1,8 @@
 """Caches a broker's incremental fetch sessions (KIP-227).
 
-A session's partition is *due* if the request changed it, its last response had records or an error, or it has changed
-since. All others are idle and cost nothing per request: they wait among their partition's `fetch_waiters`, and become
-due when notified.
+A request processes only the partitions of its session that are *due*. A partition is due if the request names it, if
+its last response had records or an error, or if its log has changed since that response. The other partitions cost
+nothing per request. They are registered in their `Partition.fetch_waiters`, and become due when notified.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from moldau.core.protocol.messages.fetch import FetchPartition, FetchTopic, Forg
 
 NO_SESSION = 0
 FULL_EPOCH = 0  # a full fetch that asks for a new session
-FINAL_EPOCH = -1  # no session; closes the one that is named
+FINAL_EPOCH = -1  # a fetch without a session; it also closes the session that it names
 EPOCH_MAX = 0x7FFF_FFFF
 
 INVALIDATED_EPOCH = -2  # a broker epoch that no follower sends
 
-EVICTION_MS = 120_000  # a session unused for this long is stale; a younger one is not evicted for being small
-SESSION_BYTES = 1024  # approximate memory use
-PARTITION_BYTES = 800  # its key and its topic's name come on top of that
+EVICTION_MS = 120_000  # a session may be evicted if it is unused for this long, or is small and at least this old
+SESSION_BYTES = 1024  # the approximate memory per session
+PARTITION_BYTES = 800  # the approximate memory per partition, without its topic's name or id
 
 SessionKey = tuple[str | bytes, int]  # topic name, or its id in sessions of version 13 and later; partition
 RequestedPartition = tuple[str, bytes, FetchPartition]  # topic name, topic id (only one is set), request
@@ -55,10 +55,10 @@ class SessionPartition:
     topic: str
     topic_id: bytes
     asked: FetchPartition
-    known_as: str = ""  # the name of the topic, once one with this id was found
+    known_as: str = ""  # the topic's name, once `topic_id` has been resolved
     high_watermark: int = -1
     log_start_offset: int = -1
-    turn: int = 0  # its rank in responses
+    turn: int = 0  # the partition's position in the order of responses
     partition: Any = None  # the hosted `Partition`, once it was found
 
     def watch(self) -> None:
@@ -90,15 +90,15 @@ class FetchSession:
     by_id: bool
     created_ms: int
     used_ms: int
-    owner: str = ""  # the principal that created it; no other may use it
-    tenant: str = ""  # whose share of the cache it uses; empty for none
+    owner: str = ""  # the principal that created the session; no other principal may use it
+    tenant: str = ""  # the tenant whose share of the cache the session uses, if any
     follower: int = -1  # the follower's broker id, or -1 for a consumer
     follower_epoch: int = -1  # the broker epoch in its last request
-    alone: int = 0  # consecutive responses for which waiting brought no second record
-    epoch: int = 1  # expected in the next request
+    alone: int = 0  # how many responses in a row waited for a second record in vain
+    epoch: int = 1  # the epoch that the next request must have
     evictable: bool = False
     timer_due_ms: int = 0  # when its timer fires; 0 if there is none
-    size: int = 0  # partitions at its last use
+    size: int = 0  # the number of partitions when the session was last used
     weight: int = SESSION_BYTES
     partitions: dict[SessionKey, SessionPartition] = field(default_factory=dict)
     due: dict[SessionPartition, None] = field(default_factory=dict)
@@ -128,7 +128,7 @@ class FetchSession:
                 else:
                     part.asked = asked
                     due[part] = None
-                    if self.follower >= 0:  # a follower that sends a new offset discards the response in flight
+                    if self.follower >= 0:  # resend the high watermark: the follower ignores the response in flight
                         part.high_watermark = -1
         for gone in forgotten:
             name = gone.topic_id if by_id else gone.topic
@@ -140,6 +140,7 @@ class FetchSession:
                     part.unwatch()
 
     def has_any(self, topics: list[FetchTopic]) -> bool:
+        """Return whether the session includes any partition of `topics`."""
         partitions, by_id = self.partitions, self.by_id
         return any(
             (topic.topic_id if by_id else topic.topic, part.partition) in partitions
@@ -148,7 +149,7 @@ class FetchSession:
         )
 
     def invalidate_offsets(self) -> None:
-        """Make the next request process all of the follower's offsets again, because the leader's may be stale."""
+        """Make the next request process the fetch offsets of all partitions, because the leader's view may be stale."""
         self.follower_epoch = INVALIDATED_EPOCH
 
     def set_follower_epoch(self, follower_epoch: int) -> None:
@@ -175,7 +176,7 @@ class FetchSession:
             part.log_start_offset = answer.log_start_offset
             changed = True
         if answer.error_code or answer.diverging_epoch.epoch >= 0:
-            part.high_watermark = -1  # resend it after the error or the truncation
+            part.high_watermark = -1  # send the high watermark again after the error or the truncation
             return True
         if answer.records:
             self._turn = part.turn = self._turn + 1
@@ -213,7 +214,7 @@ class FetchSession:
 class FetchSessionCache:
     """The sessions of one broker: at most `slots`, and at most `bytes_max` of memory.
 
-    One tenant gets `tenant_percentage` of both.
+    A single tenant may use at most `tenant_percentage` of each limit.
     """
 
     def __init__(
@@ -319,8 +320,8 @@ class FetchSessionCache:
     def invalidate_offsets(self, follower: int, topics: list[FetchTopic]) -> None:
         """Invalidate the offsets in a follower's sessions, after it fetched `topics` outside of them.
 
-        That request may have been delayed and carry stale offsets. A session does not resend unchanged offsets, so its
-        stored offsets must be processed again.
+        That other request may have been delayed, and so may have given the leader stale offsets. The follower does not
+        resend unchanged offsets within a session, so the offsets stored in the session must be processed again.
         """
         for session in self._sessions.values():
             if session.follower == follower and session.has_any(topics):

@@ -1,8 +1,9 @@
 """Tracks the replicas that are in their first copy: they began empty, and have not been in sync yet.
 
-If the leader changes during a first copy, the new leader may already have removed tombstones for values that the old
-leader sent. A compacted log has the empty file FIRST_COPY_FILE during its first copy, so that a restart does not lose
-this fact.
+A leader change during a first copy is dangerous on a compacted topic. The replica may have copied a value from the old
+leader, and the new leader may already have removed the tombstone that deletes this value. So such a copy must start
+over. A compacted log has the empty file FIRST_COPY_FILE during its first copy, so that the broker still knows about the
+copy after a restart.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ class FirstCopies:
     def __init__(self, directories: LogManager) -> None:
         self._directories = directories
         self.keys: set[Key] = set()
-        self.resumed: set[Key] = set()  # not compacted now, so they continue under a new leader
+        self.resumed: set[Key] = set()  # copies of uncompacted topics that continue under a new leader
 
     def load(self, key: Key, stored: PartitionLog) -> None:
         """Record that a log is still in its first copy if its marker file exists from before the restart."""
@@ -59,6 +60,7 @@ class FirstCopies:
 
 
 def _mark(files: Files, directory: str) -> None:
+    """Create the file that marks a replica as being in its first copy."""
     files.make_directory(directory)
     files.write_file(f"{directory}/{FIRST_COPY_FILE}", b"")
 

@@ -1,13 +1,16 @@
 """Decides whether a leader has recent confirmation that it still leads.
 
-An append is confirmed by its replication, but a read involves no other node. So stream queries need one of:
+A deposed leader cannot commit an append, because that needs replication. But it could answer a read with stale data. So
+stream queries need one of two confirmations:
 
-- The controller accepted a heartbeat, and this node's metadata was up to date. A heartbeat alone is not enough: its
-  response does not say that leaderships have moved, and a deposed controller still accepts its own node's heartbeats.
-- Every in-sync follower fetched in this leader epoch. Any of them could be elected, so a majority is not enough.
+- The controller has accepted a heartbeat, and this node's metadata was up to date. A heartbeat alone is not enough,
+  because its response does not report leader changes. Also, a deposed controller still accepts the heartbeats of its
+  own node.
+- Every in-sync follower has fetched in this leader epoch. A majority is not enough, because any in-sync follower could
+  be elected.
 
-A confirmation counts from a time before it was sent, never from its arrival. Neither kind needs an extension of Kafka's
-protocol.
+A confirmation may be delayed on the network, so its age is measured from a time before it was sent. Neither kind needs
+an extension of Kafka's protocol.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from moldau.core.replication.fetch_sessions import FetchSessionCache
 from moldau.core.replication.isr.isr_state import IsrState
 from moldau.core.replication.replica import LocalReplica
 
-DURATION_MIN_MS = 1500  # the confirmation by an idle fetcher is up to two waits of 500 ms old
+DURATION_MIN_MS = 1500  # must exceed 1 s, because an idle follower's confirmation can be two fetch waits old
 
 
 def lease_duration_ms(*, heartbeat_interval_ms: int, session_timeout_ms: int, silence_max_ms: int) -> int:
@@ -64,8 +67,8 @@ class LeaderLease:
 def _confirmed_by_followers_ms(partition: LocalReplica, in_sync: IsrState, sessions: FetchSessionCache) -> int:
     """Return the latest time at which all in-sync followers are known to have followed this leader."""
     proven_ms = {id: state.contact.proven_ms for id, state in in_sync.followers.items() if id in in_sync.maximal}
-    for session in sessions.of_followers():  # incremental fetches omit idle partitions
+    for session in sessions.of_followers():  # check the sessions too, as incremental fetches omit idle partitions
         part = session.partitions.get((partition.topic_id if session.by_id else partition.topic, partition.index))
         if session.follower in proven_ms and part and part.asked.current_leader_epoch == in_sync.leader_epoch:
             proven_ms[session.follower] = max(proven_ms[session.follower], session.contact.proven_ms)
-    return min(proven_ms.values(), default=LONG_AGO_MS)  # no follower, no proof: a replica outside the ISR can win
+    return min(proven_ms.values(), default=LONG_AGO_MS)  # without in-sync followers, nothing is confirmed

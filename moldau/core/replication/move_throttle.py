@@ -12,7 +12,7 @@ from moldau.core.metadata.image.metadata_image import PartitionImage
 from moldau.core.replication.replica import LocalReplica
 from moldau.core.replication.throttle import ReplicationThrottle
 
-CREDIT_MS = 200  # throttles are checked in every tick of 100 ms
+CREDIT_MS = 200  # unused rate is kept this long, because throttles are checked only every 100 ms
 PIECES_PER_SECOND, PIECE_BYTES_MIN, PIECE_BYTES_MAX = 200, 64 * KIB, 10 * MIB
 
 

@@ -1,8 +1,9 @@
 """A partition that this broker leads: its high watermark, and the requests that wait for it.
 
-The high watermark is the offset that all in-sync replicas have; records below it are acknowledged and readable. The
-leader counts with its synced offset in `synced` durability, and its written offset in `page-cache`. Within a leader
-epoch it never moves back, and it does not advance while the ISR is below `min.insync.replicas`.
+The high watermark is the offset that all in-sync replicas have reached. Records below it are acknowledged and readable.
+For the leader itself, the synced offset counts if the durability is `synced`, and the written offset if it is
+`page-cache`. Within a leader epoch, the high watermark never moves back. It does not advance while the ISR is smaller
+than `min.insync.replicas`.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ log = logging.getLogger("moldau.replication")
 # (end offset to wait for, waiter, the waiter's own data)
 Wait = tuple[int, OffsetWaiter, Any]
 
-# What idle partitions share: an empty deque takes 600 bytes. Never changed.
+# All idle partitions share this empty deque, because each deque takes 600 bytes. It is never changed.
 _NO_WAITS: deque[Wait] = deque()
 
 NEVER_MS = 1 << 62
 SUSPICIOUS_REPEATS = 2
-HIGH_WATERMARK = -1  # its value in DeleteRecords
-NO_FAILURES: dict[int, int] = {}  # shared, never written to: most partitions never have any
-_NO_ERROR = ErrorCode.NONE  # looking up an enum member is slow in Python 3.11
+HIGH_WATERMARK = -1  # in DeleteRecords, this offset stands for the high watermark
+NO_FAILURES: dict[int, int] = {}  # an empty dict that all partitions without failures share; never changed
+_NO_ERROR = ErrorCode.NONE  # a global, because looking up an enum member is slow in Python 3.11
 _NOT_ENOUGH = Refusal(ErrorCode.NOT_ENOUGH_REPLICAS, "Fewer replicas are in sync than min.insync.replicas requires")
 _LOST_TAIL = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "This replica lost records and is giving up leadership")
 
@@ -101,7 +102,7 @@ class Partition(LocalReplica):
         if gates is not None:
             self._set_gate(gates)
         partition_log.listen(self)
-        partition_log.replica.mark_replicated(LONG_MAX)  # until `start_replication`: a follower may have limited it
+        partition_log.replica.mark_replicated(LONG_MAX)  # lift any limit left from this replica's time as a follower
 
     def reconfigure(self, config: LogConfig) -> None:
         """Use this config from the next append on. The high watermark never moves back."""
@@ -154,7 +155,7 @@ class Partition(LocalReplica):
     def would_skip_damage(self, offset: int) -> bool:
         """Return whether a consumer at `offset` would skip records that only other replicas still have."""
         damage, in_sync = self.log.damage, self.in_sync
-        if damage is None or damage.kind is DamageKind.CORRUPT:  # the read itself stops at a broken batch
+        if damage is None or damage.kind is DamageKind.CORRUPT:  # no check needed: reads stop at a corrupt batch
             return False
         is_replaceable = in_sync is not None and len(in_sync.isr) > 1
         return damage.kind is DamageKind.TAIL or (is_replaceable and damage.start <= offset < damage.end)
@@ -174,7 +175,7 @@ class Partition(LocalReplica):
             self._advance(in_sync.min_end_offset(self.own_end))
             self.log.replica.mark_replicated(self.high_watermark)
             return
-        self.log.replica.set_under_replicated(True)  # the leader knows before the metadata shows it
+        self.log.replica.set_under_replicated(True)  # set this now, because the metadata shows it only later
         short = self.under_min_isr
         self.guarded = self.internal or short
         if not short:
@@ -192,10 +193,10 @@ class Partition(LocalReplica):
         before = progress.end_offset
         progress.broker_epoch, progress.start_offset = broker_epoch, start_offset
         progress.fetched(offset, self.log.written_offset, overseer.now_ms)
-        if progress.repeats == SUSPICIOUS_REPEATS:  # its CRC check may have rejected what it got
+        if progress.repeats == SUSPICIOUS_REPEATS:  # the follower may be rejecting corrupt data, so verify it
             self.log.verify_before_serving(offset, self.leader_epoch, again=True)
         if follower not in in_sync.isr:
-            if offset < self.high_watermark:  # the follower's CRC check does not cover offsets
+            if offset < self.high_watermark:  # verify old data, because the follower cannot detect bad offsets
                 self.log.verify_before_serving(offset, self.leader_epoch, again=False)
             self.maybe_expand_isr()
         elif offset < self.high_watermark and (change := in_sync.without(follower)) is not None:
@@ -371,7 +372,7 @@ class Partition(LocalReplica):
         if in_sync is not None and self._isr_support is not None:
             in_sync.on_leader_append(written, self._isr_support.now_ms)
             self._notify(self.follower_waiters)  # followers fetch uncommitted records too
-            if not in_sync.complete:  # with a full ISR, it cannot advance before the followers fetch
+            if not in_sync.complete:  # with all replicas in sync, only a fetch can advance the high watermark
                 self.advance()
         elif not self.synced_only:
             self._advance(written)
@@ -398,6 +399,7 @@ class Partition(LocalReplica):
 
     @property
     def waiting(self) -> bool:
+        """Whether any request is waiting for a write, a commit, a deletion or a validation on this partition."""
         waits = self._written_waits or self._committed_waits or self._deleted_waits
         return bool(waits) or (self.gate is not None and self.gate.waiting)
 
@@ -434,7 +436,7 @@ class Partition(LocalReplica):
         if offset <= self.high_watermark:
             return
         self.high_watermark = offset
-        if self.fetch_waiters:  # first, so that consumers get the records while producers get their responses
+        if self.fetch_waiters:  # notify consumers first, so that they need not wait for the producers' responses
             self._notify(self.fetch_waiters)
         for waiter in self.follower_waiters:
             waiter.committed()

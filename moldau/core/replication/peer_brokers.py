@@ -31,9 +31,9 @@ from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica import LocalReplica
 from moldau.core.replication.throttle import FOLLOWER_RATE, LEADER_RATE, ReplicationThrottle, is_throttled, parse_rate
 
-SYNCED, PAGE_CACHE = "replication-synced", "replication-page-cache"  # purposes of connections
-# The balancer's moves have fetchers of their own, which take small pieces often. So they never delay in-sync replicas
-# for long.
+SYNCED, PAGE_CACHE = "replication-synced", "replication-page-cache"  # labels that keep the fetchers' connections apart
+# The maximum wait of a fetch for the balancer's moves. These moves use separate fetchers with small, frequent requests,
+# so that they never delay in-sync replicas for long.
 MOVE_WAIT_MS = 20
 
 

@@ -57,7 +57,7 @@ class ReplicaRepairs:
         self._assigning: dict[Key, bytes] = {}  # requested directories that the metadata does not show yet
         self._logged: dict[Key, Damage] = {}
         self.lost: set[Key] = set()  # replicas that the metadata has in the LOST directory
-        self.handovers: set[Key] = set()  # leaders that step down without a repair, for a follower's longer log
+        self.handovers: set[Key] = set()  # leaders that are stepping down for a follower with a longer log
 
     def problem(self, partition_log: PartitionLog) -> str | None:
         """Return why a replica is not healthy, or None. `cluster health` and `doctor` show the text."""
@@ -96,7 +96,7 @@ class ReplicaRepairs:
         assigned = directory_of(state, self._node_id)
         if key in self._assigning:
             if (self._assigning[key] == LOST_DIRECTORY) != (assigned == LOST_DIRECTORY):
-                return  # one change at a time, or a late request could undo the next step
+                return  # wait for the pending assignment, because a late request could undo the next step
             del self._assigning[key]
         if assigned == LOST_DIRECTORY:
             self._step_while_lost(key, state, home, damage)
@@ -115,7 +115,7 @@ class ReplicaRepairs:
         if in_sync is None or not in_sync.handing_over:
             self.handovers.discard(key)
         elif in_sync.successor in state.isr:
-            self._assign(key, LOST_DIRECTORY)  # the next step assigns it back, because there is no damage
+            self._assign(key, LOST_DIRECTORY)  # forces an election; the next step assigns the replica back
 
     def _step_while_lost(self, key: Key, state: PartitionImage, home: LogDirectory, damage: Damage | None) -> None:
         """Continue repairing a replica that the metadata marks as lost: empty its log, or put it back in service."""
@@ -124,7 +124,8 @@ class ReplicaRepairs:
             if not self._is_copying(key) or (follower is not None and follower.has_committed):
                 self._assign(key, home.id)
         elif state.leader == NO_LEADER:
-            # The other in-sync replicas failed before the controller got the request.
+            # The other in-sync replicas failed before the controller got the request. There is nobody to copy from, so
+            # put the damaged replica back in service if possible.
             if damage.kind is not DamageKind.TAIL and not self._is_copying(key):
                 self._assign(key, home.id)
         elif follower is not None and self._node_id not in state.isr:
@@ -154,6 +155,7 @@ class ReplicaRepairs:
         return damage
 
     def _is_copying(self, key: Key) -> bool:
+        """Return whether the replica's damaged files are set aside, which means that it is being copied again."""
         return any(key in directory.damaged_copies for directory in self._directories.online)
 
     def _assign(self, key: Key, directory: bytes) -> None:

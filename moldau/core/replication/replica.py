@@ -53,7 +53,7 @@ class LocalReplica:
 
     @property
     def own_end(self) -> int:
-        """The end offset that counts for commits: synced, or for page-cache topics written."""
+        """The local end offset that counts for commits: synced on a durable topic, written on a page-cache topic."""
         return self.log.synced_offset if self.synced_only else self.log.written_offset
 
     def waiters_of(self, follower: int) -> dict[FetchWaiter, None]:  # noqa: ARG002 - a `Partition` tells them apart
@@ -65,6 +65,7 @@ class LocalReplica:
         self._notify(self.fetch_waiters)
 
     def _notify(self, waiters: dict[FetchWaiter, None]) -> None:
+        """Tell each waiting fetch that this partition has changed. An exception from a waiter is only logged."""
         for waiter in list(waiters):
             try:
                 waiter.advanced(self)

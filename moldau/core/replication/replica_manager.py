@@ -45,14 +45,15 @@ from moldau.core.replication.replica import LocalReplica
 
 log = logging.getLogger("moldau.replication")
 
-# The log of a replica that was reassigned away is kept this long. If it is assigned back, its leader may still rely on
-# the old fetch offset.
+# How long the log of a replica is kept after the replica was reassigned to another broker. If the replica is assigned
+# back at once, its leader may still assume that it has the records that it fetched before.
 REMOVED_REPLICA_RETENTION_MS = 10_000
 
-# A damaged replica is about to be replaced. If it fetched meanwhile, a leader with a shorter log would hand over to it.
+# A damaged follower waits this long before it fetches, because its log is about to be replaced. Otherwise a leader with
+# a shorter log could hand its leadership over to the damaged follower.
 DAMAGED_FOLLOWER_DELAY_MS = 10_000
 
-CLOCK_SKEW_MS = 5000  # between a broker and the controller; more only makes a restarted broker copy again
+CLOCK_SKEW_MS = 5000  # the assumed limit between broker and controller clocks; more can cause a needless copy
 
 # None: this broker does not lead the partition.
 LedPartition = Partition | None
@@ -107,28 +108,29 @@ class ReplicaManager:
         self._outdated: set[tuple[bytes, int]] = set()  # logs that must be copied again
         self._first_copies = FirstCopies(directories)
         self.incomplete: set[tuple[bytes, int]] = set()  # restored logs that lack records; set before the first image
-        self._standbys: dict[tuple[bytes, int], StandbyVersions] = {}  # of partitions that others lead
+        self._standbys: dict[tuple[bytes, int], StandbyVersions] = {}  # the stream indexes of followed partitions
         self._starting = True  # no client is served yet
         self.by_name: dict[str, list[LedPartition]] = {}
         self.by_id: dict[bytes, list[LedPartition]] = {}
-        self.peers: PeerBrokers | None = None  # set before the first image, or never
+        self.peers: PeerBrokers | None = None  # set before the first metadata image; None on a single broker
         self.followed: dict[tuple[bytes, int], Follower] = {}  # partitions that others lead, by topic id and index
         self.validation_queues: ValidationQueues | None = (
-            None  # for topics that validate records; set at startup, or never
+            None  # optional, set at startup; for topics that validate records
         )
-        self.turns: LoopTimeBudget | None = None  # for loading key versions; set at startup, or never
-        self.lease: LeaderLease | None = None  # for stream queries; set at startup, or never
+        self.turns: LoopTimeBudget | None = None  # optional, set at startup; limits the loading of stream indexes
+        self.lease: LeaderLease | None = None  # optional, set at startup; needed for stream queries
         self.index_memory = IndexMemory()
         self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
         self.refused = RejectedBatches()
         self.repairs = ReplicaRepairs(node_id, directories, self.get, self.followed.get, self._replace_damaged)
         self.log_ends = LogEndReporter(node_id, directories)
-        self._image: MetadataImage | None = None  # None before the first one, and once closed
-        self.now_ms = 0  # as of the last tick: coarse, and free on the hot path
+        self._image: MetadataImage | None = None  # None before the first image, and after `close`
+        self.now_ms = 0  # the time of the last tick, cached so that requests need not read the clock
         self.on_became_leader: Callable[[Partition], None] | None = None
         self.on_lost_leadership: Callable[[Partition], None] | None = None
-        self.on_log_replaced: Callable[[bytes, int], None] = do_nothing  # by `restart_log`
-        # Called with the directories of replicas, by (topic id, partition), that the metadata does not have yet.
+        self.on_log_replaced: Callable[[bytes, int], None] = do_nothing  # called by `restart_log`
+        # Called with the replicas whose log directory the metadata does not show yet. The dict maps (topic id,
+        # partition) to a directory id.
         self.on_directories_assigned: Callable[[dict[tuple[bytes, int], bytes]], None] | None = None
         self._unassigned: dict[tuple[bytes, int], bytes] = {}
 
@@ -201,7 +203,7 @@ class ReplicaManager:
         self.log_ends.apply(image, before)
         if image.topics_by_id:
             for directory in self.directories.all:
-                directory.vanished.clear()  # a later topic of the same name has lost nothing
+                directory.vanished.clear()  # so that a later topic of the same name is not reported as lost
         if self._unassigned:
             placed, self._unassigned = self._unassigned, {}
             if self.on_directories_assigned is not None:
@@ -257,7 +259,7 @@ class ReplicaManager:
             image = self._image
             topic = None if image is None else image.topics_by_id.get(key[0])
             if topic is not None and topic.partitions[key[1]].leader == NO_LEADER:
-                continue  # it may be the last copy
+                continue  # keep the log while there is no leader, because it may be the last copy
             del self._removed_replicas[key]
             self._outdated.discard(key)
             self._delete_log_of(key, name)
@@ -268,9 +270,9 @@ class ReplicaManager:
     def _note_outdated(self, image: MetadataImage, topic: TopicImage, before: TopicImage | None) -> None:
         """Mark the topic's local logs that may have missed tombstones, so that they are deleted and copied again.
 
-        There are two cases. A log may be left from an earlier assignment, and the leader has kept no tombstones for it.
-        Or the leader has changed during a first copy, and the new leader has removed tombstones for values already
-        copied.
+        There are two cases. In the first, the log is left over from an earlier assignment, and the leader may have
+        removed tombstones since. In the second, the leader has changed while the replica was first being copied. The
+        new leader may have removed the tombstones for values that the replica has already copied.
         """
         earlier, first_copies = () if before is None else before.partitions, self._first_copies.keys
         if before is None and self.peers is not None and self._config_of(image, topic.name).compacted:
@@ -291,7 +293,10 @@ class ReplicaManager:
                         self._first_copies.resumed.add((topic.id, index))
 
     def _is_same_move(self, old: PartitionImage, state: PartitionImage) -> bool:
-        """Return whether both states belong to the same move to this broker, and not to a cancelled and a new move."""
+        """Return whether both partition states belong to the same move of a replica to this broker.
+
+        They do not if the move was cancelled and started again.
+        """
         starts = {move and move.started_ms for move in (old.last_move, state.last_move)}
         return self.node_id in old.adding and len(starts) == 1
 
@@ -375,7 +380,8 @@ class ReplicaManager:
         self._removed_replicas.pop((topic.id, index), None)
         self._outdated.discard((topic.id, index))
         if partition is not None and partition.closed:
-            # Its directory failed, and an unclean election recreates it in another.
+            # The replica's log directory has failed, and an unclean election has made it leader again. Recreate the log
+            # in another directory.
             self.directories.delete_log(topic.name, index)
             partition = None
         if partition is None:
@@ -406,13 +412,13 @@ class ReplicaManager:
         if partition is None or partition.closed:
             return partition
         if partition.log.offline:
-            # It stays listed, and returns this error until it is recreated in another directory.
+            # Keep the replica listed, so that requests get this error until the log is recreated in another directory.
             partition.close(ErrorCode.KAFKA_STORAGE_ERROR)
             if self.on_lost_leadership is not None:
                 self.on_lost_leadership(partition)
             return partition
         if self.on_lost_leadership is not None:
-            self.on_lost_leadership(partition)  # first, so that a coordinator unloads its shard instead of reloading it
+            self.on_lost_leadership(partition)  # before `close`, whose errors would make a coordinator reload
         partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         return None
 
@@ -421,7 +427,7 @@ class ReplicaManager:
         state = topic.partitions[index]
         key = (topic.id, index)
         if key in self._outdated and self.node_id in (*state.isr, *state.eligible):
-            self._outdated.remove(key)  # the leader relies on it, so it was in sync a moment ago
+            self._outdated.remove(key)  # keep the log, because the cluster counts it as complete
         is_wanted = self.node_id in state.replicas and key not in self._outdated
         follower = self.followed.get(key)
         if follower is not None:
@@ -439,7 +445,7 @@ class ReplicaManager:
         self._removed_replicas.pop(key, None)
         absent = self.directories.get(topic.name, index) is None
         if state.leader == NO_LEADER and absent and self._vanished_from(topic, index, state) is None:
-            return  # no leader to copy from, and the old log may return with its directory
+            return  # create no log yet: there is no leader to copy from, and the old log's disk may come back
         partition_log = self._log_of(image, topic, index, state)
         if partition_log.offline:
             return
@@ -522,7 +528,7 @@ class ReplicaManager:
         follower, image, peers = self.followed[key], self._image, self.peers
         home = self.directories.directory_of(follower.topic, follower.index)
         if home is None or image is None or peers is None or follower.log.writes.in_flight is not None:
-            return  # it is being written or moved: the next check tries again
+            return  # the log is being written or moved, so the next check tries again
         del self.followed[key]
         self._stop_following(follower)
         try:
@@ -690,10 +696,12 @@ def _predates_move(stored: PartitionLog, state: PartitionImage) -> bool:
 def _maintain_isr(partition: Partition, in_sync: IsrState, *, laggards: bool) -> None:
     """Run a leader's periodic ISR checks. Lagging followers are removed only if `laggards` is set."""
     if len(in_sync.isr) < len(in_sync.replicas):
-        # A caught-up follower does not resend its offset when it becomes eligible, so check here.
+        # A caught-up follower may become eligible for the ISR without sending a new fetch offset, so check
+        # periodically.
         partition.maybe_expand_isr()
         if partition.high_watermark < partition.end_offset:
-            # A nearly caught-up follower stops counting once it is fenced or silent, and no request signals that.
+            # A follower outside the ISR can hold back the high watermark until it is fenced or stops fetching. No
+            # request signals these events, so recompute periodically.
             partition.advance()
     partition.maybe_remove_silent()
     if laggards:

@@ -10,8 +10,9 @@ from moldau.core.base.options import LONG_MAX, Option
 
 ALL = ("*",)
 
-# Unused rate from this long ago may be spent at once. A throttled follower gets its response half a second later
-# (replica.fetch.wait.max.ms), so without credit the rate would be capped at one response per wait.
+# Unused rate is saved up for at most this long, and may then be spent at once. A throttled follower gets its response
+# only after half a second (replica.fetch.wait.max.ms). Without this credit, it could get at most one response per half
+# second, whatever the rate.
 CREDIT_MS = 1000
 LEADER_RATE, FOLLOWER_RATE = "leader.replication.throttled.rate", "follower.replication.throttled.rate"
 
@@ -28,7 +29,7 @@ def is_throttled(listed: tuple[str, ...], index: int, broker: int) -> bool:
 
 
 class ReplicationThrottle:
-    """Limits a rate in bytes per second, by making each transfer wait until the previous bytes are paid off."""
+    """Limits a rate in bytes per second. After a transfer, the next transfer waits for size / rate seconds."""
 
     __slots__ = ("_credit_ms", "_free_at_ms", "_rate")
 
@@ -43,7 +44,7 @@ class ReplicationThrottle:
 
     @rate.setter
     def rate(self, rate: int) -> None:
-        # A wait computed for a low rate can last for hours, and must not delay a higher one.
+        # Cancel the current wait, because a wait that was computed for a low rate can last for hours.
         if rate != self._rate:
             self._rate, self._free_at_ms = rate, 0
 

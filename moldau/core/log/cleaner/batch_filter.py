@@ -1,9 +1,11 @@
 """Compacts one batch in memory: decides which records are retained and rebuilds the header.
 
 Retained records are copied, not re-encoded. Offsets, the last offset delta, the sequence and the producer are
-preserved, so consumers and producers notice nothing. The delete horizon (KIP-534) is the time after which the batch's
-tombstones or marker may be removed. It is set when the cleaner first sees them and replaces the base timestamp (flagged
-by an attribute bit), which changes each record's timestamp delta.
+preserved, so consumers and producers notice nothing.
+
+The delete horizon (KIP-534) is the time after which a batch's tombstones or transaction marker may be removed. The
+cleaner sets the horizon when it first sees such a batch. The horizon is stored in place of the base timestamp, and an
+attribute bit records this. Each record's timestamp delta must then be recalculated.
 """
 
 from __future__ import annotations
@@ -79,7 +81,7 @@ class CleanedBatch(NamedTuple):
 
     content: bytes
     max_timestamp: int
-    kept: int  # records
+    kept: int  # the number of records that remain
     read: int
 
 
@@ -89,7 +91,7 @@ def decompressed_records(batch: bytes, header: BatchHeader, max_bytes: int) -> b
         raise DamagedSegment(f"the batch at offset {header[BASE_OFFSET]} does not match its checksum")
     packed = batch[HEADER_SIZE:]
     codec = header[ATTRIBUTES] & CODEC_MASK
-    # A batch that cleaning emptied has a codec but no content.
+    # A batch that an earlier compaction emptied may still name a codec, but has nothing to decompress.
     return decompress(codec, packed, max_bytes) if codec and packed else packed
 
 
@@ -184,7 +186,7 @@ def without_records(batch: bytes, header: BatchHeader, below: Mapping[bytes, int
         _keep(content, records, gone, pieces)
     if kept == count:
         return CleanedBatch(batch, header[MAX_TIMESTAMP], count, count)
-    if not kept:  # the stream index identifies a batch partly by its base timestamp
+    if not kept:  # keep the base timestamp, because the stream index uses it to recognize the batch
         return CleanedBatch(empty_batch(header, header[BASE_TIMESTAMP]), header[MAX_TIMESTAMP], 0, count)
     return _rebuilt(header, _RetainedRecords(b"".join(pieces), kept, 0), None)
 
@@ -196,7 +198,10 @@ def empty_batch(header: BatchHeader, base_timestamp: int = NO_TIMESTAMP) -> byte
 
 
 def _is_last_of_producer(header: BatchHeader, newest: LastRecord | None) -> bool:
-    """Return whether this is its producer's latest batch, which is needed to validate the next batch."""
+    """Return whether this is its producer's latest batch.
+
+    The header of that batch must be kept, because the broker needs it to validate the producer's next batch.
+    """
     if newest is None or header[PRODUCER_ID] < 0:
         return False
     if newest.offset >= 0:

@@ -44,7 +44,7 @@ class CleanedSegment:
         self.max_timestamp = NO_TIMESTAMP
         self.max_timestamp_offset = base_offset
         self._handle = -1
-        self.discard()  # leftovers of an earlier attempt
+        self.discard()  # an earlier attempt may have left files behind
         self._handle = self._files.open_write(self._path(LOG_SUFFIX))
 
     def add(self, batch: bytes, last_offset: int, max_timestamp: int) -> int:
@@ -104,6 +104,7 @@ class CleanedSegment:
         return len(content)
 
     def _write_small(self, suffix: str, content: bytes) -> None:
+        """Write and sync the index file that has the given suffix."""
         with writing(self._files, self._path(suffix)) as handle:
             write_all(self._files, handle, content, 0)
             self._files.sync_data(handle)

@@ -17,10 +17,10 @@ from moldau.core.log.cleaner.segment_groups import SourceSegment
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CleanerJob:
-    """A request to compact one log from `first_dirty` up to `upto`, which is a segment's base offset."""
+    """A request to compact one log from the offset `first_dirty` up to `upto`, which is a segment's base offset."""
 
     directory: str
-    segments: list[SourceSegment]  # all below `upto`
+    segments: list[SourceSegment]  # all segments below `upto`
     first_dirty: int
     upto: int
     now_ms: int
@@ -33,9 +33,9 @@ class CleanerJob:
     map_load: float
     io_bytes: int
     io_bytes_per_second: float
-    keeps_deletions: bool = False  # a replica is out of sync and may still need the tombstones and markers
-    # For an event topic, from which only the events of deleted streams are removed:
-    index_runs: list[str] = field(default_factory=list)  # paths, oldest first
+    keeps_deletions: bool = False  # keep tombstones and markers, because an out-of-sync replica may need them
+    # The remaining fields are set only for an event topic. There the job removes only the events of deleted streams.
+    index_runs: list[str] = field(default_factory=list)  # the files of the stream index, oldest first
     topic_id: str = ""  # in hex
     start_offset: int = 0
 
@@ -69,7 +69,7 @@ class RoundFailed:
 
     reason: str
     corrupt: bool
-    damaged: bool = False  # the bytes changed on this disk, so another replica may have good ones
+    damaged: bool = False  # the data was damaged on this disk, so another replica may have an intact copy
     damaged_run: str = ""  # the path of an unreadable file of the stream index
 
 

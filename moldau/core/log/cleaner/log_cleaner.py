@@ -1,12 +1,12 @@
 """The broker's side of compaction: selects a log, runs the cleaner process, and swaps in its result.
 
-Everything here is short and runs on the loop. `cleaner-offset-checkpoint` records how far each log is clean. It is
-written after the swap, so a crash in between only repeats the work.
+All steps in this module are fast and run on the event loop. The file `cleaner-offset-checkpoint` records how far each
+log is clean. The file is written after the swap, so after a crash between the two steps the work is only repeated.
 
 Only stable segments are compacted: synced, fully indexed and below the recovery point. So recovery never scans a
 compacted segment, and no running checkpoint writes into a replaced index.
 
-Event topics are never compacted. Their rounds remove the events of deleted streams: see `removal_schedule`.
+Event topics are never compacted. For them, the cleaner removes the events of deleted streams: see `removal_schedule`.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from moldau.core.log.write_path.pending_write import PausedWrite
 
 logger = logging.getLogger("moldau.cleaner")
 
-# The offset map's share of the cleaner process's 256 MB.
+# The limit for the offset map, chosen so that the whole cleaner process fits into 256 MB.
 MAP_BYTES_MAX = 192 * MIB
 UNSTABLE_RETRY_MS = 250  # retry interval while a log's segments are not stable yet
 BACKOFF_MAX_MS = 3_600_000
@@ -57,7 +57,10 @@ class CleanerBackend(Protocol):
 
 
 class _CleanOffset(NamedTuple):
-    """The offset below which a log is clean. A truncation changes the generation and so invalidates it."""
+    """The offset below which a log is clean.
+
+    The offset is only valid while the log has the same `generation`, which every truncation changes.
+    """
 
     offset: int
     generation: int
@@ -153,13 +156,13 @@ class LogCleaner:
         self.stats.looked_ms = now_ms
         if not config.enable or not config.threads:
             return
-        # The two kinds take turns, so that neither starves.
+        # Removal and compaction take turns, so that neither starves.
         kinds = [self._start_removal, self._start_compaction]
         unstable: list[LogDirectory] = []
         for start in reversed(kinds) if self._removed_last else kinds:
             if start(config, now_ms, unstable):
                 break
-        for directory in unstable:  # last, because no segment counts as stable during a checkpoint
+        for directory in unstable:  # request checkpoints last, because no round can start during a checkpoint
             _request_checkpoint(directory)
 
     def _start_removal(self, config: CleanerConfig, now_ms: int, unstable: list[LogDirectory]) -> bool:
@@ -228,7 +231,7 @@ class LogCleaner:
                 if log.topic == METADATA_TOPIC or log.offline or log.listener is None:
                     continue
                 if isinstance(log.writes.in_flight, PausedWrite):
-                    continue  # it is moving to another log directory, so its files must not be touched
+                    continue  # the log is moving to another log directory, so its files must not be touched
                 mark = marks.get(log)
                 cut = mark is None or mark.generation != log.fencing.generation
                 yield directory, log, log.start_offset if mark is None or cut else mark.offset
@@ -244,7 +247,7 @@ class LogCleaner:
                 log: _CleanOffset(offset, log.fencing.generation, name)
                 for name in (CLEANER_OFFSETS_FILE, REMOVAL_OFFSETS_FILE)
                 for key, offset in read_offsets(directory.files, directory.path, name).items()
-                # A higher offset belongs to an earlier log of that name.
+                # Ignore an offset after the log's end: it belongs to an earlier log of the same name.
                 if (log := directory.logs.get(key)) is not None and offset <= log.end_offset
             }
             self._marks[directory] = marks
@@ -328,7 +331,8 @@ class LogCleaner:
         took_ms = self._clock.monotonic_ms() - running.begun_ms
         self._backoffs.pop(log, None)
         if done.end_offset <= job.first_dirty:
-            # An open transaction blocks the dirty range. Its marker may be in a segment that is not stable yet.
+            # The round made no progress because of an open transaction. The transaction's marker may be in a segment
+            # that still needs a checkpoint, so request a checkpoint and retry later.
             self._backoffs[log] = _Backoff(0, self._clock.monotonic_ms() + self._config().backoff_ms)
             _request_checkpoint(running.directory)
         else:
@@ -351,7 +355,7 @@ class LogCleaner:
         stats.last_ms, stats.last_map_used = took_ms, done.map_used
         stats.last_recopy = done.bytes_after / done.bytes_before if done.bytes_before else 0.0
         self._round = None
-        self._due_ms = 0  # more logs may be waiting
+        self._due_ms = 0  # look for the next log at once
 
     def _is_obsolete(self, running: _ActiveRound) -> bool:
         """Return whether the log has changed so much since the round began that its result must be discarded."""
@@ -365,7 +369,7 @@ class LogCleaner:
         log = running.log
         lost_segments = running.job.segments[0].base_offset not in {segment.base_offset for segment in log.segments}
         if self._is_obsolete(running) or lost_segments or _lost_runs(running, failure):
-            self._abort(running)  # retention, a deletion or a merge of the index removed the input; not an error
+            self._abort(running)  # not an error: retention, a deletion or an index merge removed the input files
             return
         self.stats.failures += 1
         if failure.damaged_run and log.stream_index is not None:
@@ -410,7 +414,7 @@ class LogCleaner:
         if directory.offline:
             self._round = None
         else:
-            # Sweep by path: the process may have written into the directory of a new log with the same name.
+            # Delete by path, because the process may have written into the directory of a new log with the same name.
             work = partial(_remove_leftovers, directory.files, running.job.directory)
             directory.in_background(work, self._swept)
 
@@ -425,7 +429,7 @@ class LogCleaner:
         offsets = {
             (log.topic, log.partition): mark.offset
             for log, mark in self._marks[directory].items()
-            if mark.file_name == name and mark.generation == log.fencing.generation  # not truncated since
+            if mark.file_name == name and mark.generation == log.fencing.generation  # skip truncated logs
         }
         path = f"{directory.path}/{name}"
         work = partial(directory.checkpoints.files.write_file, path, encode_offsets(offsets))
@@ -439,7 +443,7 @@ def _removes_too_much(running: _ActiveRound) -> bool:
     """
     log = running.log
     if running.job.index_runs:
-        return False  # deletion markers are never removed
+        return False  # a round on an event topic keeps the deletion markers, so it is always safe
     return not log.config.compacted or (log.replica.under_replicated and not running.job.keeps_deletions)
 
 
@@ -460,8 +464,8 @@ def _source(segment: LogSegment) -> SourceSegment:
 def _request_checkpoint(directory: LogDirectory) -> None:
     """Request a checkpoint, so that closed segments become ready for compaction.
 
-    This is cheap, because rolled segments are synced anyway. Nothing is requested while a checkpoint is running: the
-    next would start at once, and the checkpointer would never be idle.
+    This is cheap, because rolled segments are synced anyway. Nothing is requested while a checkpoint is running.
+    Otherwise checkpoints would follow each other without a pause, and compaction can only start in such a pause.
     """
     if directory.checkpoints.idle:
         directory.checkpoints.take(recovery=True)

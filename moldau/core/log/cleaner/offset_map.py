@@ -1,7 +1,8 @@
 """The cleaner's map from each key to its latest offset, in fixed memory.
 
-An open-addressing table with 24 bytes per key, as in Kafka: two 64-bit hashes and an offset. Keys are not stored. Two
-keys collide only if both hashes match, and Python's SipHash with a per-process secret prevents crafted collisions.
+The map is an open-addressing table with 24 bytes per key, as in Kafka: two 64-bit hashes and an offset. Keys are not
+stored. Two keys collide only if both hashes match. An attacker cannot craft a collision, because Python's SipHash uses
+a different secret in each process.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ SLOT_BYTES = 24
 SLOTS_MIN = 1024
 
 _SALT = b"\1"
-_NO_HASH = 1  # stands in for a hash of 0, which means a free slot
+_NO_HASH = 1  # used instead of a hash of 0, because 0 marks a free slot
 
 
 class OffsetMap:
@@ -25,7 +26,7 @@ class OffsetMap:
         """Allocate a table for `records` keys, limited to `max_bytes`."""
         self.slots = max(min(max_bytes // SLOT_BYTES, 2 * records), SLOTS_MIN)
         self.capacity = min(max(int(self.slots * load_factor), 1), self.slots - 1)
-        # A slot's three numbers are adjacent: one CPU cache miss per key instead of three.
+        # A slot's three numbers are adjacent, so that a lookup costs one CPU cache miss instead of three.
         self._table = array("q", [0]) * (3 * self.slots)
         self.count = 0
         self.latest = -1

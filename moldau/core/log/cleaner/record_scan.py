@@ -15,7 +15,7 @@ from typing import NamedTuple
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.primitives import read_zigzag, read_zigzag64
 
-# Records per chunk: a small batch may decompress to millions of them.
+# Records are scanned in chunks to limit memory, because a small batch may decompress to millions of records.
 CHUNK_RECORDS = 20_000
 
 _BROKEN = "a record exceeds its batch or its declared length"

@@ -39,7 +39,7 @@ def round_for(files: Files, job: CleanerJob, spent: Callable[[int], None]) -> Cl
 
 
 class RemovalRound(CleanerRound):
-    """Removes the records of the streams whose markers are in the job's dirty range."""
+    """Removes the records of the streams whose deletion markers are in the job's dirty range."""
 
     def run(self) -> Iterator[CleanerReport]:
         """Rewrite the segments that have events of deleted streams, and yield the reports for the broker."""
@@ -53,7 +53,7 @@ class RemovalRound(CleanerRound):
             yield RoundFailed(str(error), corrupt=False, damaged_run=error.path)
             return
         if deleted and job.start_offset > job.segments[0].base_offset:
-            affected.add(0)  # the index no longer locates its trimmed records
+            affected.add(0)  # the index omits records below the start offset, so always check the first segment
         clean = partial(without_records, below=deleted, max_bytes=MAX_DECOMPRESSED)
         for group in self._groups(affected):
             replaces = self._rewrite(group, clean, self._aborted_transactions(group))
@@ -115,7 +115,8 @@ class RemovalRound(CleanerRound):
     def _groups(self, affected: set[int]) -> Iterator[list[SourceSegment]]:
         """Yield the `affected` segments in groups, each of which is rewritten as one segment.
 
-        Every round may have rolled a small segment, so a segment is merged with its predecessor if both fit into one.
+        A segment is merged with its predecessor if both fit into one segment. Otherwise small segments would pile up,
+        because every round may roll the active segment early.
         """
         job = self._job
         chosen = affected | {

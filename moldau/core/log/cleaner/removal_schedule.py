@@ -1,11 +1,11 @@
 """Decides when the cleaner removes the records of deleted streams from a log, and prepares the log.
 
-A partition gets at most one round per `max.compaction.lag.ms` or `segment.ms`, whichever is less, so that many
-deletions share a round. There are two exceptions:
+The cleaner pauses between two rounds on a partition, so that one round handles many deletions. The pause is
+`max.compaction.lag.ms` or `segment.ms`, whichever is less. There are two exceptions:
 
 - The first round after the broker starts is due at once. Otherwise frequent restarts could postpone it forever.
-- Deletions from before a topic was tiered are due at once. Uploads wait for them, because remote segments are never
-  rewritten.
+- Streams that were deleted before tiered storage was enabled are removed at once. Uploads wait for this removal,
+  because remote segments are never rewritten.
 
 Only closed segments are rewritten, so the active segment is rolled if it has a deletion marker.
 """
@@ -21,7 +21,7 @@ from moldau.core.log.cleaner.job import CleanerJob
 from moldau.core.log.cleaner.log_selection import DirtyRange
 from moldau.core.log.partition_log import PartitionLog
 
-MERGED_BYTES_MAX = 16 * MIB  # a merged segment is rewritten as a whole for each later deletion in it
+MERGED_BYTES_MAX = 16 * MIB  # keep merged segments small, because each later deletion rewrites a whole segment
 
 
 class _Removal(NamedTuple):
@@ -60,9 +60,10 @@ class RemovalSchedule:
 
 
 def prepare_removal(log: PartitionLog, first_dirty: int, marker: int) -> DirtyRange | None:
-    """Start closing the segment of the deletion marker and storing its entries in the stream index.
+    """Prepare a log for removing the streams that were deleted up to the offset `marker`.
 
-    Return the range to clean once both are done, and None until then.
+    The segment that contains `marker` must be closed, and its stream index entries must be on disk. This function
+    starts both steps. It returns the range to clean once both are done, and None until then.
     """
     if log.written_at[0].base_offset <= marker:
         log.roll_soon()
@@ -80,7 +81,7 @@ def removal_job(log: PartitionLog, job: CleanerJob) -> CleanerJob:
     runs = [] if log.stream_index is None else log.stream_index.committed_runs(job.upto)
     if not runs:
         raise InvariantBroken(f"{log.directory} is cleaned without its stream index")
-    # Merging with newer records would postpone retention.
+    # Do not merge segments under time-based retention: old records would expire later if merged with newer records.
     merged_bytes = min(job.segment_bytes, MERGED_BYTES_MAX) if log.config.retention_ms < 0 else 0
     return replace(
         job, index_runs=runs, topic_id=log.index_id.hex(), start_offset=log.start_offset, segment_bytes=merged_bytes

@@ -1,7 +1,7 @@
 """Compacts one log: builds the offset map, then rewrites the segments group by group.
 
 This code runs in the cleaner process. It writes new files next to the segments and never changes the log itself.
-Compaction stops before the segment where an open transaction begins, because the outcome is not known yet.
+Compaction stops before the segment where an open transaction begins, because that transaction may still abort.
 """
 
 from __future__ import annotations
@@ -88,6 +88,7 @@ class CleanerRound:
         yield self._done(end_offset, offset_map.count / offset_map.capacity)
 
     def _done(self, end_offset: int, map_used: float) -> RoundDone:
+        """Return the final report of this round, with the counts of records and bytes."""
         return RoundDone(
             end_offset=end_offset,
             records_read=self._read,
@@ -120,7 +121,7 @@ class CleanerRound:
                 if header[ATTRIBUTES] & TRANSACTIONAL:
                     marker = markers.add(header, partial(decompressed_records, batch, header, MAX_DECOMPRESSED))
                     if marker is not None and (problem := entries.problem(marker)):
-                        raise DamagedSegment(f"{self._job.directory}: {problem}; `moldau log repair` rebuilds it")
+                        raise DamagedSegment(f"{self._job.directory}: {problem}; run `moldau log repair`")
 
     def _index(self) -> tuple[int, OffsetMap]:
         """Build the offset map. Return the end of the cleanable range and the map."""
@@ -133,7 +134,7 @@ class CleanerRound:
         # Earlier transactions may reach past that point, but they end within the job, so their outcome is known.
         bases = [segment.base_offset for segment in job.segments]
         upto = max(bases[max(bisect_right(bases, first_open) - 1, 0)], job.first_dirty)
-        del offset_map  # two maps do not fit into memory
+        del offset_map  # free the first map now, because two maps do not fit into memory
         offset_map = OffsetMap(job.map_bytes, job.map_load, upto - job.first_dirty)
         if upto > job.first_dirty:  # otherwise the transaction began in the first dirty segment
             self._fill(offset_map, upto)
@@ -145,7 +146,8 @@ class CleanerRound:
         Once the map is full, later batches are read only to learn how the open transactions end.
         """
         job = self._job
-        # An abort that ended before the dirty range would be taken for its producer's next transaction.
+        # Leave out transactions that were aborted before the dirty range. Otherwise the next transaction of the same
+        # producer would wrongly count as aborted.
         transactions = CleanedTransactionMetadata(
             entry for entry in self._aborted if entry.last_offset >= job.first_dirty
         )
@@ -163,10 +165,11 @@ class CleanerRound:
                     full = not index_batch(batch, header, offset_map, transactions, job.first_dirty, MAX_DECOMPRESSED)
                 self._may_have_aborts |= transactions.saw_abort
                 if full and transactions.first_open is None:
-                    self._may_have_aborts = True  # the rest of this segment is rewritten too, with its markers
+                    self._may_have_aborts = True  # the unread rest of this segment may have abort markers
                     return None
             if not full:
-                # An earlier round may have removed the segment's last offsets.
+                # Mark the whole segment as indexed, even if an earlier round has removed the records at its last
+                # offsets.
                 offset_map.latest = max(offset_map.latest, following - 1)
         return transactions.first_open
 

@@ -1,18 +1,22 @@
 """Replaces closed segments with their compacted segment, in a way that is safe against crashes.
 
-The new segment's files are complete and synced, and named by the first replaced base offset:
+Before the swap, the files of the new segment are complete and synced. They are named after the base offset of the first
+segment that they replace:
 
     <base>.log.cleaned  <base>.index.cleaned  <base>.timeindex.cleaned
 
-The steps, in order:
+The swap has three steps:
 
-    1  .cleaned -> .swap, the .log last, then a sync; so a .log.swap is always complete
-    2  readers switch to the new segment; the old files -> .deleted
-    3  .swap -> no suffix, the .log last
+1. Rename the `.cleaned` files to `.swap`, and sync the directory.
+2. Switch readers to the new segment, and rename the old files to `.deleted`.
+3. Remove the `.swap` suffix.
 
-Recovery follows Kafka. If `.cleaned` files remain, step 1 was interrupted, and `.swap` files from their offset on are
-deleted. For any other `.log.swap`, segments that start within its offsets are deleted and it is renamed. A replaced
-segment beyond those offsets may reappear; it holds only obsolete records, so nothing is lost.
+Steps 1 and 3 rename the `.log` file last, so a segment with a `.log.swap` file is always complete.
+
+Recovery works as in Kafka. If `.cleaned` files remain, step 1 was interrupted, so recovery deletes the `.swap` files
+with the same or a higher base offset. For every other `.log.swap` file, recovery deletes the segments that start within
+the file's offsets, and then performs step 3. A replaced segment after these offsets may reappear. This is harmless,
+because such a segment holds only obsolete records.
 """
 
 from __future__ import annotations
@@ -116,7 +120,7 @@ class SegmentSwap:
                 new.rename("", self._files)
             except OSError as error:
                 failure = error
-            if new not in log.segments:  # retention deleted it meanwhile, but missed the .swap files
+            if new not in log.segments:  # retention dropped the segment meanwhile, but did not see its .swap files
                 self._deleter.files(segment_paths(log.directory, new.base_offset), log.config.file_delete_delay_ms)
         if failure is not None:
             # The segment is served under its .swap name until a restart completes the renames.

@@ -1,6 +1,7 @@
 """Tracks transactions during compaction: which batches were aborted, and which markers are still needed.
 
-Aborted records are removed at once. A marker can be removed once no batch of its transaction precedes it.
+Aborted records are removed at once. A commit or abort marker can be removed once all batches of its transaction are
+gone.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class CleanedTransactionMetadata:
     def __init__(self, aborted: Iterable[AbortedTransaction]) -> None:
         self._heap = list(aborted)
         heapify(self._heap)
-        self._aborted: dict[int, tuple[AbortedTransaction, bool]] = {}  # by producer id, with whether a batch was seen
+        self._aborted: dict[int, tuple[AbortedTransaction, bool]] = {}  # by producer id; True once a batch is seen
         self._committed: set[int] = set()
         self._open: dict[int, int] = {}  # first offset by producer id
         self.kept: list[AbortedTransaction] = []
@@ -67,7 +68,7 @@ class CleanedTransactionMetadata:
         """Track a control batch, and return whether it may be removed after its delete horizon."""
         self._begin_up_to(last_offset)
         if kind is None:
-            return True  # emptied by an earlier cleaning
+            return True  # an earlier compaction has already removed the marker's record
         if kind == ABORT:
             self.saw_abort = True
             self._open.pop(producer_id, None)

@@ -1,8 +1,10 @@
 """Reads the version claims from the record headers of a conditional topic.
 
-moldau.version   the key's version after this record, in ASCII digits; 1 for its first record
-moldau.id        optional id of the append or event, which makes retries safe; at most 36 bytes
-moldau.expect    `VERSION:KEY`, any number of times: the batch is accepted only while that key is at that version
+A record claims which version its key will have, and the broker rejects a wrong claim. The headers are:
+
+    moldau.version   The key's version after this record, in ASCII digits. The first record has version 1.
+    moldau.id        An optional id of the append or event, at most 36 bytes. It makes retries safe.
+    moldau.expect    `VERSION:KEY`. The batch is accepted only if KEY has this version. May be repeated.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ BAD_VERSION = "The header moldau.version must be a positive integer in decimal d
 BAD_ID = f"The header moldau.id must have 1 to {ID_BYTES_MAX} bytes, and appear only once"
 BAD_EXPECT = "The header moldau.expect must be VERSION:KEY, with the version in decimal digits (0: no such key)"
 
-ONE_BYTE = 127  # a varint's last byte is no larger
+ONE_BYTE = 127  # the largest value of a varint's last byte; a larger byte means that more bytes follow
 ZERO = ord("0")
 
 # Most events have exactly three headers: a type, a version and an id. The pattern captures the size and the value of
@@ -64,7 +66,8 @@ class BatchWithClaims(bytes):
 def claims_of(batch: bytes, *, stored: bool = False) -> list[VersionClaim] | Refusal:
     """Return the key and version that each record of a batch claims, or a Refusal if headers are invalid.
 
-    If `stored` is true, `moldau.expect` headers are ignored, because earlier releases stored any value in them.
+    `stored` means that the batch is already in the log. Its `moldau.expect` headers are then ignored, because earlier
+    releases did not validate them.
     """
     if type(batch) is BatchWithClaims:
         return batch.claims
@@ -87,8 +90,8 @@ def read_claims(data: bytes, count: int, stored: bool = False) -> list[VersionCl
         stop = position + length
         if length < 0 or stop > len(data):
             raise CorruptData("a record is longer than its batch")
-        position += 1  # attributes: none is defined
-        while data[position] > ONE_BYTE:  # the timestamp delta
+        position += 1  # skip the record's attributes, which are unused
+        while data[position] > ONE_BYTE:  # skip the timestamp delta
             position += 1
         _, position = read_zigzag(data, position + 1)
         size, position = read_zigzag(data, position)
@@ -126,7 +129,7 @@ def _usual_claim(key: bytes, headers: bytes) -> VersionClaim | None:
     digits_size, digits, id_size, id = match.groups()
     if digits_size[0] != 2 * len(digits) or id_size[0] != 2 * len(id):
         return None
-    return tuple.__new__(VersionClaim, (key, int(digits), id, ()))  # saves a call in Python
+    return tuple.__new__(VersionClaim, (key, int(digits), id, ()))  # faster than the named tuple's constructor
 
 
 def _read_headers(data: bytes, position: int, stored: bool) -> tuple[tuple[int, bytes, Checks] | str, int]:

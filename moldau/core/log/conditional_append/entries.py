@@ -2,15 +2,17 @@
 
     name (16 bytes) | offset (int64) | last version (int64) | count (int32)
 
-A name is a hash. Each batch adds one entry for each of its keys. The entry covers `count` versions up to `last
-version`, and `offset` locates the last of these records. Auxiliary entries have the same fields with a negative count:
+Each batch adds one entry for each of its keys. The entry's name is the hash of the key. The entry covers `count`
+versions up to `last version`, and `offset` locates the last of these records.
 
-    id        named after a key and an id: the key's records with that id
-    restart   named after a key that started again at version 1: its records below `offset` do not count
-    aborted   named after a key: a batch with its records was aborted
-    marker    all with one name: a deletion marker is at `offset`, though perhaps in an aborted transaction
+There are also four kinds of auxiliary entries, which have the same fields but a negative count:
 
-Entries sort as bytes: by name, then by offset. The versions of a key rise with the offset since its last restart.
+- An id entry locates the records of a key that have a certain id. Its name is a hash of the key and the id.
+- A restart entry records that a key started again at version 1. The key's records below `offset` are ignored.
+- An aborted entry locates an aborted batch that has records of a key.
+- A marker entry locates a deletion marker, which may have been aborted. All marker entries have the same name.
+
+Entries sort as bytes: by name, then by offset. After a key's last restart, its versions rise with the offset.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ ENTRY_BYTES = ENTRY.size
 NAME_BYTES = 16
 OFFSET = slice(16, 24)
 VERSION = slice(24, 32)
-SIGN = 32  # the first byte of the count
+SIGN = 32  # the position of the count's first byte, which holds the sign bit
 NEGATIVE = 0x80
 
 SearchKey = tuple[bytes, bool, bytes]
@@ -77,7 +79,10 @@ def find_last(data: bytes | bytearray, prefix: bytes) -> int:
 
 
 class Memtable:
-    """Holds index entries in memory. Entries with the same name share a bytearray, to spare the garbage collector."""
+    """Holds index entries in memory.
+
+    Entries with the same name share one bytearray, because fewer objects mean less work for the garbage collector.
+    """
 
     __slots__ = ("by_name", "count", "keys")
 

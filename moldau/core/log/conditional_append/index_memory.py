@@ -44,7 +44,7 @@ class IndexMemory:
         self.owners: dict[object, IndexOwner] = {}  # by log
         self._pages: OrderedDict[tuple[PageOwner, int], None] = OrderedDict()
         self._retries: dict[Callable[[], None], None] = {}
-        self.may_block = True  # while it is false, a run raises ColdIndex instead of waiting for the disk
+        self.may_block = True  # if false, a lookup raises ColdIndex instead of waiting for the disk
         self.resize(limit_bytes)
 
     def resize(self, limit_bytes: int) -> None:
@@ -53,10 +53,12 @@ class IndexMemory:
 
     @property
     def scarce(self) -> bool:
+        """Whether the memtables use at least half of their budget, so that they should be flushed early."""
         return 2 * self.entries >= self.entries_max
 
     @property
     def full(self) -> bool:
+        """Whether the memtables have used up their budget."""
         return self.entries >= self.entries_max
 
     @property
@@ -78,6 +80,7 @@ class IndexMemory:
         del self._pages[run, section]
 
     def tick(self, now_ms: int) -> None:
+        """Run the periodic work of every stream index, and then the pending retries."""
         for owner in list(self.owners.values()):
             owner.tick(now_ms)
         self.run_retries()

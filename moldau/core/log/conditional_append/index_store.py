@@ -1,12 +1,13 @@
 """Loads the stream index of a partition, and keeps it on disk as a few sorted files, called runs.
 
-Each replica derives the index from its own log. A full memtable is flushed to a new run. A run is merged with all newer
-runs once it is no larger than they are together, so the number of runs grows logarithmically. Loading opens the runs
-and replays the log after the last run. The inputs of a merge are deleted only after its result is durable, and whatever
-a crash loses is replayed.
+Each replica derives the index from its own log. A full memtable is flushed to a new run. When the runs after a run have
+together reached its size, all of them are merged, so the number of runs grows logarithmically. Loading opens the runs
+and replays the log after the last run. The inputs of a merge are deleted only after its result is durable. Entries that
+are lost in a crash are replayed from the log.
 
-A stream whose records have all been trimmed keeps its version, or stays deleted. Only the index knows this, so a
-replica stores its index before it trims the log. If that write fails, it trims anyway, to make room on the disk.
+A stream keeps its version, or stays deleted, even after all its records have been trimmed from the log. This
+information then exists only in the index, so a replica stores its index before it trims the log. If that write fails,
+the replica trims anyway, to make room on the disk.
 
 On a tiered topic, the index also covers the remote records. `remote_source` supplies what a replica lacks.
 """
@@ -49,12 +50,12 @@ FLUSH_RECORDS = 32_768
 FLUSH_BYTES = 8 * MIB
 
 SLICE_BYTES = 32 * KIB  # how much of the log is replayed without a pause
-RECORD_BYTES = 64  # minimum size counted per record, because compressed records replay no faster
-RETRY_MS = 1_000  # after a run could not be written
-MERGE_PAUSE_ENTRIES = 100_000  # a failed merge pauses for RETRY_MS per this many entries, since it may fill the disk
-THREAD_MEMORY_BYTES = MIB  # for the pages that one cold read parses
+RECORD_BYTES = 64  # a record counts as at least this size, because compression does not speed up a replay
+RETRY_MS = 1_000  # the pause before a failed write of a run is retried
+MERGE_PAUSE_ENTRIES = 100_000  # a failed merge waits RETRY_MS per this many entries, as retries may fill the disk
+THREAD_MEMORY_BYTES = MIB  # the size of the private page cache of `read_on_thread`
 
-UNREAD = -1  # the runs have not been opened yet
+UNREAD = -1  # the value of `offset` until the runs are opened
 
 InBackground = Callable[[Work, DoneCallback], None]
 
@@ -70,7 +71,7 @@ def apply_batch(index: VersionIndex, batch: bytes) -> None:
     if not count:
         return
     claims = claims_of(batch, stored=True)
-    if isinstance(claims, Refusal):  # written by a broker that does not know of versions
+    if isinstance(claims, Refusal):  # the batch was written by a broker without conditional append
         logger.warning("the batch at offset %d has no versions: %s", base_offset, claims.message)
         return
     sparse = None
@@ -100,23 +101,23 @@ class VersionIndexStore:
         self._in_background = in_background
         self.memory = memory or IndexMemory()
         self.offset = UNREAD  # the offset up to which the log was replayed
-        self.replayed = 0  # records
+        self.replayed = 0  # the number of replayed records
         self.closed = self.reloadable = self.is_loaded = False
         self.on_tick: Callable[[], None] = do_nothing
-        self.awaits_remote = False  # the replay has yielded because it lacks a download
+        self.awaits_remote = False  # whether the replay is waiting for a download
         self._remote = RemoteSource(log, in_background, self._wake)
-        self._remote_failure: KafkaError | None = None  # since the replay last made progress
-        self._earliest_offset = 0  # at the last tick
+        self._remote_failure: KafkaError | None = None  # cleared whenever the replay makes progress
+        self._earliest_offset = 0  # the log's earliest offset at the last tick
         self.runs: list[Run] = []  # oldest first
         self._frozen: tuple[Memtable, RunScope] | None = None
-        self._outdated: set[Run] = set()  # their files have an anchor that would not survive the cleaner
+        self._outdated: set[Run] = set()  # runs with an old kind of anchor; rewritten before the cleaner runs
         self._flushing = False
         self._merging: set[Run] = set()  # includes the runs in `_failed_merges`
         self._failed_merges: dict[tuple[Run, ...], int] = {}  # the time at which each merge may be retried
         self._end = 0  # the end offset of the runs and the frozen memtable
         self._resumed: Mapping[int, int] = {}  # the transactions that were open at the end of the loaded runs
         self._flushed_bytes = log.writes.size
-        self._frozen_at = self._recounted_at = 0  # the log start offset at the last flush, and the last exact count
+        self._frozen_at = self._recounted_at = 0  # log start offsets at the last flush and the last key recount
         self._counted = 0  # how many of this index's entries `memory` has counted
         self._now_ms = 0
         self._retry_ms: int | None = None
@@ -186,6 +187,7 @@ class VersionIndexStore:
             yield
 
     def _wake(self) -> None:
+        """Tell the store's owner that remote data has arrived, so that the replay can continue."""
         if not self.closed:
             self.on_tick()
 
@@ -203,7 +205,7 @@ class VersionIndexStore:
             if self.offset < log.earliest_offset:
                 logger.warning(
                     "%s: offsets %d to %d were deleted before this replica indexed them. As the leader, it may report "
-                    "too low a version for streams that ended there. Prefer a leader without this warning",
+                    "outdated versions for streams with no later records. Prefer a leader without this warning",
                     *(log.directory, self.offset, log.earliest_offset - 1),
                 )
                 self.offset = log.earliest_offset
@@ -234,9 +236,9 @@ class VersionIndexStore:
             if is_remote:
                 continue
             if upto is None and log.written_offset < log.end_offset:
-                yield  # the previous leader's last records are not written yet
+                yield  # wait until the last records from the previous leader are written
             elif self.offset < written and log.start_offset <= self.offset:
-                return  # compaction took the newest records
+                return  # nothing is left to replay, because compaction has removed the newest records
 
     def _is_resumed(self, header: tuple[int, ...]) -> bool:
         """Return whether the index files lack this batch because its transaction was open when they were written."""
@@ -245,7 +247,8 @@ class VersionIndexStore:
 
     def _settle_replayed(self, upto: int | None) -> None:
         """Mark replayed entries as final, so that they can be flushed, and start a flush if one is due."""
-        # A new leader's high watermark may be far behind. Storing uncommitted entries only risks a rebuild.
+        # When memory is scarce, do not wait for the high watermark, which may be far behind on a new leader. If
+        # uncommitted entries are stored and later truncated, the index only has to be rebuilt.
         certain = upto is not None or self.memory.scarce
         self._index.settle(self.offset if certain else min(self.offset, self._log.committed_offset))
         self.maintain()
@@ -269,7 +272,7 @@ class VersionIndexStore:
         for file in files:
             file.retain()
 
-        def done(*_: object) -> None:  # an error recurs in the lookup on the loop, which handles it
+        def done(*_: object) -> None:  # ignore errors: the loop repeats the lookup and handles them then
             release_all(files)
             then()
 
@@ -284,11 +287,11 @@ class VersionIndexStore:
     def can_trim(self, offset: int, retry: Callable[[], None]) -> bool:
         """Return whether the index allows deleting the records below `offset`. If not, call `retry` later."""
         self.on_tick()
-        if self._store_below(offset) or self.postponed:  # on a full disk, only trimming makes room
+        if self._store_below(offset) or self.postponed:  # do not block on a failed write: the disk may be full
             return True
         failure = self._remote_failure
         if failure is not None and failure.code is ErrorCode.CORRUPT_MESSAGE and offset <= self._log.start_offset:
-            return True  # the replay cannot pass a damaged object until it is trimmed
+            return True  # allow trimming a damaged remote object, because it blocks the replay
         self.memory.retry_later(retry)
         return False
 
@@ -305,9 +308,10 @@ class VersionIndexStore:
         return [run.path for run in self.runs] if is_committed and is_complete else []
 
     def discard_run(self, path: str, reason: str) -> None:
+        """Delete the damaged index file at `path` and close the store, if the store still uses that file."""
         if any(run.path == path for run in self.runs):
             self.discard_damaged(DamagedIndex(path, reason.removeprefix(f"{path}: ")))
-            self.memory.retry_later(self.on_tick)  # a leader loads it again even if no request comes
+            self.memory.retry_later(self.on_tick)  # make a leader reload the index without waiting for a request
 
     def _store_below(self, offset: int) -> bool:
         """Return whether the entries below `offset` are on disk. If they are not, try to start a flush.
@@ -347,7 +351,7 @@ class VersionIndexStore:
             self.close()
             return
         if log.remote is not None and log.earliest_offset < self._earliest_offset and self.offset != UNREAD:
-            self.reloadable = True  # records that seemed deleted were found in the bucket
+            self.reloadable = True  # reload, because older records have turned up in the bucket
             self.close()
         self._earliest_offset = log.earliest_offset
         self.on_tick()
@@ -358,7 +362,7 @@ class VersionIndexStore:
             del self._failed_merges[runs]
             self._merging.difference_update(runs)
         self.maintain()
-        if log.start_offset:  # even if the records are remote, so that a restart does not need the bucket
+        if log.start_offset:  # store the entries of remote records too, so that a restart needs no download
             self._store_below(log.start_offset)
         if self._at_key_limit and self._frozen is None and self._frozen_at < log.earliest_offset:
             self._freeze()
@@ -395,7 +399,7 @@ class VersionIndexStore:
     def _runs_to_merge(self) -> list[Run]:
         """Return the index files that should be merged next, or an empty list.
 
-        A file is merged with all newer files once it is no larger than they are together.
+        When the files after a file have together reached its size, all of them are merged.
         """
         runs = self.runs
         if runs and not self._merging and self._needs_rewrite():
@@ -433,6 +437,7 @@ class VersionIndexStore:
         return self._frozen is None and (self._frozen_at >= self._log.earliest_offset or not self._index.final)
 
     def _flush(self, table: Memtable, scope: RunScope) -> None:
+        """Start writing a frozen memtable to a new index file."""
         self._flushing = True
         writer = RunWriter(self._log.fencing.files, self._log.directory, scope)
         self._advance(writer, writer.flush(table), self._flushed)
@@ -510,6 +515,7 @@ class VersionIndexStore:
         self._start_tasks()
 
     def _postpone(self, error: Exception) -> None:
+        """Schedule a retry after the index could not be saved, and log the error."""
         self._retry_ms = self._now_ms + RETRY_MS
         if not self._log.offline and not isinstance(error, FilesGone):
             logger.warning("%s: saving the stream index is postponed: %s", self._log.directory, error)

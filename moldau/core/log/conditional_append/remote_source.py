@@ -1,8 +1,10 @@
 """Supplies the stream index of a tiered partition with the data below the local start offset.
 
-A load first looks for a copy of the index in the bucket that reaches further than the local runs. Whatever is missing
-after that is replayed from the remote chunks. Nothing here waits: a method raises NotCached, or KafkaError while the
-store fails, and the load asks again later.
+Loading the index first looks in the bucket for a copy that covers more offsets than the local index files. Entries that
+are still missing are replayed from the remote segments.
+
+No method here blocks. A method raises NotCached while a download is pending, and KafkaError while the object store
+fails. The caller then tries again later.
 """
 
 from __future__ import annotations
@@ -63,12 +65,12 @@ class RemoteSource:
         self._has_warned = False
         self._damaged: set[IndexCopy] = set()
         self._aborted: list[AbortedTransaction] = []  # the aborted transactions among the batches read last
-        self._history_end = -1  # the end of the segment read last if the topic was restored there, otherwise -1
+        self._history_end = -1  # the end of the last segment read if that is the point of a restore, otherwise -1
         self._commits: dict[int, bool] = {}  # the outcome of each open transaction, by producer id
 
     @property
     def _remote(self) -> RemoteLog:
-        if self._log.remote is None:  # the replica's task is about to start
+        if self._log.remote is None:  # tiered storage has not been started for this replica yet
             raise NotCached
         return self._log.remote
 
@@ -81,7 +83,7 @@ class RemoteSource:
         """
         log = self._log
         if log.config.remote_storage_enable and log.start_offset and not log.has_remote_start:
-            self._remote.loaded_manifest()  # only the manifest knows whether the earlier records are deleted
+            self._remote.loaded_manifest()  # wait for the manifest, which tells whether earlier records exist
         if self._is_downloading or self.now_ms < self._retry_ms:
             raise NotCached
         if log.earliest_offset == log.start_offset:
@@ -110,7 +112,7 @@ class RemoteSource:
         for copy in reversed(reached):
             if describes(copy, log) and all(run.floor <= log.earliest_offset for run in copy.runs):
                 return copy
-        if len(reached) < len(copies):  # a follower soon has those records
+        if len(reached) < len(copies):  # wait, because the follower will soon reach the end of a newer copy
             raise NotCached
         return None
 
@@ -118,7 +120,7 @@ class RemoteSource:
         """Start downloading a copy of the index into the log's directory, and call `on_ready` afterwards."""
         remote, directory = self._remote, self._log.directory
         names = [stream_run_file(run.base_offset, run.end_offset) for run in copy.runs]
-        suffix = f".{next(_download_numbers)}{TEMPORARY_SUFFIX}"  # the download of an earlier load may still run
+        suffix = f".{next(_download_numbers)}{TEMPORARY_SUFFIX}"  # unique, as an earlier download may still run
         targets = [f"{directory}/{name}{suffix}" for name in names]
 
         def downloaded(_: object, failure: BaseException | None) -> None:
@@ -152,7 +154,7 @@ class RemoteSource:
         if is_damaged:
             self._damaged.add(copy)
         self._has_warned, self._retry_ms = True, self.now_ms + RETRY_MS
-        remote.on_manifest_wanted()  # the leader may have replaced the copy
+        remote.on_manifest_wanted()  # reload the manifest, because the leader may have replaced the copy
 
     # -- batches
 
@@ -170,16 +172,22 @@ class RemoteSource:
         return batches
 
     def _restored_at(self, offset: int) -> int:
-        """Return the end of the remote segment that contains `offset` if the topic was restored there, or else -1."""
+        """Return the end offset of the remote segment that contains `offset`, if that end is the point of a restore.
+
+        The point of a restore is the offset from which a new topic continued the segments of an old topic. Return -1
+        for any other segment.
+        """
         manifest = self._remote.loaded_manifest()
         segment, *following = manifest.segments[(position := manifest.position_of(offset)) : position + 2]
         successor = following[0].producers_of if following else uuid_text(self._log.topic_id)
         return segment.end_offset if successor and segment.producers_of not in ("", successor) else -1
 
     def replayed(self, index: VersionIndex, header: BatchHeader) -> None:
-        """Track the transaction of a replayed batch, and end all open transactions at the point of a restore.
+        """Track the transaction of a replayed batch, and end open transactions where the topic was restored.
 
-        A restored topic has no markers for these transactions. They get the outcome that consumers see.
+        A topic that was restored from remote storage has no markers for the transactions that were open at that offset.
+        Such a transaction counts as aborted if the remote segment lists it as aborted, and otherwise as committed.
+        Consumers see the same outcome.
         """
         offset, producer_id = header[BASE_OFFSET], header[PRODUCER_ID]
         if header[ATTRIBUTES] & CONTROL:

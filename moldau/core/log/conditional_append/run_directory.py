@@ -1,8 +1,9 @@
 """Finds the files of the stream index (runs) in a partition's directory that match its log.
 
-No list of these files is kept. A run is used only if it continues the previous run and its anchor, the checksum of its
-last batch header, still matches the log. This makes runs safe against truncation, power loss, restored backups, and
-brokers that change the log without knowing about the index.
+No list of these files is kept. Instead, each run stores an anchor, which is a checksum of the last batch header that
+the run covers. A run is used only if it begins where the previous run ends and its anchor still matches the log. This
+check detects runs that are stale after a truncation, a power loss or the restore of a backup. It also detects changes
+by brokers that do not know about the index.
 """
 
 from __future__ import annotations
@@ -91,4 +92,4 @@ def _matches(log: PartitionLog, scope: RunScope) -> bool:
         return False
     if scope.end <= log.start_offset or scope.anchor == anchor_at(log, scope.end):
         return True
-    return scope.anchor == int(crc32c(_header_before(log, scope.end)))  # the anchor of earlier releases
+    return scope.anchor == int(crc32c(_header_before(log, scope.end)))  # earlier releases computed the anchor this way

@@ -9,9 +9,9 @@ A run has the entries that became final between two offsets of a partition. Its 
               | of each open transaction: producer id, first offset (int64)
               | of each section: first entry, crc32c of its page (uint32)
 
-Only the last section and its last block may be short. The footer stays in memory and pages are cached. A lookup reads
-at most one block. It skips the read if the page does not list the name's last two bytes for that block, so only 0.4% of
-the lookups for absent names read anything.
+Only the last section and its last block may have fewer entries. The footer stays in memory, and pages are cached. A
+lookup reads at most one block. Before reading, it checks that the page lists the last two bytes of the wanted name for
+that block. As a result, only 0.4% of the lookups for absent names read a block.
 
 A run is synced under a temporary name and then renamed, so a crash leaves all of it or nothing. Every byte is checked
 when it is read.
@@ -70,11 +70,15 @@ class ColdIndex(Exception):
 
 
 class RunScope(NamedTuple):
-    """The part of a log that a run describes: offsets from `begin` to before `end`.
+    """Describes which part of a log a run covers: the offsets [begin, end).
 
-    `floor` was the log start offset; entries below it may be missing. `anchor` is a checksum of the header of the batch
-    before `end`. That header has the leader epoch, so it identifies the whole log up to there. `transactions` has the
-    first offset of each transaction that was open at `end`, by producer id; their entries belong to a later run.
+    `floor` is the log start offset at the time when the run was written. Entries below `floor` may be missing.
+
+    `anchor` is a checksum of the header of the batch before `end`. The header includes the leader epoch, so two logs
+    with the same anchor are equal up to `end`.
+
+    `transactions` has the first offset of each transaction that was open at `end`, by producer id. The entries of these
+    transactions belong to a later run.
     """
 
     topic_id: bytes
@@ -120,6 +124,8 @@ class RunEncoder:
 
 
 class _Page(NamedTuple):
+    """The lookup data of a section: each block's first entry and checksum, and two bytes of each entry's name."""
+
     fences: tuple[bytes, ...]
     checksums: tuple[int, ...]
     fingerprints: bytes
@@ -215,6 +221,7 @@ class Run:
         return entries
 
     def evict(self, section: int) -> None:
+        """Remove the lookup page of `section` from this run's cache."""
         del self._pages[section]
 
     def drop_pages(self) -> None:
@@ -223,13 +230,16 @@ class Run:
         self._pages.clear()
 
     def _entry_bytes(self, section: int) -> int:
+        """Return the size of the entries in `section`. The last section may be smaller than the others."""
         return min(SECTION_ENTRIES, self.count - section * SECTION_ENTRIES) * ENTRY_BYTES
 
     def _page_bytes(self, section: int) -> int:
+        """Return the size of the lookup page of `section`."""
         size = self._entry_bytes(section)
         return -(-size // BLOCK_BYTES) * _FENCE.size + 2 * (size // ENTRY_BYTES)
 
     def _load_page(self, section: int) -> _Page:
+        """Read, parse and cache the lookup page of `section`."""
         content = self._read_for_lookup(
             self._page_bytes(section), section * _SECTION_STRIDE + self._entry_bytes(section)
         )

@@ -27,7 +27,7 @@ from moldau.core.log.conditional_append.run_file import Run, RunEncoder, RunScop
 from moldau.core.log.file_names import TEMPORARY_SUFFIX, stream_run_file
 
 SLICE_ENTRIES = 4_096
-SYNC_BYTES = 8 * MIB  # one sync of a large file would delay the syncs of the logs
+SYNC_BYTES = 8 * MIB  # sync in steps of this size, because one large sync would delay the syncs of the logs
 
 Task = Generator[Work, Any, None]
 
@@ -71,7 +71,7 @@ class RunWriter:
         keys = 0 if recount else sum(run.keys for run in runs)
         last_key: set[bytes] = set()
         buffers: dict[Run, list[bytes]] = {run: [] for run in runs}
-        unread = {run: 0 for run in runs if run.sections}  # the next section
+        unread = {run: 0 for run in runs if run.sections}  # the number of the next section to read from each run
         content = b""
         while unread:
             wanted = [(run, section) for run, section in unread.items() if not buffers[run]]
@@ -94,6 +94,7 @@ class RunWriter:
     # The following methods run on a thread.
 
     def _write_and_read(self, content: bytes, wanted: list[tuple[Run, int]]) -> list[bytes]:
+        """Write merged entries and return the next input sections, so that a merge step needs only one thread call."""
         self._write(content)
         return [run.read_section(section) for run, section in wanted]
 
@@ -119,7 +120,8 @@ class RunWriter:
 def _without_trimmed(entries: list[bytes], floor: bytes) -> list[bytes]:
     """Drop the index entries below the offset `floor`, but keep the last entry of each key.
 
-    If a key's entries continue in the next slice, one surplus entry remains. Lookups skip it.
+    `entries` is one slice of a merge. If a key has more entries in the next slice, its last entry in this slice is kept
+    needlessly. This is harmless, because lookups skip such an entry.
     """
     return [
         entry

@@ -31,14 +31,14 @@ class StreamLocation(NamedTuple):
     The records may not be written or committed yet. Serve them only once `held` is false and the high watermark is past
     `last_offset`. Aborted records are never included.
 
-    `version` is 0 and `last_offset` is -1 if the key is unknown. `ranges` has one item for each batch with requested
-    versions, in the requested order. The first and last range may have more versions than requested, and the oldest may
-    have records below the log start offset. `found` is the version and offset of the key's last record with the
-    requested id. A stream that is deleted or wholly trimmed has only its version.
+    `version` is 0 and `last_offset` is -1 if the key is unknown. `ranges` has one item for each batch that contains
+    requested versions, in the requested order. The first and last range may have more versions than requested, and the
+    oldest range may have records below the log start offset. `found` is the version and offset of the key's last record
+    with the requested id. If the stream is deleted or all its records are trimmed, `ranges` is empty.
     """
 
     version: int
-    held: bool  # by an open transaction
+    held: bool  # whether an open transaction has locked the stream
     last_offset: int
     ranges: Sequence[VersionRange] = ()
     found: tuple[int, int] | None = None

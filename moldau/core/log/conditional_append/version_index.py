@@ -1,9 +1,11 @@
 """Indexes the streams of a partition: each key's version, the batches with its records, and its append ids.
 
-The index is derived from the log, without aborted transactions. It keeps the last version of a key whose records were
-all trimmed, which a replay cannot restore. A record is accepted if its version is one above the current version of its
-key. A deletion marker may follow any other version. A batch is accepted or rejected as a whole. A batch that is resent
-with the same ids gets its original offset, as long as it is the latest batch of its keys.
+The index is derived from the log and leaves out aborted transactions. If all records of a key are trimmed, the index
+still keeps the key's last version. A replay of the log cannot restore that version.
+
+A record is accepted if its version is one above the current version of its key. A deletion marker may follow any other
+version. A batch is accepted or rejected as a whole. If a batch is sent again with the same ids, it is answered with its
+original offset, provided that nothing has been appended to its keys since.
 
 New entries go into a memtable, from which an abort or a failed write removes them again. A batch is *settled* once it
 can no longer be rolled back. Its entries are then *final*; in a transaction, the commit marker must be settled too.
@@ -42,12 +44,12 @@ NO_PRODUCER = -1
 CONFLICT = "MOLDAU_VERSION_CONFLICT"
 NOT_ITS_PARTITION = "MOLDAU_NOT_ITS_PARTITION"
 
-# The first byte of what is hashed, so that names of different kinds never match.
+# Each kind of entry hashes its name with a different first byte, so that names of different kinds never match.
 _KEY, _ID, _RESTART, _ABORTED = b"k", b"i", b"r", b"a"
-_MARKERS = b"deletion markers"  # a name, not hashed
+_MARKERS = b"deletion markers"  # the name of all entries that locate deletion markers; it is not hashed
 _RECEIPT_PREFIX = RECEIPT_PREFIX.encode()
 
-_new_hasher = blake2b(digest_size=NAME_BYTES).copy  # faster than parsing the parameters each time
+_new_hasher = blake2b(digest_size=NAME_BYTES).copy  # copying a hasher is faster than creating one
 _pack = ENTRY.pack
 
 _Lookup = tuple[bytes, bytes | None]  # a key's name and its newest entry
@@ -116,14 +118,14 @@ class VersionIndex:
         self.keys_max = keys_max
         self.start_offset = 0
         self.settled_offset = 0
-        self.last_marker = -1  # no deletion marker is after this offset
+        self.last_marker = -1  # an upper bound for the offsets of all deletion markers
         self.table = Memtable()
         self.final = 0  # the number of final entries in `table`
         self.older: list[EntrySource] = []
         self._open: dict[int, _Transaction] = {}
         self._holders: dict[bytes, int] = {}  # the producer id of the open transaction that locks each hashed key
         self._steps: deque[_Step] = deque()
-        self._checked: dict[bytes, _Lookup] = {}  # the lookups for the latest batch; any change clears it
+        self._checked: dict[bytes, _Lookup] = {}  # cached lookups for the latest batch; cleared on any change
 
     def __len__(self) -> int:
         """Return the number of keys. After records were trimmed, it is an estimate until all files are merged."""
@@ -158,7 +160,7 @@ class VersionIndex:
     def marker_offsets(self, floor: int) -> Iterator[int]:
         """Return the offsets of the stored deletion markers from `floor` on, in order. Some may be aborted."""
         markers = merge(*(source.ranges(_MARKERS, floor, 0) for source in self.older))
-        return (marker.offset for marker, _ in groupby(markers))  # the replay of an open transaction repeats them
+        return (marker.offset for marker, _ in groupby(markers))  # skip duplicates from replaying an open transaction
 
     def batch_offsets(self, key: bytes) -> Iterator[int]:
         """Yield an offset in each stored batch that has records of `key`, including aborted batches."""
@@ -212,7 +214,7 @@ class VersionIndex:
         after = max(after, upto - limit if backwards else 0, 0)
         ranges: list[VersionRange] = []
         for span in self._ranges(name, floor, after) if after < upto and limit > 0 else ():
-            if not ranges:  # the oldest versions may be deleted
+            if not ranges:  # count `limit` from the first version found, because older versions may be trimmed
                 upto = min(upto, max(after, span.first - 1) + limit)
             if span.first <= upto:
                 ranges.append(span)
@@ -237,7 +239,7 @@ class VersionIndex:
         hasher = self._new_key_hasher()
         hasher.update(key)
         name = hasher.digest()
-        data = self.table.by_name.get(name)  # inlined, since every append comes here
+        data = self.table.by_name.get(name)  # `_newest` is inlined here, because every append runs this code
         return name, self._newest(name) if data is None else bytes(data[-ENTRY_BYTES:])
 
     def _newest(self, name: bytes) -> bytes | None:
@@ -250,7 +252,10 @@ class VersionIndex:
         return None
 
     def _version_in(self, key: bytes, entry: bytes | None) -> int:
-        """Return the version in the index entry of `key`, or 0 if there is no entry or it is a trimmed receipt."""
+        """Return the version in the index entry of `key`, or 0 if there is no entry.
+
+        Keys with the receipt prefix are forgotten once their record is trimmed, so they then have version 0 too.
+        """
         if entry is None:
             return 0
         _, offset, version, _ = ENTRY.unpack(entry)
@@ -398,7 +403,8 @@ class VersionIndex:
                 if before is None:
                     new_keys += 1
                 elif first == 1 and range_of(before).offset >= self.start_offset:
-                    # The leader had deleted the earlier records, but this log still has them.
+                    # The key starts again at version 1, because the leader has deleted its earlier records. This log
+                    # still has them, so add an entry that hides them.
                     entries.append(_pack(_hash(_RESTART + name), range_of(before).offset + 1, 1, -1))
         table = self.table
         table.add(entries)
@@ -415,7 +421,10 @@ class VersionIndex:
             self._steps.append((base_offset, end_offset, entries, new_keys, transaction))
 
     def _add_for_cleaner(self, base_offset: int, end_offset: int, places: list[tuple[bytes, int]]) -> None:
-        """Add an entry for each (name, offset) in `places`. The cleaner needs them, so an abort keeps them."""
+        """Add an index entry for each (name, offset) in `places`, to tell the cleaner where to look.
+
+        These entries are kept even if the transaction is aborted.
+        """
         entries = [_pack(name, offset, 1, -1) for name, offset in places]
         self.table.add(entries)
         self._steps.append((base_offset, end_offset, entries, 0, None))
@@ -466,7 +475,7 @@ class VersionIndex:
                 self.final += len(entries)
             elif not entries and not transaction.aborted:
                 self.final += len(transaction.entries)
-        self.settled_offset = max(self.settled_offset, offset)  # some batches have no entries
+        self.settled_offset = max(self.settled_offset, offset)  # also pass batches that added no entries
 
     def roll_back(self, end_offset: int) -> None:
         """Undo the index changes of the batches from `end_offset` on, after a failed write."""
@@ -529,9 +538,10 @@ def _hash(content: bytes) -> bytes:
 
 
 def _count(first: int, last: int, claims: Sequence[VersionClaim]) -> int:
-    """Return the number of versions from `first` to `last`, or 1 if a batch of `claims` cannot span them.
+    """Return the number of versions from `first` to `last` in a batch.
 
-    A broker without version checks may have stored versions in any order.
+    Return 1 if the versions decrease or their number exceeds the batch's records. This can happen if the batch was
+    stored by a broker that does not check versions.
     """
     return last - first + 1 if 0 <= last - first < len(claims) else 1
 

@@ -1,9 +1,11 @@
 """A point-in-time view of all logs, for backing up a running broker.
 
-A `BackupSnapshot` is taken within one loop turn, at a microsecond or two per log, and described incrementally
-afterwards. It equals what a start after `kill -9` would find: each log up to its last complete write, which includes
-everything acknowledged. Until it is released, `.deleted` files and `-delete` directories are not removed and no
-compacted segment is swapped in. If `changed` lists partitions that were deleted, moved or truncated anyway, the backup
+A `BackupSnapshot` captures all logs within one loop turn, which takes a microsecond or two per log. The list of their
+segments is built afterwards, over several turns. The snapshot equals what a restart after `kill -9` would find: each
+log up to its last complete write, which includes every acknowledged record.
+
+Until the snapshot is released, `.deleted` files and `-delete` directories are not removed, and no compacted segment is
+swapped in. A partition can still be deleted, moved or truncated. `changed` then lists the partition, and the backup
 must start over.
 """
 
@@ -24,7 +26,8 @@ SLICE = 64  # logs described per loop turn
 class SegmentSnapshot(NamedTuple):
     """One segment at the time of a backup.
 
-    `suffix` is added to its file names during a swap. `settled` means that it will never be written or truncated again.
+    `suffix` is the temporary suffix of the segment's file names while compaction swaps the segment in. `settled` means
+    that the segment will never be written or truncated again.
     """
 
     base_offset: int
@@ -93,7 +96,8 @@ class BackupSnapshot:
             ]
             for directory in self._directories
         ]
-        # Written points are valid for the page cache, and therefore for a copy of the files.
+        # A written point marks data that is complete in the page cache but perhaps not synced. A backup reads through
+        # the page cache, so it can use a written point as its recovery point.
         self._points = [
             (dict(directory.checkpoints.recovery_points), dict(directory.checkpoints.written_points))
             for directory in self._directories

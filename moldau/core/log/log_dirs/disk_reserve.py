@@ -1,8 +1,8 @@
 """A file that reserves disk space and is deleted when the disk is full.
 
-Starting a broker and deleting a topic both need to write metadata and checkpoints. On a full disk they use this space.
-Until the file fits again only metadata is appended, because producers would otherwise take the space at once. The file
-is never read, so any state after a crash is valid.
+Starting a broker and deleting a topic both need to write metadata and checkpoints. On a full disk, these writes use the
+space that deleting the file has freed. Producers would fill that space at once, so their records are rejected until
+there is room to create the file again. The file is never read, so it does not matter what a crash leaves of it.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ class DiskReserve:
         self.root = root
         self._path = f"{root}/{RESERVE_FILE}"
         self._size = size
-        self.released = False  # the disk is full
-        self.kept = size == 0  # the file exists or is disabled
+        self.released = False  # whether the reserve was given up because the disk is full
+        self.kept = size == 0  # whether the file exists, or no reserve is wanted
 
     def open(self) -> None:
         """Check the reserve at startup, and release it if the disk is nearly full. May raise OSError."""
@@ -51,7 +51,10 @@ class DiskReserve:
             self.taken()
 
     def check_if_full(self) -> None:
-        """Release the reserve if the disk is really full. A write can also lack space because of a quota."""
+        """Release the reserve after a write ran out of space, but only if the disk is really full.
+
+        The write may instead have exceeded a quota.
+        """
         if self._size and not self._fits(*self._measure()):
             self.release()
 
@@ -63,7 +66,7 @@ class DiskReserve:
         try:
             self._files.unlink(self._path)
         except OSError:
-            return False  # already deleted, or never created
+            return False  # the file was already deleted, or never created
         return True
 
     def take(self) -> bool:
@@ -82,7 +85,7 @@ class DiskReserve:
         return True
 
     def taken(self) -> None:
-        """Record on the loop that the file was created, unless it has been released again since."""
+        """Record on the loop that `take` has created the reserve file, if the file still exists."""
         if self._files.exists(self._path):
             self.released, self.kept = False, True
 
@@ -92,7 +95,7 @@ class DiskReserve:
         return max(wanted + wanted // 4 - free, 0)
 
     def _fits(self, wanted: int, free: int) -> bool:
-        """Return whether `free` bytes hold a reserve of `wanted` bytes with a margin of a quarter."""
+        """Return whether `free` bytes are enough for a reserve of `wanted` bytes plus a margin of 25%."""
         return free >= wanted + wanted // 4
 
     def _measure(self) -> tuple[int, int]:

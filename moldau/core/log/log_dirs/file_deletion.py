@@ -37,7 +37,7 @@ class FileDeleter:
         self._clock = clock
         self._worker = worker
         self._waiting: list[tuple[int, Callable[[], None]]] = []
-        self.holds = 0  # running backups, which postpone deletions
+        self.holds = 0  # the number of running backups; deletions wait until it is 0
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -72,7 +72,7 @@ class FileDeleter:
 def _removed(_: object, failure: BaseException | None) -> None:
     """Log a warning if removing deleted files has failed."""
     if failure is not None:
-        logger.warning("deleted files could not be removed, the next start removes them: %s", failure)
+        logger.warning("deleted files could not be removed, and remain until the next start: %s", failure)
 
 
 class LogStartChange(NamedTuple):
@@ -82,7 +82,7 @@ class LogStartChange(NamedTuple):
     paths: list[str]
     delay_ms: int
     fresh: str | None  # the file of the new, empty segment
-    snapshot: tuple[str, bytes] | None  # the producer snapshot at its base offset
+    snapshot: tuple[str, bytes] | None  # the producer snapshot at the new segment's base offset
     remote_start: tuple[str, bytes] | None = None
 
     @classmethod
@@ -92,7 +92,7 @@ class LogStartChange(NamedTuple):
         first, start = log.segments[0], None
         if log.has_remote_start:
             start = encode_remote_start(log.directory, log.earliest_offset, log.start_offset)
-        elif not gone:  # tiering may have ended
+        elif not gone:  # tiered storage may have been turned off, so delete its start file
             paths.append(f"{log.directory}/{REMOTE_START_FILE}")
         if not gone or first.size or len(log.segments) > 1:
             return cls(log.fencing.files, paths, log.config.file_delete_delay_ms, None, None, start)
@@ -106,8 +106,8 @@ def persist_start_offsets(
 ) -> list[tuple[int, list[str]]]:
     """Persist the new log start offsets, then rename the obsolete files to `.deleted`. May raise OSError.
 
-    Return each log's deletion delay and renamed paths. An emptied log gets its new segment first, so that its offsets
-    never restart.
+    Return each log's deletion delay and renamed paths. If a log loses all its segments, its new, empty segment is
+    created first. Otherwise its offsets could restart at 0 after a crash.
     """
     for change in logs:
         if change.fresh is not None:

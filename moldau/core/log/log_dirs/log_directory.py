@@ -63,7 +63,8 @@ Key = tuple[str, int]
 SavedCallback = Callable[[bool], None]
 DelayedDeletion = tuple[int, list[str]]  # how long files are kept, and their paths
 
-# How often to retry creating the disk reserve: after the disk was full, and if it never existed.
+# How often to retry creating the disk reserve. RESERVE_MS applies after the disk was full, and FIRST_RESERVE_MS if the
+# reserve has never existed.
 RESERVE_MS, FIRST_RESERVE_MS = 1000, 60_000
 
 # Background syncs use fdatasync for up to this many dirty files.
@@ -71,7 +72,10 @@ BACKGROUND_FDATASYNC_MAX = 64
 
 
 class DirectoryExecutors(NamedTuple):
-    """The executors of a directory. Each kind of blocking call has its own, so that none waits for another kind."""
+    """The executors of a log directory.
+
+    Each kind of blocking call has its own executor, so that the kinds do not delay each other.
+    """
 
     write: Executor
     sync: Executor
@@ -96,9 +100,9 @@ class LogDirectory:
         self.path = path
         self.logs: dict[Key, PartitionLog] = {}
         self.offline = False
-        self.problem = ""  # why it is offline
+        self.problem = ""  # why the directory is offline
         self.clean = False  # the last shutdown was clean
-        self._crashed = False  # it had records and was not shut down cleanly
+        self._crashed = False  # whether the directory had records and was not shut down cleanly
         self.recovered = RecoveryStats()  # bytes scanned and truncated at startup
         self.meta: MetaProperties | None = None
         self.on_offline: Callable[[str], None] = do_nothing
@@ -108,8 +112,8 @@ class LogDirectory:
         self.arriving: set[PartitionLog] = set()  # logs in the last step of moving here
         self.damaged_copies: dict[tuple[bytes, int], str] = {}  # old files of replicas under repair, by topic id
         self.vanished: dict[Key, int] = {}  # recovery points of partitions whose directory is gone
-        self.cordoned = False  # it gets no new partitions
-        self.ignores_case = False  # in file names, as macOS does by default
+        self.cordoned = False  # a cordoned directory gets no new partitions
+        self.ignores_case = False  # whether file names are case-insensitive, as is the default on macOS
         self._call_soon = call_soon
         self.writer = LogWriter(files, clock, config, workers.write, call_soon)
         self.reserve = self.writer.reserve = DiskReserve(files, path, config.reserve_bytes)
@@ -135,7 +139,7 @@ class LogDirectory:
         self._start_waits: list[SavedCallback] = []
         self._has_stale_watermarks = False  # the checkpoint still lists a deleted or moved log
         self._erasing: dict[Key, int] = {}  # how many checkpoint files still list each deleted partition
-        self._newcomers: dict[Key, list[PartitionLog]] = {}  # new logs that are paused until that count is 0
+        self._newcomers: dict[Key, list[PartitionLog]] = {}  # new logs, paused while their name is in `_erasing`
 
     @property
     def id(self) -> bytes:
@@ -226,7 +230,8 @@ class LogDirectory:
         self._crashed = not self.clean and any([*self.vanished, *(log.end_offset for log in loaders)])
         self._sync_recovered()
         for key, log in self.logs.items():
-            # After a clean shutdown all is synced; after a crash the old points stay until the next checkpoint.
+            # After a clean shutdown, the whole log is synced. After a crash, keep the old recovery point until the next
+            # checkpoint.
             recovery[key] = log.end_offset if self.clean else min(recovery.get(key, 0), log.end_offset)
         self.checkpoints.start(self.recovered.scanned, recovery, written)
         stale = [drop_obsolete_snapshots(log) for log in self.logs.values()] if self.clean else []
@@ -234,7 +239,7 @@ class LogDirectory:
             self._workers.files.submit(partial(remove_all, stale), _removed)
         self.reserve.opened()
         self.writer.update_disk_full()
-        if not self.clean and (self._crashed or self.recovered.truncated):  # a new directory is not marked as clean
+        if not self.clean and (self._crashed or self.recovered.truncated):  # log nothing for a new, empty directory
             logger.info(
                 "%s: %d logs recovered, %d bytes scanned, %d bytes truncated in %d ms",
                 self.path,
@@ -260,7 +265,8 @@ class LogDirectory:
         self.checkpoints.logs = self._all_logs
         self.checkpoints.on_idle = self._checkpoint_done
         self.checkpoints.filesystem_handle = self._sync_handle()
-        # No response waits for background syncs. Many small syncs beat a syncfs of all dirty page-cache logs.
+        # Background syncs switch to syncfs only at a higher number of files. No response waits for them, and a syncfs
+        # would also flush all logs with page-cache durability.
         threshold = max(BACKGROUND_FDATASYNC_MAX, self.writer.durable_rounds.syncfs_threshold)
         if self._config.sync_method == "auto":
             self.writer.background_rounds.syncfs_threshold = self.checkpoints.syncfs_threshold = threshold
@@ -273,7 +279,10 @@ class LogDirectory:
             logger.info("%s: writes are synced by %s", self.path, method)
 
     def _sync_handle(self) -> int:
-        """Open a handle for syncfs. Each user needs its own: the kernel reports a lost page once per open file."""
+        """Open a new file handle for syncfs calls.
+
+        Callers must not share a handle, because the kernel reports a failed write only once per open file.
+        """
         handle = self.files.open_read(f"{self.path}/{file_names.LOCK_FILE}")
         self._sync_handles.append(handle)
         return handle
@@ -306,7 +315,8 @@ class LogDirectory:
         try:
             self.writer.durable_rounds.sync_now(logs)
         except OSError:
-            # The kernel reports lost pages only once, so the next start must scan for them.
+            # The kernel reports a failed write only once. Delete the written points, so that the next start scans the
+            # affected data again.
             self._delete_written_points()
             raise
 
@@ -346,7 +356,7 @@ class LogDirectory:
         log = self._new_log(topic, partition, topic_id, config)
         log.reject_appends(self.writer.refusal(log))
         if self._crashed:
-            log.replica.mark_recovered(0)  # its directory may have been lost before any checkpoint named it
+            log.replica.mark_recovered(0)  # the log may have existed before the crash and been lost entirely
         if self.offline:
             log.go_offline()
         self.logs[topic, partition] = log
@@ -438,11 +448,15 @@ class LogDirectory:
             self._pause_new_log(newcomer)
 
     def _pause_new_log(self, log: PartitionLog) -> None:
+        """Pause the writes of a new log until the checkpoint files no longer list a deleted log of the same name."""
         self.writer.pause(log)
         self._newcomers.setdefault((log.topic, log.partition), []).append(log)
 
     def _erased(self, key: Key) -> None:
-        """Record that a checkpoint file has dropped a partition. After the last file, resume new logs of that name."""
+        """Record that a deleted partition was removed from one checkpoint file.
+
+        Once no file lists the partition, resume the new logs of the same name.
+        """
         self._erasing[key] -= 1
         if self._erasing[key]:
             return
@@ -490,10 +504,10 @@ class LogDirectory:
         loader = LogLoader(self.files, log, hints)
         loader.prepare()
         loader.load(self._clock.wall_ms() - self._config.producer_id_expiration_ms)
-        if log.end_offset < offset:  # a gap from compaction: no checkpoint may cover the next appends
+        if log.end_offset < offset:  # `offset` was in a gap left by compaction, so the log ends even earlier
             self.checkpoints.lower(log, log.end_offset)
         if log.durable and log.unsynced:
-            self.writer.request_sync(log)  # a running round no longer counts, and responses may be waiting
+            self.writer.request_sync(log)  # sync again, because the result of a running sync is now ignored
 
     def _start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
         """Schedule saving a log's new start offset and deleting the segments `gone`, and notify its listener."""
@@ -551,7 +565,8 @@ class LogDirectory:
             target = f"{self.path}/{file_names.deleted_directory(log.topic, log.partition, self.random(16))}"
             self.files.rename(log.directory, target)
             remove = partial(self.deleter.tree, target, log.config.file_delete_delay_ms)
-            # Keep the directory until the recovery point is erased. It proves at startup that the log was not lost.
+            # Keep the renamed directory until the recovery point is erased. After a crash, the directory shows that the
+            # log was deleted on purpose and not lost.
             if pointed and not self.reserve.released:
                 self.checkpoints.when_saved(lambda _saved: remove())
             else:
@@ -599,6 +614,7 @@ class LogDirectory:
             self._workers.files.submit(self.reserve.take, self._reserve_taken)
 
     def _reserve_taken(self, taken: bool | None, _: BaseException | None) -> None:
+        """Accept records again if the disk reserve has been created."""
         if taken:
             self.reserve.taken()
             self.writer.update_disk_full()
@@ -612,7 +628,7 @@ class LogDirectory:
         for log in self.logs.values():
             log.producers.remove_expired(now, silence_ms)
             if log.producers.unstable:
-                log.producers.stable(log.committed_offset)  # drops ended transactions even without readers
+                log.producers.stable(log.committed_offset)  # called to forget ended transactions even if nobody reads
             if log.flush_ms_due(now):
                 self.writer.background_rounds.request(log)
         self.writer.background_rounds.start()
@@ -631,10 +647,12 @@ class LogDirectory:
         return self._starts(), encode_offsets(watermarks)
 
     def _checkpoint_done(self) -> None:
+        """Continue the writes and the shutdown that were waiting for a checkpoint."""
         self.writer.release_held()
         self._continue_shutdown()
 
     def _round_done(self) -> None:
+        """Continue the checkpoint, the writes and the shutdown that were waiting for a sync round."""
         self.checkpoints.round_done()
         self.writer.release_held()
         self._continue_shutdown()
@@ -736,7 +754,7 @@ class LogDirectory:
 def _removed(_: object, failure: BaseException | None) -> None:
     """Log a warning if the files of a deleted partition could not be removed."""
     if failure is not None:
-        logger.warning("a deleted partition could not be removed, the next start removes it: %s", failure)
+        logger.warning("a deleted partition could not be removed, and remains until the next start: %s", failure)
 
 
 def _written(path: str, _: object, failure: BaseException | None) -> None:

@@ -1,4 +1,4 @@
-"""The log directories of one broker: places new partitions, finds logs, and renames strays.
+"""Manages the log directories of one broker: places new partitions, finds logs, and sets unknown logs aside.
 
 As in Kafka, a new partition goes to the directory with the fewest partitions. A directory that could not be opened is
 still listed, as offline.
@@ -18,7 +18,7 @@ from moldau.core.log.log_dirs.replica_moves import AlterLogDirsManager
 from moldau.core.log.partition_log import PartitionLog
 
 ALL = "*"
-PREFERRED_MAX = 10_000  # bounds the memory that clients can fill with preferences
+PREFERRED_MAX = 10_000  # limits the stored directory preferences, so that clients cannot fill the memory
 
 METADATA = (METADATA_TOPIC, 0)
 
@@ -38,7 +38,7 @@ class LogManager:
         self._preferred: dict[tuple[str, int], LogDirectory] = {}
         self._left: dict[tuple[str, int], LogDirectory] = {}  # the former directories of deleted logs
         self._arriving: dict[tuple[str, int], int] = {}  # the expected sizes of logs that are being copied
-        self._deleted_offsets = 0  # the end offsets of logs that were deleted since the start
+        self._deleted_offsets = 0  # the sum of the end offsets of the logs deleted since the broker started
 
     @property
     def opened(self) -> list[LogDirectory]:

@@ -3,11 +3,11 @@
     <new root>/orders-0.4e1c...-future/     grows while the partition is served from the old directory
     <old root>/orders-0.77a0...-moved/      the old directory, once the copy is complete and synced
 
-Each step is synced before the next. After a crash:
+A move ends with three steps, and each step is synced before the next:
 
-    1  the future directory is complete        a start deletes it; nothing else has changed
-    2  orders-0 -> ...-moved, in the old root  a start finds no partition and renames `-moved` back
-    3  ...-future -> orders-0, in the new one  a start finds the partition and deletes `-moved`
+1. Complete the `-future` directory. After a crash here, startup deletes that directory.
+2. Rename the old directory to `-moved`. After a crash here, startup finds no partition and undoes the rename.
+3. Rename the `-future` directory to `orders-0`. After a crash here, startup deletes the `-moved` directory.
 
 The partition is not written between steps 1 and 3, so both copies are identical.
 """
@@ -121,4 +121,5 @@ def complete_move(files: Files, what: FinalCopy) -> None:
 
 
 def _root(path: str) -> str:
+    """Return the log directory that contains the partition directory `path`."""
     return path[: path.rindex("/")]

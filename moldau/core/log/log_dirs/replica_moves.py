@@ -40,7 +40,7 @@ logger = logging.getLogger(__name__)
 Key = tuple[str, int]
 
 ROUND_BYTES = 16 * MIB
-LAST_BYTES = MIB  # writes pause for some milliseconds once this little is left
+LAST_BYTES = MIB  # when at most this much is left to copy, writes pause briefly and the move is completed
 ATTEMPTS = 5  # consecutive failures before the move is cancelled
 
 
@@ -84,7 +84,7 @@ class ReplicaMove:
 
     @property
     def lag(self) -> int:
-        """The offset lag of the copy. A partly copied segment counts in full."""
+        """The number of offsets that the copy lacks. A partly copied segment counts as not copied."""
         log = self.log
         for segment in log.segments:
             if self._copied.get(segment, 0) < segment.size:
@@ -225,7 +225,7 @@ class ReplicaMove:
             return
         self._busy = self.swapping = True
         self.source.writer.pause(log)
-        log.checkpoint.block()  # so that no checkpoint touches its files
+        log.checkpoint.block()  # a checkpoint must not touch the log's files during the swap
         # Wait for the file operations that are already queued.
         self.source.in_background(do_nothing, self._save_start_offset)
 
@@ -255,7 +255,7 @@ class ReplicaMove:
             return
         new = f"{self.target.path}/{file_names.partition_directory(log.topic, log.partition)}"
         try:
-            if not files.exists(log.directory):  # nothing was ever written
+            if not files.exists(log.directory):  # the log has no files yet, so there is nothing to copy
                 self._swap_done([], None)
                 return
             files.make_directory(self._path)
@@ -272,7 +272,7 @@ class ReplicaMove:
             contents.append((f"{self._path}/{file_names.FIRST_COPY_FILE}", b""))
         if log.has_remote_start:
             contents.append(encode_remote_start(self._path, log.earliest_offset, log.start_offset))
-        contents += [  # the names of empty segments record where an emptied log ends or a compacted log starts
+        contents += [  # create empty segments too, because their names record where the log starts or ends
             (f"{self._path}/{file_names.segment_file(segment.base_offset, file_names.LOG_SUFFIX)}", b"")
             for segment in log.segments
             if not segment.size
@@ -343,7 +343,7 @@ class ReplicaMove:
         log.reject_appends(target.writer.refusal(log))
         target.logs[key] = log
         source.erase_offsets(log, pointed=pointed)
-        # Everything is synced, including the files that the old checkpoint covered.
+        # The recovery point is valid in the target directory, because the move has synced all copied files.
         target.checkpoints.recovery_points[key] = self._point
         target.checkpoints.take(recovery=True)
         target.writer.resume(log)
@@ -352,7 +352,8 @@ class ReplicaMove:
         self._moves.ended(self)
         self._moves.on_moved(log, target)
         if log.start_offset != self._start:
-            # Retention advanced it meanwhile. A failure is harmless: retention is applied again after a restart.
+            # Retention advanced the start offset during the swap, so save it again. A failure is harmless, because
+            # retention is applied again after a restart.
             target.when_start_offsets_saved(do_nothing)
         if log.listener is not None:
             log.listener.on_synced()
@@ -422,7 +423,7 @@ class AlterLogDirsManager:
             move.advance()
 
     def ended(self, move: ReplicaMove) -> None:
-        """Forget a completed or cancelled move, and start one that was requested meanwhile."""
+        """Forget a completed or cancelled move. If another move of the log was requested meanwhile, start that move."""
         if self._moves.get(move.key) is move:
             del self._moves[move.key]
         target = self._next.pop(move.key, None)

@@ -21,7 +21,7 @@ class ShutdownCheckpoint(NamedTuple):
 
     root: str
     captures: list[LogCheckpoint]
-    unsynced: list[PartitionPaths]  # files of earlier checkpoints, which the recovery points also cover
+    unsynced: list[PartitionPaths]  # files that earlier checkpoints wrote but did not sync
     filesystem: int | None
     recovery_points: bytes
     start_offsets: bytes

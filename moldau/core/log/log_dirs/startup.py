@@ -32,7 +32,7 @@ def lock_directory(files: Files, root: str) -> int:
         return files.lock(f"{root}/{file_names.LOCK_FILE}")
     except BlockingIOError as error:
         raise DirectoryInUse(
-            f"The data directory {root} is in use by another process. Stop that one first, or choose another directory."
+            f"The data directory {root} is in use by another process. Stop that process, or choose another directory."
         ) from error
 
 
@@ -52,7 +52,7 @@ def read_offsets(files: Files, root: str, name: str) -> dict[Key, int]:
     path = f"{root}/{name}"
     content = files.read_file(path) if files.exists(path) else b""
     if not content:
-        return {}  # Kafka creates the file empty
+        return {}  # an empty file is valid, because Kafka creates its checkpoint files empty
     try:
         return decode_offsets(content)
     except CorruptData as error:
@@ -84,7 +84,7 @@ def prune_checkpoint(
 class LogDirListing(NamedTuple):
     """The content of a log directory: `left` are paths to delete, `unfinished` are partitions that were moving here.
 
-    `undecided` partitions belong either here or in a log directory that is missing.
+    `undecided` lists partitions whose move was interrupted and that may now be in an unavailable log directory.
     """
 
     keys: list[Key]

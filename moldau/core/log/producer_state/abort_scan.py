@@ -30,7 +30,7 @@ class ScannedMarker(NamedTuple):
     offset: int
     is_abort: bool
     first_offset: int | None
-    since: int  # no other marker lies between this offset and its own
+    since: int  # there is no other marker between `since` and `offset`
 
 
 class OpenTransaction(NamedTuple):
@@ -64,7 +64,7 @@ class AbortScan:
         if offset + header[LAST_OFFSET_DELTA] < self._since:
             return None
         if not header[ATTRIBUTES] & CONTROL:
-            if header[RECORD_COUNT] > 0 and producer_id not in self._open:  # compaction leaves empty batches
+            if header[RECORD_COUNT] > 0 and producer_id not in self._open:  # skip batches emptied by compaction
                 self._open[producer_id] = OpenTransaction(offset, position)
             return None
         ended, kind = self._open.pop(producer_id, None), marker_type(content())
@@ -77,7 +77,7 @@ class AbortScan:
 class AbortCheck:
     """Compares the entries of transaction indexes with scanned markers.
 
-    It is no error if an entry begins before the scanned range, or if its records have been removed.
+    An entry is not treated as wrong if it begins before the scanned range, or if its records have been removed.
     """
 
     def __init__(self, entries: Iterable[AbortedTransaction]) -> None:
@@ -96,7 +96,7 @@ class AbortCheck:
         """Return a message if the transaction index contradicts `marker`, or None if they agree."""
         at = bisect_left(self._marker_offsets, marker.since)
         if at < len(self._marker_offsets) and self._marker_offsets[at] < marker.offset:
-            return f"the transaction index names an abort at offset {self._marker_offsets[at]}, where no marker is"
+            return f"the transaction index names an abort at offset {self._marker_offsets[at]}, which has no marker"
         entry = self._by_marker.get(marker.offset)
         if entry is not None and entry.producer_id != marker.producer_id:
             return f"the transaction index has the wrong producer for offset {marker.offset}"

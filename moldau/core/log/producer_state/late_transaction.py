@@ -1,14 +1,15 @@
-"""Notices a transaction that has outlasted every timeout (KIP-664), and so probably hangs."""
+"""Detects a transaction that has been open for longer than the maximum timeout, and so probably hangs (KIP-664)."""
 
 from __future__ import annotations
 
-PADDING_MS = 5 * 60_000  # Kafka's: the coordinator needs some time to abort
+PADDING_MS = 5 * 60_000  # added to the timeout as in Kafka, because the coordinator needs time to abort
 
 
 class TransactionWatch:
-    """Follows a partition's oldest open transaction.
+    """Tracks the age of a partition's oldest open transaction.
 
-    Its age counts from the first call that saw it, because its records can have any timestamp.
+    The age counts from the first call of `is_late` that saw the transaction. Record timestamps cannot be used, because
+    producers may set them to any value.
     """
 
     __slots__ = ("_first_offset", "_since_ms")

@@ -1,14 +1,18 @@
 """Tracks the producers of one partition for idempotence and transactions, and encodes their snapshots.
 
 Sequences run from 0 to 2^31-1 and wrap around. A batch is a duplicate if its first and last sequence match one of the
-producer's last five batches; otherwise it must follow the latest. A transaction is `unstable` while it is open or its
-marker is not committed, and read_committed consumers stop at the first such transaction.
+producer's last five batches. Any other batch must continue the sequence of the latest batch. A transaction is
+`unstable` while it is open or its marker is not committed, and read_committed consumers stop at the first such
+transaction.
+
+A snapshot has this format:
 
     version 1 (int16) | crc32c of all that follows (uint32) | entries (int32 count, then each):
     producer id | epoch | last sequence | last offset | offset delta | timestamp | coordinator epoch | transaction start
 
-Kafka writes one snapshot entry per producer, for its latest batch. Moldau writes one per retained batch, oldest first:
-Kafka's reader ends up with the latest, and Moldau's restores all five, so it detects retries across a restart.
+Kafka writes one snapshot entry per producer, for the latest batch. Moldau writes an entry for each of the last five
+batches, oldest first, so that it can detect retries after a restart. Kafka can still read such a snapshot, and keeps
+the last entry of each producer.
 """
 
 from __future__ import annotations
@@ -32,20 +36,22 @@ _ENTRY = struct.Struct(">qhiqiqiq")
 
 # First sequence, last sequence, base offset, max timestamp.
 BatchMetadata = tuple[int, int, int, int]
-# Epoch, then up to five batches, newest last. Tuples are replaced, never changed: keeping the old one is the undo.
+# The producer's epoch, and up to five batches, newest last. These tuples are never changed, only replaced, so an append
+# is undone by restoring the old tuple.
 ProducerStateEntry = tuple[int, tuple[BatchMetadata, ...]]
 ProducerUndo = tuple[
     int, ProducerStateEntry | None, "ProducerTxnState | bool | None"
-]  # False: its transaction was not changed
+]  # the last item is False if the batch did not change the transaction state
 
 OPEN = -1
 
-# As `first_offset`: no transaction is open, and the log has a marker of the producer but none of its records.
+# A special value of `ProducerTxnState.first_offset`. The log has a marker of the producer but none of its records, so
+# the producer may continue with any sequence number.
 ANY_SEQUENCE = -2
 
 _NO_BATCH: BatchMetadata = (0, 0, -1, -1)
 
-_NO_TRANSACTION = (-1, -1, -1, -1)  # as a `ProducerTxnState`
+_NO_TRANSACTION = (-1, -1, -1, -1)  # has the same fields as `ProducerTxnState`
 _OUT_OF_ORDER = Refusal(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 _IN_TRANSACTION = Refusal(ErrorCode.INVALID_TXN_STATE)
 _NOTHING: Mapping[int, int] = {}
@@ -96,16 +102,16 @@ class ProducerStateManager:
 
     def __init__(self) -> None:
         self._states: dict[int, ProducerStateEntry] = {}
-        # At the last expiration check: each producer's latest base offset, or ~timestamp of its marker if it has no
-        # batch.
+        # A number that changes whenever a producer writes, as of the last expiration check. It is the base offset of
+        # the producer's latest batch, or the inverted timestamp of its marker if the producer has no batch.
         self._newest: Mapping[int, int] = _NOTHING
         self._looked_ms: int | None = None
         self.gaps = False
         self.undo: list[ProducerUndo] = []
-        # From the last rollback, by producer: epoch, first sequence, and the sequence after the last.
+        # The sequences that the last rollback undid, by producer id: (epoch, first sequence, end sequence).
         self.rolled_back: dict[int, tuple[int, int, int]] = {}
         self.transactions: dict[int, ProducerTxnState] = {}  # by producer id
-        # Maps first offsets, oldest first, to the offset after the marker, or OPEN.
+        # The unstable transactions by first offset, oldest first. The value is the offset after the marker, or OPEN.
         self.unstable: dict[int, int] = {}
 
     def __len__(self) -> int:
@@ -137,7 +143,7 @@ class ProducerStateManager:
         old = self._states.get(producer_id)
         if old is None:
             known = self.transactions.get(producer_id)
-            if known is not None and epoch < known.epoch:  # a marker fenced it
+            if known is not None and epoch < known.epoch:  # a marker with a newer epoch has fenced this producer
                 return _OLD_EPOCH
             batches: tuple[BatchMetadata, ...] = ((sequence, last, base_offset, timestamp),)
         elif old[0] == epoch:
@@ -264,6 +270,7 @@ class ProducerStateManager:
         return undo
 
     def allow_gaps(self, allowed: bool) -> None:
+        """Set whether producers may skip sequence numbers."""
         self.gaps = allowed
 
     def roll_back(self, undo: list[ProducerUndo]) -> None:
@@ -272,7 +279,7 @@ class ProducerStateManager:
         taken_back = self.rolled_back = {}
         for producer_id, old, transaction in reversed(undo):
             state = states.get(producer_id)
-            if state is not None and state is not old and state[1][-1][0] >= 0:  # a marker may not change the state
+            if state is not None and state is not old and state[1][-1][0] >= 0:  # skip entries without a new sequence
                 (first, last, _, _), later = state[1][-1], taken_back.get(producer_id)
                 following = later[2] if later is not None and later[0] == state[0] else (last + 1) & SEQUENCE_MASK
                 taken_back[producer_id] = state[0], first, following
@@ -294,7 +301,10 @@ class ProducerStateManager:
         self.unstable.pop(now.first_offset, None)
 
     def before(self, offset: int) -> list[ProducerUndo]:
-        """Return the undo entry of the batch at `offset` in a list, which is empty if the batch is not recorded yet."""
+        """Return the undo entries that restore the producer state from before the batch at `offset`.
+
+        The list has one entry, or none if that batch has not been recorded yet.
+        """
         newest = self.undo[-1:]
         state = self._states.get(newest[0][0]) if newest else None
         return newest if state is not None and state[1][-1][2] == offset else []

@@ -1,7 +1,8 @@
 """The transaction index of a segment (`.txnindex`): the aborted transactions whose marker is in that segment.
 
-All entries are kept in memory, as aborts are rare. They are written at checkpoints, like the other indexes, and
-recovery rebuilds those after the checkpoint. Entries are ordered by last offset:
+All entries are kept in memory, because aborts are rare. Like the other indexes, the file is written at checkpoints.
+After a crash, recovery rebuilds the entries that were added after the last checkpoint. Entries are ordered by last
+offset:
 
     version int16 = 0 | producer id int64 | first offset int64 | last offset int64 | last stable offset int64
 """

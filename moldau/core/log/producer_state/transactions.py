@@ -1,6 +1,7 @@
 """Applies transactional batches and markers to the producer state and the transaction index.
 
-It covers appends, replication and recovery. Whether a partition belongs to a transaction is the coordinator's decision.
+Appends, replication and recovery all use this module. It does not check whether a partition belongs to a transaction,
+because the transaction coordinator decides that.
 """
 
 from __future__ import annotations
@@ -130,5 +131,5 @@ def _index_abort(
 def _coordinator_epoch(content: bytes) -> int:
     """Return the coordinator epoch of a marker record: the four bytes before its final header count."""
     if not content:
-        return -1  # emptied by compaction
+        return -1  # compaction has removed the marker's record
     return int.from_bytes(content[-5:-1], "big", signed=True)

@@ -144,9 +144,9 @@ def write_at(files: Files, path: str, position: int, content: bytes) -> None:
     """Write `content` at `position` and truncate the file after it. A missing file is always created."""
     with writing(files, path) as handle:
         if content:
-            write_all(files, handle, content, position)  # a nearly full disk causes short writes
+            write_all(files, handle, content, position)  # a single write may be partial if the disk is nearly full
         end = position + len(content)
-        if files.size(handle) > end:  # even a no-op truncation doubles the cost
+        if files.size(handle) > end:  # check first, because a needless truncate call doubles the cost
             files.truncate(handle, end)
 
 

@@ -1,9 +1,10 @@
 """Finds a corrupt base offset or leader epoch among the batches that recovery has scanned.
 
 A batch's CRC covers neither field. An offset that is too high makes the log look longer than the intact replicas. An
-epoch that is too high hides where the log differs from them. Nothing is truncated on this evidence, because a follower
-may also have copied a gap from a compacted leader. The replica counts as damaged, and is copied again if another
-replica can lead.
+epoch that is too high prevents replication from finding where the log diverges from the leader's log.
+
+A suspicious log is not truncated, because an offset gap may also be valid: a follower can copy a gap from a compacted
+leader. Instead, the replica is marked as damaged, and is copied again if another replica can lead.
 """
 
 from __future__ import annotations
@@ -39,7 +40,8 @@ class HeaderCheck:
     def damage(self, end_offset: int) -> Damage | None:
         """Return the suspected damage in a log that ends at `end_offset`, or None.
 
-        Only the last batch can have a corrupt offset that is too high, because recovery stops where offsets go back.
+        A gap is suspicious only before the last batch. If an earlier batch had a corrupt offset that is too high, the
+        next batch would have a lower offset, and recovery would have stopped there.
         """
         if self._gap_start is not None:
             reason = f"its last batch does not continue at offset {self._gap_start}"

@@ -1,9 +1,9 @@
 """Loads one partition's log after a clean shutdown or a crash. It blocks.
 
-Below the checkpoint, the bytes are complete and their index entries and a producer snapshot exist. From the checkpoint
-on, every batch is verified (header, offset order, CRC), and the log is truncated at the first invalid one: a torn write
-or lost pages. Index entries, leader epochs and producer state are rebuilt from those batches. After a clean shutdown
-the checkpoint is the log end.
+Below the checkpoint, the batches are complete, and their index entries and a producer snapshot exist. From the
+checkpoint on, the header, offset order and CRC of every batch are verified. The log is truncated at the first invalid
+batch, which results from an interrupted write or from data that never reached the disk. Index entries, leader epochs
+and producer state are rebuilt from the verified batches. After a clean shutdown, the checkpoint is the log end.
 """
 
 from __future__ import annotations
@@ -76,13 +76,13 @@ class RecoveryStats:
 class CheckpointedOffsets(NamedTuple):
     """The offsets that the directory's checkpoint files record for one log."""
 
-    clean: bool  # it was shut down cleanly, so no scan is needed
+    clean: bool  # the broker was shut down cleanly, so no scan is needed
     point: int  # everything below was completely written
     synced: int  # everything below is on the disk
     start_offset: int | None
     cleaned: int = 0  # everything below was compacted
-    own: bool = False  # this process wrote or verified all of it
-    listed: SegmentSizes | None = None  # its segments at the last shutdown, if it is compacted
+    own: bool = False  # this process has already written or verified the whole log
+    listed: SegmentSizes | None = None  # the segments of a compacted log at the last shutdown
 
 
 class LogLoader:
@@ -98,7 +98,7 @@ class LogLoader:
         self._point = LONG_MAX if hints.clean else hints.point
         self._synced = hints.synced
         self._settled = max(hints.synced, hints.cleaned)
-        self._trusted_below = hints.point if hints.point > hints.synced else 0  # a written point: trust the bytes below
+        self._trusted_below = hints.point if hints.point > hints.synced else 0  # no CRC checks below this offset
         self._clean = hints.clean
         self._own = hints.own
         self._start_offset = hints.start_offset
@@ -109,7 +109,7 @@ class LogLoader:
         self._found: dict[str, list[int]] = {}
         self._segments: list[LogSegment] = []
         self._from_disk: LogSegment | None = None  # the segment whose cached pages were dropped
-        self._start = 0  # the position where its scan starts
+        self._start = 0  # the file position where the scan of that segment starts
         self._cleaned = hints.cleaned
         self._listed = hints.listed if hints.clean else None
         self._checks_losses = not hints.own and log.topic != METADATA_TOPIC  # the quorum checks its own log
@@ -125,7 +125,7 @@ class LogLoader:
         for segment in segments:
             with reading(self._files, segment.path()) as handle:
                 segment.size = self._files.size(handle)
-            segment.durable = segment.size > 0  # an empty file was never synced, nor was its directory
+            segment.durable = segment.size > 0  # for an empty file, assume that the directory entry is unsynced
         segments = self._drop_below_start(segments) or [LogSegment(self._files, log.directory, self._start_offset or 0)]
         # Offsets below the first segment need no recovery.
         self._point = max(self._point, segments[0].base_offset)
@@ -178,7 +178,7 @@ class LogLoader:
         if log.end_offset < self._synced:
             log.mark_missing(missing_records(DamageKind.TAIL, log.end_offset, self._synced))
         doubt = self._headers.damage(log.end_offset) if log.end_offset > self._settled else None
-        # An unfinished copy of a compacted log has gaps, and is copied again anyway.
+        # Do not report a replica's unfinished first copy. It may have gaps from compaction, and is copied again anyway.
         if doubt is not None and not self._files.exists(f"{log.directory}/{FIRST_COPY_FILE}"):
             log.mark_missing(doubt)
         if expected_start < log.start_offset:
@@ -189,7 +189,7 @@ class LogLoader:
             base, limit = segment.base_offset, following.base_offset
             end = segment.end_offset() if segment.size else base
             if end is None or end >= limit:
-                continue  # an invalid batch is detected when it is read
+                continue  # there is no gap, or there is an invalid batch that a later read will report
             if any(base <= lost < limit for lost in self._lost_segments):
                 log.mark_missing(missing_records(DamageKind.GAP, end, limit))
             elif segment.size and limit > max(self._cleaned, log.start_offset):
@@ -216,7 +216,7 @@ class LogLoader:
         for name in names:  # delete index files whose segment is gone
             parsed = parse_segment_file(name)
             if parsed is not None and parsed[1] in INDEX_SUFFIXES and parsed[0] not in self._found[LOG_SUFFIX]:
-                if self._clean:  # no removal was interrupted
+                if self._clean:  # after a clean shutdown, this means that the segment was lost
                     self._lost_segments.append(parsed[0])
                 unlink_all(self._files, [f"{log.directory}/{name}"])
 
@@ -224,7 +224,7 @@ class LogLoader:
         try:
             self._log.identify(decode_partition_metadata(self._files.read_file(path)), written=True)
         except CorruptData as error:
-            # The crash lost its content. The next append rewrites it.
+            # The file's content was lost in a crash. Delete the file, so that the next append writes it again.
             logger.warning("ignoring %s: %s", path, error)
             self._files.unlink(path)
 
@@ -265,7 +265,7 @@ class LogLoader:
     def _passes_sanity_check(self, segment: LogSegment) -> bool:
         """Return whether the loaded indexes of a closed segment are plausible for its size."""
         if segment.size and segment.times.last is None:
-            return False  # sealing wrote one entry at least, unless no record has a timestamp
+            return False  # a closed segment with timestamps always has a time index entry
         last = segment.offsets.last
         return last is None or last[1] < segment.size
 
@@ -288,7 +288,7 @@ class LogLoader:
                         segments, number, f"it begins at {segment.base_offset}, not at {end}"
                     )
                 start = self._load_indexes(segment, self._point)
-                if segment.base_offset > self._replayed_to:  # the snapshot of its roll is lost, or not trusted
+                if segment.base_offset > self._replayed_to:  # recreate the snapshot at the start of this segment
                     self._log.checkpoint.queue_snapshot(segment.base_offset, self._log.producers.encode_snapshot())
             scan = self._rebuild(segment, start, check=not (self._clean or self._own))
             end = scan.next_offset
@@ -314,13 +314,13 @@ class LogLoader:
         handle = segment.opened().handle if segment.size else -1
         segment.max_timestamp, segment.max_timestamp_offset = segment.times.last or (NO_TIMESTAMP, segment.base_offset)
         base, below = segment.base_offset, self._trusted_below if check else LONG_MAX
-        end = segment.size if below > base else start  # avoids reading twice if nothing is trusted
+        end = segment.size if below > base else start  # skip the header-only scan if every batch needs a CRC check
         scan = BatchScan(self._files, handle, start, end, check=False, next_offset=base, below=below)
         self._headers.begin(segment.offsets.last[0] if start and segment.offsets.last else base)
         indexed = self._index_batches(segment, scan, start)
         if not check:
             return scan
-        # Below the written point only headers were read. Verify the rest.
+        # The first scan read only the headers of the checkpointed batches. Now fully verify the remaining batches.
         if segment.size and segment is not self._from_disk:
             # After a failed sync the cache may hold data that the disk lacks, so read from the disk.
             self._files.drop_cached(handle)
@@ -337,7 +337,7 @@ class LogLoader:
         """
         interval = self._log.config.index_interval_bytes
         latest, newest = self._epochs.latest, segment.max_timestamp
-        scan.offsets = range(segment.base_offset, segment.base_offset + INT_MAX + 1)  # what its indexes can hold
+        scan.offsets = range(segment.base_offset, segment.base_offset + INT_MAX + 1)  # the range that the indexes allow
         check_header = self._headers.add
         for position, size, header in scan:
             check_header(header)
@@ -371,7 +371,7 @@ class LogLoader:
         offsets.keep(min(offsets.count_while(trusted, 0), offsets.count_while(segment.size, 1)))
         last = offsets.last
         if self._clean and trusted == LONG_MAX:
-            # Keep them as the shutdown left them, so that the next shutdown need not rewrite them.
+            # Keep the indexes as the shutdown left them, so that the next shutdown need not rewrite them.
             return last[1] if last is not None else 0
         times.keep(times.count_while(last[0] + 1, 1) if last is not None else 0)
         return last[1] if last is not None else 0
@@ -412,9 +412,9 @@ class LogLoader:
                 aborted = segment.aborted
                 if len(aborted.entries) > aborted.flushed:
                     if aborted.entries[aborted.flushed].last_offset < self._point:
-                        aborted.save()  # the recovery point covers them, but the file lost them
+                        aborted.save()  # these aborts should already be in the file, so restore them now
                     else:
-                        log.checkpoint.add_segment(segment)  # the next start will not replay them
+                        log.checkpoint.add_segment(segment)  # the next checkpoint must write these aborts
 
     def _replay_batch(self, header: BatchHeader, segment: LogSegment, position: int, size: int) -> None:
         """Apply a scanned batch to the producer state and the leader epochs."""
@@ -490,11 +490,11 @@ class LogLoader:
         if start > end:
             logger.error("%s: log end offset %d is below log start offset %d: emptying it", log.directory, end, start)
             fresh = LogSegment(self._files, log.directory, start)
-            # Create it before deleting the others: its name keeps offsets from restarting.
+            # Create the new segment before deleting the old segments. Otherwise offsets could restart after a crash.
             self._files.close(self._files.open_append(fresh.path()))
             self._files.sync_directory(log.directory)
             self._remove_segments(segments, 0, "it is below the log start offset")
-            self._files.sync_directory(log.directory)  # if they reappeared, recovery would drop the new one
+            self._files.sync_directory(log.directory)  # if old segments reappeared, recovery would drop `fresh`
             segments, end = [fresh], start
             log.producers.clear()
         for offset in self._found[SNAPSHOT_SUFFIX]:

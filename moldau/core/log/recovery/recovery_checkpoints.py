@@ -1,7 +1,8 @@
 """Writes the checkpoints of one log directory, which limit how much must be scanned after a crash.
 
-There are two kinds of points. The recovery point (Kafka's file) covers only synced offsets and survives a power loss.
-The written point is not synced and is trusted only within the same boot; it limits the scan after `kill -9`.
+A checkpoint records two offsets, called points, for each log. The recovery point is stored in Kafka's file, covers only
+synced offsets, and survives a power loss. The written point also covers offsets that are not synced, so it is trusted
+only until the machine reboots. It limits the scan after `kill -9`.
 
 A checkpoint runs these steps strictly in order: write index entries and producer snapshots; wait for the sync of
 durable logs; periodically write the recovery points; write the written points. A crash between two steps leaves the
@@ -60,10 +61,11 @@ logger = logging.getLogger(__name__)
 # Logs checkpointed per loop turn.
 _SLICE = 64
 
-# Checkpointing a log costs as much as scanning this many bytes. With many logs, the interval grows accordingly.
+# Checkpointing one log costs about as much as scanning this many bytes. So with many logs, the interval between
+# checkpoints grows by this amount per log.
 _LOG_BYTES = 128 * KIB
 
-# How many batches a log's index and snapshot files may lag its written point.
+# A page-cache log's index and snapshot files are rewritten once they are this many batches out of date.
 _LAG_BATCHES = 16
 
 NEVER = 1 << 62
@@ -103,7 +105,7 @@ def capture_checkpoint(log: PartitionLog) -> LogCheckpoint:
     ]
     for segment in segments:
         aborted = segment.aborted
-        if aborted.entries:  # even without new ones: a killed process may not have synced them
+        if aborted.entries:  # include an unchanged index too, because a killed process may not have synced it
             indexes.append((aborted, aborted.flushed * aborted.layout.size, aborted.unflushed(offset)))
     snapshots = [snapshot for snapshot in log.checkpoint.snapshots if snapshot[0] < offset]
     if not log.checkpoint.snapshot_offsets.get(offset):
@@ -175,7 +177,7 @@ def _sync_each(files: Files, paths: list[str]) -> None:
     directories: dict[str, None] = {}
     for path in paths:
         if not files.exists(path):
-            continue  # a replaced snapshot or a deleted segment
+            continue  # the snapshot was replaced or the segment was deleted, so there is nothing to sync
         with writing(files, path) as handle:
             files.sync_data(handle)
         directories[path[: path.rindex("/")]] = None
@@ -234,7 +236,7 @@ class Checkpointer:
         exposure: UncheckpointedBytes,
     ) -> None:
         self._files = files
-        self._worker_files = FencedFiles(files)  # for the files of the points
+        self._worker_files = FencedFiles(files)  # used to write the recovery points and the written points
         self._config = config
         self._worker = worker
         self._root = root
@@ -246,14 +248,14 @@ class Checkpointer:
         self._apart_bytes = config.checkpoint_bytes  # the interval between checkpoints
         self._todo: list[PartitionLog] = []
         self._written: list[LogCheckpoint] = []
-        self._filed: dict[PartitionLog, tuple[int, int]] = {}  # generation and batch count of its files
-        self._pointed: dict[PartitionLog, int] = {}  # batch count at a checkpoint that skipped its files
+        self._filed: dict[PartitionLog, tuple[int, int]] = {}  # (generation, batch count) when last written
+        self._pointed: dict[PartitionLog, int] = {}  # the batch count when a checkpoint last skipped the files
         self._unsynced_paths: dict[PartitionLog, dict[str, None]] = {}  # written files that are not synced yet
         self._stage = "idle"
         self._force_recovery = False
         self._waits: list[Callable[[bool], None]] = []
         self._recovery_content = b""
-        self._recovery_saved = True  # whether that content is on the disk
+        self._recovery_saved = True  # whether `_recovery_content` is on the disk
         self.recovery_points: dict[Key, int] = {}
         self.written_points: dict[Key, int] = {}
         self.filesystem_handle: int | None = None
@@ -299,7 +301,7 @@ class Checkpointer:
             if log.checkpoint.unindexed and (log.checkpoint.snapshots or pointed(log) != log.writes.batches)
         ]
         self._apart_bytes = self._config.checkpoint_bytes + _LOG_BYTES * max(0, len(self._todo) - _SLICE)
-        # Not in this turn: the writer may be in the middle of taking what it will write.
+        # Capture the logs in the next loop turn, because the writer may be in the middle of collecting its buffers.
         self._call_soon(self._capture_some)
 
     def set_recovery_point(self, key: Key, offset: int, then: Callable[[bool], None]) -> None:
@@ -336,13 +338,13 @@ class Checkpointer:
         self.written_points.pop(key, None)
         self._call_soon(self.round_done)  # a checkpoint may be waiting for a sync of this log
         if self.recovery_points.pop(key, 0):
-            self.take(recovery=True)  # a new log of that name must not inherit it
+            self.take(recovery=True)  # save now, so that a new log of that name cannot inherit the point
 
     def lower(self, log: PartitionLog, offset: int) -> None:
         """Lower the checkpointed offsets of `log` to `offset`, before it is truncated there. May raise OSError."""
         key = (log.topic, log.partition)
         self.written_points.pop(key, None)
-        self._pointed.pop(log, None)  # the next checkpoint gives it a point again
+        self._pointed.pop(log, None)  # make the next checkpoint include this log
         self._call_soon(self.round_done)
         # Queued writes of the points are now stale.
         self._worker_files.fence()
@@ -357,7 +359,10 @@ class Checkpointer:
         self._lower_cleaned(key, offset)
 
     def _lower_cleaned(self, key: Key, offset: int) -> None:
-        """Lower a log's cleaner offsets to `offset`, so that recovery does not blame later gaps on compaction."""
+        """Lower the checkpointed offsets up to which a log is compacted to `offset`.
+
+        Otherwise recovery would accept missing records after `offset` as a result of compaction.
+        """
         for name in (CLEANER_OFFSETS_FILE, REMOVAL_OFFSETS_FILE):
             cleaned = read_offsets(self._files, self._root, name)
             if cleaned.get(key, 0) > offset:
@@ -374,9 +379,9 @@ class Checkpointer:
         captures: list[LogCheckpoint] = []
         for log in part:
             if log.offline or log.deleted or not log.directory.startswith(f"{self._root}/"):
-                continue  # deleted, offline or moved to another log directory
+                continue  # the log no longer needs a checkpoint in this directory
             if log.checkpoint.blockers or not log.leader_epochs.saved:
-                continue  # its leader epochs are being saved; the next checkpoint takes it
+                continue  # leave the log to the next checkpoint, because another job is writing its files
             captures.append(self._capture(log))
         self._worker.submit(partial(write_log_checkpoints, captures), partial(self._captured, captures))
 
@@ -425,7 +430,7 @@ class Checkpointer:
             if log.deleted or log.offline or taken.files.gone:
                 continue
             if log.durable and log.synced_offset < taken.offset:
-                return  # the round that covers it is still to end
+                return  # wait until this log is synced
             ready.append(taken)
         self._written = []
         self._stage = "points"
@@ -437,8 +442,8 @@ class Checkpointer:
         recovery = forced or self._uncheckpointed.cost >= self._recovery_due
         before = self._recovery_content
         parts = self._promote() if recovery else []
-        # Skip unchanged recovery points, and with them a sync that would delay the next writes. This is common, because
-        # page-cache logs are synced only when they roll.
+        # Do not rewrite unchanged recovery points, because the sync would delay the next writes. They are often
+        # unchanged, because page-cache logs are synced only when they roll.
         recovery = recovery and (self._recovery_content != before or not self._recovery_saved)
         self._recovery_saved = self._recovery_saved and not recovery
         filesystem = self.filesystem_handle if sum(len(part.paths) for part in parts) > self.syncfs_threshold else None
@@ -463,7 +468,7 @@ class Checkpointer:
             if rises:
                 self.recovery_points[key] = point
                 parts.append(PartitionPaths(log.fencing.files, list(unsynced)))
-            if log.deleted or (rises and point >= written):  # otherwise a later recovery point needs the files
+            if log.deleted or (rises and point >= written):  # otherwise a later checkpoint must sync the files
                 del self._unsynced_paths[log]
         self._recovery_content = encode_offsets(self.recovery_points)
         return parts

@@ -6,8 +6,8 @@ Offset gaps are normal in a compacted log, so nothing else would reveal the loss
     <CRC-32C of the recovery point checkpoint>
     <topic> <partition> <base offset> <bytes>          one line per segment
 
-A starting broker reads the file and removes it. The CRC exposes a list that is stale because other software used the
-directory.
+A starting broker reads the file and removes it. If other software has used the directory in the meantime, the CRC no
+longer matches and the list is ignored.
 """
 
 from __future__ import annotations

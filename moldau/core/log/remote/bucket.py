@@ -2,10 +2,10 @@
 
 The claim is the file that names the cluster that owns the prefix. Three rules keep writers apart:
 
-- Only the cluster in the claim writes.
+- Only the cluster named in the claim may write.
 - A manifest is replaced only if it is unchanged since it was read.
-- Only a leader that has just written the manifest deletes folders that the manifest does not list. It deletes only
-  folders of its own or an earlier epoch, because no writer can add these to the manifest any more.
+- Folders that the manifest does not list are deleted only by the leader that has just written the manifest. That leader
+  deletes only folders from its own or an earlier epoch, because no other writer can still add them.
 """
 
 from __future__ import annotations
@@ -51,10 +51,10 @@ from moldau.core.log.remote.object_store import (
 class Writer(NamedTuple):
     """Identifies a cluster that wants to write to remote storage.
 
-    `is_restored` means that it was restored from a backup or snapshot, and has not taken the prefix over since.
-    `has_seen_claim` means that it has seen the claim since its last takeover. `stamps` holds the timestamp that it last
-    wrote into the claim, and the timestamp that it will write next. `started_ms` is the wall time at which this node
-    started.
+    `is_restored` means that the cluster was restored from a backup or snapshot, and has not taken the prefix over
+    since. `has_seen_claim` means that the cluster has seen the claim since its last takeover. `stamps` holds the
+    timestamp that the cluster last wrote into the claim, and the timestamp that it will write next. `started_ms` is the
+    wall time at which this node started.
     """
 
     cluster_id: str
@@ -78,8 +78,8 @@ def takeover_hint(token: str) -> str:
 def require_known_stamp(claim: Claim, writer: Writer) -> None:
     """Raise Superseded if the claim has a newer timestamp that this cluster did not write.
 
-    A job that was queued for long has outdated timestamps and can fail wrongly. So call this only in jobs that are
-    retried.
+    If a job has waited in the queue for a long time, `writer.stamps` is outdated and this check can fail wrongly. So
+    call this only in jobs that are retried.
     """
     written, following = writer.stamps
     if claim.stamp > written and claim.stamp != following:
@@ -87,9 +87,10 @@ def require_known_stamp(claim: Claim, writer: Writer) -> None:
 
 
 def may_delete(claim: Claim, writer: Writer) -> bool:
-    """Return whether this node may delete objects, which requires a claim written since the node started.
+    """Return whether this node may delete objects from remote storage.
 
-    Until then the node may be running on a disk snapshot, and the original cluster may still need the objects.
+    The cluster must first have updated its claim on the storage after this node started. Until then, the node might be
+    a clone that runs on a disk snapshot, and the original cluster might still need the objects.
     """
     return claim.stamp >= writer.started_ms or claim.generation >= writer.started_ms // 1000
 
@@ -118,7 +119,7 @@ class Bucket:
         Superseded if another copy of the cluster has written the claim.
         """
         for _ in range(2):
-            with suppress(Conflict):  # another node of the cluster was faster, most likely during the store's check
+            with suppress(Conflict):  # retry if another node of this cluster has changed the claim meanwhile
                 return self._claim(writer, uploads)
         return self._claim(writer, uploads)
 
@@ -133,7 +134,7 @@ class Bucket:
             token = f"new-{crc32c(writer.takeover.encode()):08x}" if claim is None else claim.token
             raise RemoteError(
                 f"this store lacks the {CLAIM} that the controller has seen. Check that {URL} is the same on all "
-                f"nodes, and that a folder is mounted and shared. To use it anyway, run {takeover_hint(token)}"
+                f"nodes, and that a folder is mounted and shared. To use this store anyway, run {takeover_hint(token)}"
             )
         return claim, None if stored is None else stored.version
 
@@ -169,7 +170,7 @@ class Bucket:
 
         Raise Conflict if the stored manifest no longer has `version`.
         """
-        if version is None:  # if folders exist already, their manifest was lost, so keep them
+        if version is None:  # there is no manifest, so existing folders belong to a lost manifest and must be kept
             manifest = replace(manifest, kept=tuple(sorted(self.store.folders(path))))
         if self.keys is not None:
             manifest = _rewrapped(manifest, self.keys)
@@ -183,7 +184,7 @@ class Bucket:
         return StoredManifest(manifest, version)
 
     def set_aside(self, path: str, manifest: Manifest) -> None:
-        """Keep a copy of a manifest whose segments are about to leave the log."""
+        """Save a copy of a manifest before some of its segments are dropped from the log."""
         self.store.put(f"{path}/{ABANDONED}{manifest.generation}-{manifest.revision}/{MANIFEST}", encode(manifest))
 
     def abandoned(self, path: str, manifest: Manifest) -> list[Manifest]:

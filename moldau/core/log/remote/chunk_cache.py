@@ -57,6 +57,7 @@ class CachedChunk(LogReader):
         ]
 
     def aborted_since(self, offset: int) -> list[AbortedTransaction]:
+        """Return the aborted transactions of this chunk that end at or after `offset`."""
         return [transaction for transaction in self.aborted if transaction.last_offset >= offset]
 
 
@@ -130,6 +131,7 @@ class ChunkCache:
         self.chunks.clear()
 
     def _remove(self, chunk: CachedChunk) -> None:
+        """Close an evicted chunk and delete its file."""
         chunk.segments[0].close()
         self._unlink(chunk.segments[0].path())
 
@@ -144,4 +146,5 @@ def _finish(done: Callable[..., None], notify: Notify, value: Any, failure: Base
 
 
 def _index_size(index: SegmentIndex) -> int:
+    """Estimate the memory that a segment's index uses, in bytes."""
     return INDEX_ENTRY_BYTES * (1 + len(index.chunks) + len(index.aborted))

@@ -72,13 +72,13 @@ class RemoteConfig:
         doc="Whether requests name the bucket in the path. If false, they name it in the host.",
     )
     etag_quotes: bool = option(
-        ETAG_QUOTES, True, doc="Whether If-Match has the ETag in quotes. Some stores accept it only without them."
+        ETAG_QUOTES, True, doc="Whether the ETag in If-Match is quoted. Some stores accept only unquoted ETags."
     )
     retries: int = int32_option(
         "moldau.remote.storage.s3.retries",
         5,
         at_least=0,
-        doc=f"How often a throttled or failed request is retried, within {TIMEOUT}. Then its job starts again.",
+        doc=f"How often a throttled or failed request is retried, within {TIMEOUT}. Then the whole job is repeated.",
     )
     access_key: str = option(
         "moldau.remote.storage.s3.access.key.id",
@@ -97,13 +97,13 @@ class RemoteConfig:
         "objects.",
     )
     key_file: str = option(
-        KEY_FILE, "", doc=f"A file with the keys, one per line, instead of {KEYS}. It is read again when it is needed."
+        KEY_FILE, "", doc=f"A file with the keys, one per line, instead of {KEYS}. Changes apply without a restart."
     )
     takeover: str = option(
         TAKEOVER,
         "",
         update=CLUSTER_WIDE,
-        doc="Makes this cluster the only one that writes to the prefix. The value is in the message that asks for it.",
+        doc="Makes this cluster the only writer to the prefix. Use the token that the error message shows.",
     )
     task_interval_ms: int = option(
         "remote.log.manager.task.interval.ms",
@@ -162,14 +162,15 @@ class RemoteConfig:
         600_000,
         at_least=0,
         update=CLUSTER_WIDE,
-        doc="How long the objects of a deleted topic are looked for again, in case an upload was still running.",
+        doc="How long the cluster keeps checking for objects of a deleted topic, in case an upload was still running.",
     )
     claim_interval_ms: int = option(
         "moldau.remote.storage.claim.interval.ms",
         60_000,
         at_least=1,
         update=CLUSTER_WIDE,
-        doc="How often the cluster stamps its prefix. A disk snapshot is known as a copy after two stamps.",
+        doc="How often the cluster writes a timestamp to its prefix. A cluster that starts from a disk snapshot "
+        "detects this if the original cluster has written two timestamps since the snapshot.",
     )
     cache_directory: str = option(
         "moldau.remote.cache.dir",

@@ -20,7 +20,8 @@ V = TypeVar("V")
 PROTECTED_MS = 1000
 RETRY_MS = 1000
 DAMAGED_RETRY_MS = 5000
-# An outage is reported only briefly after each attempt. In between, fetches wait instead of being repeated at once.
+# After a download fails because of an outage, readers get the error for only this long. They then wait for the next
+# attempt, so that clients do not retry in a tight loop.
 OUTAGE_SHOWN_MS = 50
 
 # Starts a download, and calls its argument with the value or the failure.

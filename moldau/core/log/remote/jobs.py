@@ -58,12 +58,15 @@ class LoadManifest(Job, frozen=True):
         except RemoteError as error:  # a store that is full or owned by another cluster can still be read
             bucket.stored_claim(self.writer)
             return LoadedManifest(bucket.manifest(self.path), refusal=str(error))
-        require_known_stamp(claim, self.writer)  # on a disk snapshot, the controller may not have checked yet
+        require_known_stamp(claim, self.writer)  # this node may be a clone that the controller has not detected yet
         return LoadedManifest(bucket.manifest(self.path), claim)
 
 
 class CommitManifest(Job, frozen=True):
-    """Writes a partition's manifest. If that drops unexpired records, `abandoned` is the old manifest to keep."""
+    """Writes a partition's manifest.
+
+    If the new manifest drops records that have not expired, `abandoned` is the old manifest, and a copy of it is kept.
+    """
 
     result = StoredManifest
     writes = True
@@ -74,6 +77,9 @@ class CommitManifest(Job, frozen=True):
     abandoned: Manifest | None = None
 
     def run(self, bucket: Bucket, files: Files) -> StoredManifest:  # noqa: ARG002
+        """Check that this cluster may write, save a copy of the abandoned manifest if any, and write the new
+        manifest.
+        """
         bucket.claim(self.writer)
         if self.abandoned is not None:
             bucket.set_aside(self.path, self.abandoned)
@@ -90,12 +96,13 @@ class UploadSegment(Job, frozen=True):
     source: upload.SegmentSource
 
     def run(self, bucket: Bucket, files: Files) -> RemoteSegment:
+        """Upload the segment. Raise Conflict if another leader has changed the manifest."""
         _current_manifest(bucket, self.path, self.version)
         return upload.upload_segment(bucket, files, self.path, self.source)
 
 
 class UploadRuns(Job, frozen=True):
-    """Uploads the files of a stream index that the manifest of this `version` lacks."""
+    """Uploads the files of a stream index that are not in the bucket yet, if the manifest still has `version`."""
 
     result = run_transfer.UploadedRuns
     writes = True
@@ -105,6 +112,7 @@ class UploadRuns(Job, frozen=True):
     piece_bytes: int
 
     def run(self, bucket: Bucket, files: Files) -> run_transfer.UploadedRuns:
+        """Upload the stream index files that the manifest does not list yet, and return the entries for all files."""
         known = _current_manifest(bucket, self.path, self.version).runs
         return run_transfer.upload_runs(bucket, files, self.path, self.sources, known, self.piece_bytes)
 
@@ -124,6 +132,7 @@ class ClaimPrefix(Job, frozen=True):
     writer: Writer
 
     def run(self, bucket: Bucket, files: Files) -> None:  # noqa: ARG002
+        """Confirm the cluster's claim on the storage prefix and update the claim's timestamp."""
         bucket.claim(self.writer, uploads=False)
 
 
@@ -136,6 +145,7 @@ class DeleteTopic(Job, frozen=True):
     writer: Writer
 
     def run(self, bucket: Bucket, files: Files) -> bool:  # noqa: ARG002
+        """Delete the topic's objects from the bucket. Return False if this node may not delete yet."""
         if not may_delete(bucket.claim(self.writer, uploads=False), self.writer):
             return False
         bucket.delete_topic(self.topic_folder)
@@ -148,6 +158,7 @@ class LoadIndex(Job, frozen=True):
     segment: RemoteSegment
 
     def run(self, bucket: Bucket, files: Files) -> SegmentIndex:  # noqa: ARG002
+        """Download the index of the remote segment."""
         return bucket.index(self.path, self.segment)
 
 
@@ -159,6 +170,7 @@ class LoadProducers(Job, frozen=True):
     segment: RemoteSegment
 
     def run(self, bucket: Bucket, files: Files) -> bytes:  # noqa: ARG002
+        """Download the producer snapshot of the remote segment."""
         return bucket.get(f"{self.path}/{self.segment.name}", PRODUCERS, self.segment.key, None)
 
 
@@ -172,6 +184,7 @@ class DownloadChunk(Job, frozen=True):
     target: str
 
     def run(self, bucket: Bucket, files: Files) -> ChunkFile:
+        """Download the chunk to its local file, and return its index entries."""
         content = bucket.get(f"{self.path}/{self.segment.name}", self.chunk.name, self.segment.key, self.chunk.crc32c)
         return download.store_chunk(files, content, self.target)
 
@@ -184,6 +197,7 @@ class DownloadRuns(Job, frozen=True):
     targets: list[str]
 
     def run(self, bucket: Bucket, files: Files) -> None:
+        """Download each stream index file to its local path."""
         for run, target in zip(self.runs, self.targets, strict=True):
             run_transfer.download_run(bucket, files, self.path, run, target)
 

@@ -1,8 +1,9 @@
 """Saves the state that a tiered log needs before its oldest local segments can be deleted.
 
-The state is a producer snapshot at the new local start offset, and the remote start file. Checkpoints do not suffice,
-because they write snapshots late and sync only the latest. Without the start file, the log would seem to begin with its
-local part.
+Two files must be durable first. The first is a producer snapshot at the new local start offset. Ordinary checkpoints do
+not guarantee this snapshot, because they write snapshots with a delay and sync only the latest snapshot. The second is
+the remote start file. Without that file, a restarted broker would not know that the log has older records in remote
+storage.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class LocalStart:
         """
         log = self._log
         prepared = 0 if self._prepared[1].gone else self._prepared[0]
-        # A running checkpoint may be writing the same snapshot.
+        # Wait while a checkpoint is running, because it may be writing the same snapshot.
         if prepared < offset and not self._is_running and not log.checkpoint.captured:
             self._is_running = True
             log.checkpoint.block()

@@ -11,7 +11,8 @@
         <offset>-<generation>-<leader epoch>-<random>/
             streams-000000.run                       a piece of one file of an event topic's stream index
 
-Only cluster.json and manifest.json ever change. Other objects count only once a manifest lists their folder.
+Only cluster.json and manifest.json ever change. Any other object becomes part of the log only when a manifest lists its
+folder.
 """
 
 from __future__ import annotations
@@ -42,9 +43,10 @@ PRODUCERS = "producers.snapshot"
 class Claim(msgspec.Struct, frozen=True):
     """The owner of the prefix. `generation` rises at each takeover; `replaces` is the token of the previous claim.
 
-    `key_checks` has a wrapped test key for each master key that was used, so that a node can verify its own copy.
-    `confirmed` means that the owner's active controller has seen the claim, so the store is not private to one node.
-    `stamp` is the time at which that controller last wrote the claim. An older copy of the cluster does not know it.
+    `key_checks` has a wrapped test key for each master key that was used, so that a node can verify its copy of the
+    master key. `confirmed` means that the owner's active controller has seen the claim, which shows that the store is
+    shared between nodes. `stamp` is the time at which that controller last wrote the claim. A cluster that runs on an
+    old disk snapshot detects this by finding a stamp that it did not write.
     """
 
     cluster_id: str
@@ -131,7 +133,7 @@ class Manifest(msgspec.Struct, frozen=True):
     kept: tuple[str, ...] = ()
     stream_indexes: tuple[IndexCopy, ...] = ()
     tenant: str = ""  # the owner of the topic
-    tiered_at: int = 0  # the log's end when tiering began; streams deleted before it are removed before uploading
+    tiered_at: int = 0  # the log end offset when tiering began; uploads wait until earlier deletions are cleaned
     used_by: str = ""
 
     @property
@@ -214,7 +216,7 @@ def decode(data: bytes, kind: type[T], key: str) -> T:
     """Decode a claim or manifest from its envelope. Raise DamagedObject if the format or checksum is wrong."""
     envelope = decode_json(data, _Envelope, key)
     if envelope.format != FORMAT:
-        raise DamagedObject(f"{key} has format {envelope.format}, but this release reads {FORMAT}: upgrade it")
+        raise DamagedObject(f"{key} has format {envelope.format}, but this release reads {FORMAT}: upgrade Moldau")
     if crc32c(bytes(envelope.content)) != envelope.crc32c:
         raise DamagedObject(f"{key} does not match its checksum: restore an earlier version of it")
     return decode_json(bytes(envelope.content), kind, key)

@@ -54,7 +54,8 @@ def shared_offset(log: PartitionLog, manifest: Manifest) -> int | None:
 
 def expired_offset(log: PartitionLog, manifest: Manifest, now_ms: int) -> int:
     """Return the log start offset that `retention.ms` and `retention.bytes` require. Only uploaded segments expire."""
-    # An earlier leader may have deleted remote records without this replica hearing of it.
+    # Also respect the manifest's start offset: an earlier leader may have deleted remote records that this replica
+    # still considers present.
     config, offset = log.config, max(log.earliest_offset, min(manifest.start_offset, log.committed_offset))
     if "delete" not in config.cleanup_policy:
         return offset
@@ -106,7 +107,8 @@ def with_segment(manifest: Manifest, segment: RemoteSegment, log: PartitionLog) 
 def forked(manifest: Manifest, log: PartitionLog) -> Manifest:
     """Return the manifest cut back to the local start offset, for a log that has diverged from the bucket.
 
-    If the leader epochs differ even there, all segments are dropped. Their objects are listed in `kept`, not deleted.
+    If the leader epochs differ even at the local start offset, all segments are dropped. The objects of dropped
+    segments are not deleted, but listed in `kept`.
     """
     end, is_shared = log.start_offset, epochs_agree(log, manifest, log.start_offset)
     count = manifest.position_of(end) if is_shared else 0

@@ -60,17 +60,17 @@ class RemoteLog:
         self._cache = cache
         self.run = run
         self.is_searching = False  # the log is empty, and it is not known yet whether the bucket has its records
-        self.is_noted_unused = False  # its start file says that the log and the bucket were both empty
+        self.is_noted_unused = False  # whether the start file records that both log and bucket were empty
         self.manifest: Manifest | None = None  # None until it is loaded
         self.manifest_failure: BaseException | None = None  # why the manifest could not be loaded
-        self.size = 0  # of the remote segments, including those that are also local
-        self.uploaded_offset = 0  # the local records below it are known to be in the store
-        self.cleaned_offset = 0  # of an event topic: the cleaner has removed the streams that were deleted below it
+        self.size = 0  # the bytes of all remote segments, including segments that also have a local copy
+        self.uploaded_offset = 0  # the local records below this offset are known to be in the store
+        self.cleaned_offset = 0  # the cleaner has removed the streams that were deleted below this offset
         self.problem = ""  # why nothing is uploaded or deleted
         self.read_problem = ""  # why the last download failed
         self.waiters: dict[Callable[[], None], None] = {}  # each is called once
         self.on_manifest_wanted: Callable[[], None] = do_nothing
-        self.on_offset_moved: Callable[[int], None] = do_nothing  # a follower needs the leader's local start offset
+        self.on_offset_moved: Callable[[int], None] = do_nothing  # a follower passes the leader's local start offset
         self._failed = range(0)  # the offsets that `read_problem` refers to
 
     def set_manifest(self, manifest: Manifest) -> None:
@@ -162,7 +162,7 @@ class RemoteLog:
         return readers
 
     def release(self, used: set[ChunkKey]) -> None:
-        """Let other downloads replace these chunks, so that a stream may be larger than the cache."""
+        """Allow the cache to evict the chunks in `used`, so that a stream larger than the cache can be read."""
         for key in used:
             self._cache.chunks.unprotect(key)
 
@@ -176,7 +176,7 @@ class RemoteLog:
     def _prefetch(self, offsets: Sequence[int]) -> None:
         """Download the chunk of the first offset, and read ahead for the others."""
         span, left = range(0), self._cache.read_ahead_chunks
-        with suppress(NotCached, KafkaError):  # the reader gets a failure when it arrives there
+        with suppress(NotCached, KafkaError):  # ignore errors: the reader gets them when it reaches that chunk
             for offset in offsets:
                 if offset not in span and offset < self._log.start_offset:
                     place = self._place_of(offset)
@@ -194,7 +194,7 @@ class RemoteLog:
         if is_finished:
             cache.chunks.unprotect(place.key)
         if is_finished or chunk.reads > 1:
-            with suppress(NotCached, KafkaError):  # the reader gets a failure when it arrives there
+            with suppress(NotCached, KafkaError):  # ignore errors: the reader gets them when it reaches that chunk
                 for later in islice(self._places(self._end_of(place)), cache.read_ahead_chunks):
                     if not cache.chunks.prefetch(later.key, later.chunk.size, self._download(later)):
                         break
@@ -260,13 +260,19 @@ class RemoteLog:
                     yield _Place(segment, index, chunk)
 
     def _end_of(self, place: _Place) -> int:
-        """Return the offset at which reading a chunk must stop. After a takeover, its tail may be from another log."""
+        """Return the offset at which reading a chunk must stop.
+
+        This can be before the chunk's end. After a takeover, the chunk's last records may belong to the log of the
+        previous cluster.
+        """
         return min(place.chunk.end_offset, place.segment.end_offset, self._log.start_offset)
 
     def _cached(self, place: _Place) -> CachedChunk:
+        """Return a chunk from the cache, or start its download and raise NotCached."""
         return self._cache.chunks.get(place.key, place.chunk.size, self._download(place))
 
     def _download(self, place: _Place) -> Callable[..., None]:
+        """Return a function that downloads the chunk at `place`."""
         return self._cache.chunk_download(self.path, *place, self._notifier(place.chunk))
 
     def _notifier(self, part: RemoteSegment | Chunk) -> Callable[[BaseException | None], None]:
@@ -279,7 +285,7 @@ class RemoteLog:
                 if not self.read_problem:
                     logger.error("%s: %s", self._log.directory, problem)
                 self.read_problem, self._failed = problem, offsets
-                self.on_manifest_wanted()  # the segment may have expired, or have another key
+                self.on_manifest_wanted()  # reload the manifest: the segment may have expired or have a new key
             elif failure is None and offsets == self._failed:
                 self.read_problem = ""
             self.wake()

@@ -59,7 +59,7 @@ def upload_runs(
 def _upload_run(bucket: Bucket, files: Files, path: str, name: str, run: Run, piece_bytes: int) -> RemoteRun:
     """Verify one file of the stream index, upload it in pieces, and return its entry for the manifest."""
     for section in range(run.sections):
-        run.split_section(section, run.read_section(section))  # verify it, so that damage does not spread
+        run.split_section(section, run.read_section(section))  # verify the checksums, so that no damage is uploaded
     key, size, checksums = bucket.new_key(), files.size(run.file.handle), []
     for number, position in enumerate(range(0, size, piece_bytes)):
         content = files.pread(run.file.handle, piece_bytes, position)
@@ -75,4 +75,4 @@ def download_run(bucket: Bucket, files: Files, path: str, run: RemoteRun, target
         for number, checksum in enumerate(run.checksums):
             content = bucket.get(f"{path}/{run.name}", run_piece(number), run.key, checksum)
             position = write_all(files, handle, content, position)
-            files.sync_data(handle)  # one sync of a large file would delay the syncs of the logs
+            files.sync_data(handle)  # sync each piece, because one large sync would delay the syncs of the logs

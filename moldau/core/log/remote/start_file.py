@@ -1,8 +1,11 @@
-"""Reads and encodes the local file that records where a tiered log begins, so that the store is not needed.
+"""Reads and encodes the local file that records where a tiered log begins.
+
+With this file, a starting broker knows the log start offset without asking the object store.
 
     <partition>/moldau-remote-start, one line:   <log start offset> <local log start offset>
 
-It is written before any local segment is deleted. "0 0" in an empty log says that the bucket had no records either.
+The file is written before any local segment is deleted. For an empty log, the content "0 0" means that the bucket had
+no records either.
 """
 
 from __future__ import annotations

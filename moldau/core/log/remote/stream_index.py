@@ -1,8 +1,9 @@
 """Decides which copies of an event topic's stream index are uploaded and kept in the bucket.
 
-The copies only save time, because a replica can replay the remote records instead. A manifest lists at most two. The
-first is the newest copy that ends within the uploaded segments, and every replica can use it. The second ends later,
-and may describe records that are lost before their upload. To detect that, each copy names its last leader epoch.
+The copies only save time, because a replica can replay the remote records instead. A manifest lists at most two copies.
+The first is the newest copy that ends within the uploaded segments, and every replica can use it. The second copy also
+covers records that are not uploaded yet, and these records could still be lost. So each copy stores the leader epoch of
+its last record, and a replica compares that epoch with its log before using the copy.
 """
 
 from __future__ import annotations

@@ -148,7 +148,7 @@ def _batches(files: Files, source: SegmentSource, start: int, end: int) -> Gener
             continue
         path = f"{source.directory}/{segment_file(base_offset, LOG_SUFFIX)}"
         with reading(files, path) as handle:
-            if files.size(handle) < size:  # the cleaner has replaced it
+            if files.size(handle) < size:  # the cleaner has probably replaced the segment
                 raise RemoteError(f"{path} has changed, or is truncated")
             scan = BatchScan(files, handle, 0, size, check=True, next_offset=base_offset, below=limit)
             for position, length, header in scan:

@@ -19,15 +19,17 @@ CODEC_LAST: Final = 4
 
 BatchHeader = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
 
-# Its field indexes. Building a named tuple would cost more than the rest of the scan.
+# The indexes of the fields in a BatchHeader. It is a plain tuple, because a named tuple would slow down the scan.
 BASE_OFFSET, LENGTH, LEADER_EPOCH, MAGIC_BYTE, CHECKSUM, ATTRIBUTES, LAST_OFFSET_DELTA = range(7)
 BASE_TIMESTAMP, MAX_TIMESTAMP, PRODUCER_ID, PRODUCER_EPOCH, BASE_SEQUENCE, RECORD_COUNT = range(7, 13)
 
-# Read sizes: verifying reads everything, a lookup only the bytes between two index entries.
+# The sizes of file reads. Verification needs all bytes, so it uses the large size. A lookup needs only the bytes
+# between two index entries, so it uses the small size.
 SCAN_CHUNK = MIB
 HOP_CHUNK = 16 * KIB
 
-# What the cleaner preserves: base offset; leader epoch; last offset delta and base timestamp; producer and sequence.
+# `anchor_of` uses only the header fields that the cleaner preserves: base offset, leader epoch, last offset delta, base
+# timestamp, producer and sequence.
 _ANCHOR_FIELDS = (slice(0, 8), slice(12, 16), slice(23, 35), slice(43, 57))
 
 
@@ -39,9 +41,9 @@ def anchor_of(header: bytes) -> int:
 class BatchScan:
     """Iterates over (position, size, header) of the complete batches between two file positions.
 
-    It stops at the first invalid or incomplete batch. `position` is then its start, and `problem` the reason, or None
-    at a regular end. `check` also verifies CRCs and offset order. `chunk` is the read size. Batches at or after the
-    offset `below` are not scanned.
+    The scan stops at the first invalid or incomplete batch. `position` is then the start of that batch, and `problem`
+    is the reason. After a normal end, `problem` is None. `check` also verifies CRCs and offset order. `chunk` is the
+    read size. Batches at or after the offset `below` are not scanned.
     """
 
     def __init__(
@@ -61,7 +63,7 @@ class BatchScan:
         self._check = check
         self._below = below
         self.chunk = SCAN_CHUNK if check else HOP_CHUNK
-        self.offsets = range(-LONG_MAX - 1, 2 * LONG_MAX)  # a batch with other offsets is invalid
+        self.offsets = range(-LONG_MAX - 1, 2 * LONG_MAX)  # a batch with offsets outside this range is invalid
         self.position = start
         self.next_offset = next_offset
         self.problem: str | None = None

@@ -1,7 +1,8 @@
 """Damage in a partition's log, and the file that remembers missing records across restarts.
 
-Replication decides how to repair it. A corrupt batch needs no file, because the next read finds it again. Missing
-records do: the checkpoints and indexes that reveal them are rewritten after the start.
+Replication decides how to repair the damage. A corrupt batch is not recorded in the file, because the next read finds
+it again. Missing records must be recorded, because they are detected from checkpoints and indexes that are rewritten
+after startup.
 
     <partition>/moldau-damaged, one line:   <kind> <first missing offset> <offset after the last> <reason>
 """
@@ -81,7 +82,7 @@ def keep_original(files: Files, path: str) -> None:
     """
     target = path + ORIGINAL_SUFFIX
     if files.exists(target):
-        return  # the older copy is more complete
+        return  # keep the existing copy, which is more complete
     temporary = target + TEMPORARY_SUFFIX
     try:
         with ExitStack() as stack:

@@ -155,7 +155,10 @@ class SparseIndex(ABC):
         return self._absolute((first, second))
 
     def _count_before_zeros(self, handle: int, count: int) -> int:
-        """Return the number of entries before the file's trailing zeros. Only the first real entry can be all zeros."""
+        """Return the number of entries before the zeros that pad the end of the index file.
+
+        A binary search is possible, because no valid entry after the first consists only of zeros.
+        """
         size = self.layout.size
         return bisect_left(range(count), True, key=lambda index: not any(self._files.pread(handle, size, index * size)))
 

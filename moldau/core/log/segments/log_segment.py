@@ -43,7 +43,7 @@ class FileSlice:
         self.file = file
         self.position = position
         self.length = length
-        self.unverified: PendingCheck | None = None  # if set, `verify` must run before it is served
+        self.unverified: PendingCheck | None = None  # if set, `verify` must run before the slice is served
 
     def __len__(self) -> int:
         return self.length
@@ -118,8 +118,8 @@ class LogSegment:
         self.base_offset = base_offset
         self.suffix = suffix  # .cleaned or .swap during a swap
         self.size = 0
-        self.verification: SegmentVerification | None = None  # for bytes from an earlier run; None if there are none
-        self.durable = False  # whether the directory's entry of its file was synced
+        self.verification: SegmentVerification | None = None  # tracks which bytes are verified; None if all are trusted
+        self.durable = False  # whether the file's directory entry has been synced
         self.file: OpenFile | None = None
         self.preallocation: Preallocation | None = None  # if set, all appends go through it
         self.offsets = OffsetIndex(files, self.path(INDEX_SUFFIX), base_offset)
@@ -168,7 +168,7 @@ class LogSegment:
         """Return the open log file, which the caller must release. A closed segment does not keep the file open."""
         file = self.file
         if file is None:
-            return OpenFile(self._files, self._files.open_read(self.path()))  # short-lived, so not limited
+            return OpenFile(self._files, self._files.open_read(self.path()))  # brief, so not in the open file limit
         file.retain()
         return file
 
@@ -179,10 +179,13 @@ class LogSegment:
             file.release()
 
     def roll_ms(self, config: LogConfig) -> int:
-        """Return the age at which the segment is rolled. The jitter comes from its path, so restarts keep it."""
+        """Return the age at which the segment is rolled.
+
+        The jitter is derived from the segment's path, so it stays the same after a restart.
+        """
         roll_ms = config.segment_ms
         if "compact" in config.cleanup_policy:
-            roll_ms = min(roll_ms, config.max_compaction_lag_ms)  # else its records could not be compacted in time
+            roll_ms = min(roll_ms, config.max_compaction_lag_ms)  # only closed segments can be compacted
         if config.segment_jitter_ms:
             roll_ms -= google_crc32c.value(self.path().encode()) % min(config.segment_jitter_ms, roll_ms)
         return roll_ms
@@ -194,7 +197,7 @@ class LogSegment:
         DamagedSegment at an invalid batch.
         """
         entry = self.offsets.floor(offset)
-        if entry is not None and entry[1] >= self.size:  # its batch is not written yet
+        if entry is not None and entry[1] >= self.size:  # the entry points to a batch that is not written yet
             entry = self.offsets.last_below(self.size, 1)
         start = 0
         if entry is not None:

@@ -1,8 +1,8 @@
 """Preallocates space at the end of a segment, to speed up the syncs of small appends.
 
-If a file has grown, `fdatasync` also waits for the file system's journal: 210 us instead of 125 us on ext4. So the
-active segment of a durable log is extended with sparse zeros. They are trimmed when the log is rolled, paused, closed
-or briefly idle, and by recovery after a crash.
+If a file has grown, `fdatasync` also waits for the file system's journal, and takes 210 us instead of 125 us on ext4.
+To avoid this, the active segment of a durable log is extended with zeros in advance. The zeros are trimmed when the log
+is rolled, paused or closed, or has been idle for a short time. After a crash, recovery trims them.
 
 An ordinary append would land after the zeros, so all writes must use `Preallocation.write` while they exist.
 """
@@ -15,7 +15,7 @@ from moldau.core.base.files import Buffer, Files, OpenFile
 from moldau.core.base.options import KIB
 
 PREALLOCATE_BYTES = 256 * KIB
-SMALL_BYTES = 16 * KIB  # larger writes gain nothing
+SMALL_BYTES = 16 * KIB  # preallocation does not speed up larger writes
 
 
 def is_preallocated(files: Files, handle: int, position: int, size: int) -> bool:

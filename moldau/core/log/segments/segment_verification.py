@@ -1,8 +1,9 @@
 """Verifies the segment bytes that existed at startup before they are first served.
 
-A batch's CRC does not cover its offset, and disks can flip bits. So the CRCs and the offset order of what a segment
-held at startup are verified once before it is served. What this process wrote is verified only for followers that catch
-up. A corrupt batch and the rest of its segment are never served, and the log is marked as damaged.
+Disks can flip bits, and a batch's CRC does not cover its offset. So the broker checks both the CRCs and the order of
+the offsets, once for each range. Bytes that the running broker wrote itself are verified only when they are sent to a
+follower that is catching up. A corrupt batch and the rest of its segment are never served, and the log is marked as
+damaged.
 
 Verification blocks and uses CPU, so it runs on the cold-read pool and releases the GIL with each small read.
 """
@@ -49,9 +50,10 @@ class SegmentVerification:
         """Start with nothing verified. `on_broken` gets a problem and the segment's end offset, on any thread."""
         self.on_broken = on_broken
         self.below = below
-        self.epoch_max = INT_MAX  # no batch can have a later leader epoch
+        self.epoch_max = INT_MAX  # a batch with a higher leader epoch counts as damaged
         self.broken_at: int | None = None
-        # Where the transaction indexes were compared with the markers; None until a transactional batch is verified.
+        # The byte ranges whose markers have been compared with the transaction indexes. This is None until a
+        # transactional batch is found.
         self.outcomes: SegmentVerification | None = None
         self._ranges: tuple[VerifiedRange, ...] = ()
 
@@ -114,7 +116,7 @@ class UnverifiedRange(NamedTuple):
         scan.chunk = CHUNK
         problem: str | None = None
         good, next_offset = self.start, self.next_offset
-        suspect: tuple[int, int] | None = None  # `good` and `next_offset` before the last batch, if it follows a gap
+        suspect: tuple[int, int] | None = None  # the state to go back to if the last batch followed an offset gap
         for position, size, header in scan:
             if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= self.limit:
                 problem = f"offset {header[BASE_OFFSET]} is in a segment that ends below {self.limit}"
@@ -133,7 +135,7 @@ class UnverifiedRange(NamedTuple):
                 good = position if problem is not None else good
                 break
         if scan.problem is not None and suspect is not None and self._successor(files, handle, good, next_offset):
-            good, next_offset = suspect  # its offset may have been raised, which would hide the records before it
+            good, next_offset = suspect  # reject the last batch too, because its offset may be corrupt
         problem = problem or scan.problem
         if good > self.start and (problem is None or good < proof.below):
             proof.add(VerifiedRange(self.start, good, next_offset))

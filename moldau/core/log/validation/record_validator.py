@@ -1,9 +1,11 @@
 """Record-level validation and recompression, for the topics that need it.
 
-A batch is stored unchanged unless its topic has its own codec (`compression.type`), is compacted, has
-`moldau.append.condition`, or sets `message.timestamp.before.max.ms`. Then every record is read: malformed ones are
-rejected, invalid ones are listed in the error, a wrong max timestamp is corrected, and the batch is recompressed if its
-codec differs. This is slow, so the caller decides where it runs.
+Usually a batch is stored unchanged. Its records are read only if the topic has its own codec (`compression.type`), is
+compacted, has `moldau.append.condition`, or sets `message.timestamp.before.max.ms`.
+
+A batch with malformed records is rejected. If records break a rule of the topic, the error lists them. A wrong max
+timestamp is corrected, and the batch is recompressed if its codec differs from the topic's. All this is slow, so the
+caller decides whether to run it on the loop or in another process.
 """
 
 from __future__ import annotations
@@ -47,11 +49,11 @@ _LEAST_RECORD = 7
 class RecordRules(NamedTuple):
     """What a topic requires of each record.
 
-    Timestamps may range from `before_ms` ago to `after_ms` ahead. With `append_time` the broker sets them, and the
-    producer must not set that timestamp type.
+    A timestamp may be at most `before_ms` in the past and `after_ms` in the future. `append_time` means that the broker
+    sets the timestamps. The producer must then not mark its batch as LogAppendTime.
     """
 
-    codec: str | None = None  # None: keep the producer's
+    codec: str | None = None  # None keeps the producer's codec
     level: int | None = None
     keyed: bool = False
     before_ms: int = LONG_MAX
@@ -159,7 +161,7 @@ def _stored(
     codec = None if rules.codec is None else by_name(rules.codec)
     if codec is None or codec.number == attributes & CODEC_MASK:
         return whole if newest == max_timestamp else _rebuild_batch(header, attributes, newest, whole[HEADER_SIZE:])
-    if not in_order:  # recompression renumbers them, as in Kafka
+    if not in_order:  # as in Kafka, recompression gives the records consecutive offsets
         data = _renumbered(data, header[RECORD_COUNT])
     packed = compress_at(codec.name, rules.level, data)
     return _rebuild_batch(header, attributes & ~CODEC_MASK | codec.number, newest, packed)
@@ -191,7 +193,7 @@ class _RecordChecker:
         self.wrong: list[tuple[int, str]] = []
         self.late = False  # some record has an invalid timestamp
         self.newest = NO_TIMESTAMP
-        self.packed = False  # Kafka's message differs for compressed batches
+        self.packed = False  # whether the batch is compressed, which changes the text of Kafka's error
 
     def read(self, data: bytes, count: int) -> bool:
         """Check the records and return whether their offsets are consecutive."""
@@ -211,7 +213,7 @@ class _RecordChecker:
             value_size, behind = read_zigzag(data, position + size if size > 0 else position)
             if value_size > 0:
                 behind += value_size
-            if behind != stop - 1 or data[behind]:  # else there are no headers
+            if behind != stop - 1 or data[behind]:  # skip the check if the record ends with a header count of 0
                 _check_headers(data, behind, stop)
             timestamp = self._base + delta if self._stamped is None else self._stamped
             if timestamp > self.newest:

@@ -1,7 +1,7 @@
 """Validates the timestamps of a produced batch, and applies LogAppendTime.
 
-Only the header decides, which is a documented deviation from Kafka. The records of a rejected batch are read to list
-the invalid ones.
+Only the timestamps in the batch header are checked, whereas Kafka checks every record. This deviation is documented. If
+a batch is rejected, its records are read so that the error can list the invalid records.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ _ATTRIBUTES = struct.Struct(">h")
 _MAX_TIMESTAMP = struct.Struct(">q")
 _MAX_TIMESTAMP_AT = 35 - CRC_FROM
 
-# Invalid records are not listed for larger batches.
+# The error lists the invalid records only for batches within these limits.
 LISTED_RECORDS_MAX = 256
 LISTED_BYTES_MAX = 256 * KIB
 
-# Below any possible timestamp: as a limit, it sends every batch to the slow path.
+# This is lower than any possible timestamp. If it is used as the limit of the fast path, every batch is fully checked.
 BELOW_ALL = -(1 << 63) - 1
 
 _REJECTED = Refusal(ErrorCode.INVALID_TIMESTAMP, "One or more records have been rejected due to invalid timestamp")

@@ -47,7 +47,7 @@ def encode_job(job: ValidationJob) -> bytes:
 def encode_result(outcome: ValidationResult) -> bytes:
     if isinstance(outcome, Refusal):
         return _framed([int(outcome.code), outcome.message, outcome.records], b"")
-    if isinstance(outcome, BatchWithClaims):  # Latin-1: each byte is a character
+    if isinstance(outcome, BatchWithClaims):  # JSON cannot hold bytes, so map each byte to a Latin-1 character
         claims = [
             (key.decode("latin-1"), version, id.decode("latin-1"), [(k.decode("latin-1"), v) for k, v in checks])
             for key, version, id, checks in outcome.claims
@@ -111,6 +111,7 @@ def _decode_result(frame: bytes) -> ValidationResult:
 
 
 def _framed(head: object, batch: bytes) -> bytes:
+    """Encode a frame: the two sizes, the JSON `head`, and the batch."""
     text = json.dumps(head).encode()
     return SIZES.pack(len(text), len(batch)) + text + batch
 

@@ -1,8 +1,8 @@
 """Decides when a sync round may run on the event loop instead of a thread.
 
-Syncing on a thread needs two wake-ups, which are a fifth of a lone producer's latency. So the loop syncs inline while a
-single client sends one request at a time and the disk is fast. A second client waits for at most one inline sync; later
-rounds use the thread again.
+Syncing on a thread needs two thread wake-ups. With only one producer, these make up a fifth of the latency. So the loop
+itself syncs while a single client sends one request at a time and the disk is fast. A second client waits for at most
+one inline sync, because later rounds use the thread again.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class InlineSyncPolicy:
         self._counted = counted
         self._before = 0  # the request count at the end of the last round
         self._rounds = 0
-        self.other_nodes = True  # other nodes wait for this one's votes and heartbeats
+        self.other_nodes = True  # in a cluster, never block the loop: other nodes need votes and heartbeats
 
     @property
     def allows_inline(self) -> bool:

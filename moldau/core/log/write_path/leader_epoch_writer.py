@@ -1,6 +1,7 @@
 """Writes the leader epoch checkpoints of page-cache logs in the background.
 
-Durable logs save theirs with the next sync round, but no sync follows an append to a page-cache log.
+A durable log saves its leader epochs in the sync round that follows each append. A page-cache log is not synced after
+an append, so it needs this separate writer.
 """
 
 from __future__ import annotations
@@ -29,12 +30,12 @@ class LeaderEpochWriter:
         """Write the leader epochs of `log`. After a failure, the log's next write tries again."""
         epochs = log.leader_epochs
         version = epochs.version
-        epochs.mark_saved(version)  # prevents duplicate requests meanwhile
+        epochs.mark_saved(version)  # mark them now, so that no second save starts while this save runs
         log.checkpoint.block()
         content = encode_epochs(epochs.entries)
         path = f"{log.directory}/{EPOCHS_FILE}"
         done = partial(self._saved, log, epochs, version)
-        # A temporary name of its own: another thread may be replacing the file too.
+        # Use NEW_SUFFIX instead of the usual temporary suffix, because another thread may be replacing the same file.
         self._worker.submit(partial(replace_file, log.fencing.files, path, content, NEW_SUFFIX), done)
 
     def _saved(

@@ -1,8 +1,8 @@
 """The writer of one log directory: one write per partition and loop turn.
 
-It decides when buffered appends are written, whether on the loop or on the write thread, and handles failed writes. A
-log has at most one write on the thread and later appends wait for it, so files grow in offset order. The loop only ever
-blocks on the page cache.
+The writer decides when buffered appends are written, and whether on the loop or on the write thread. It also handles
+failed writes. A log has at most one write on the thread, and later appends wait for that write, so files grow in offset
+order. A write on the loop only copies data into the page cache.
 """
 
 from __future__ import annotations
@@ -61,14 +61,14 @@ class LogWriter:
         self._dirty: list[PartitionLog] = []
         self._scheduled = False
         self._stalled = False
-        self.backpressure = False  # much is waiting for the disk, so connections should read less
+        self.backpressure = False  # whether connections should read less, because writes are backed up
         self._in_flight_bytes = 0
         self._in_flight: dict[PartitionLog, None] = {}
         self._held: list[PartitionLog] = []
         self._holds: dict[PartitionLog, int] = {}
         self._asked: dict[PartitionLog, Callable[[], None]] = {}  # callbacks to run between two writes
         self._unsynced_max = config.unsynced_bytes_max
-        self._tight = config.scan_bytes_max // 2  # above this, every write checks the scan limit
+        self._tight = config.scan_bytes_max // 2  # with more uncheckpointed bytes, each write checks the scan limit
         self._batch_bytes = config.checkpoint_batch_bytes
         self._warnings = LogLimiter(logger, interval_ms=_WARN_INTERVAL_MS)
         self.offline = False
@@ -85,7 +85,7 @@ class LogWriter:
         self.on_epoch: Callable[[PartitionLog], None] = do_nothing  # saves the leader epochs of a page-cache log
         self.on_idle: Callable[[], None] | None = None  # set during shutdown
         self.on_disk_failure: Callable[[str], None] = logger.critical
-        self.on_backpressure: Callable[[], None] = do_nothing  # `backpressure` has changed
+        self.on_backpressure: Callable[[], None] = do_nothing  # called when `backpressure` changes
         self.logs: Callable[[], list[PartitionLog]] = list
         self.newest: LastWrite | None = None
         self.writes = 0
@@ -184,14 +184,15 @@ class LogWriter:
         room = self._config.inline_write_bytes
         durable = self.durable_rounds
         if durable.running is not None and durable.age_ms() > self._config.slow_sync_ms:
-            room = 0  # a write could block on the running sync
+            room = 0  # use the thread for all writes, because the slow sync could block them
         exposed = self.uncheckpointed.cost - self.uncheckpointed.checkpointed + self._in_flight_bytes
         elsewhere: dict[PartitionLog, PendingWrite] = {}
         written_logs: list[PartitionLog] = []
         for log in dirty:
-            # A log can be listed twice, as after `make_file` and an append. Its second write would replace the first.
+            # A log can be listed twice, for example after `make_file` and an append. Skip it the second time, because a
+            # second entry in `elsewhere` would overwrite the first.
             if log.writes.in_flight is not None or log.deleted or log.writer is not self or log in elsewhere:
-                continue  # it is marked again after that write, or by its new writer
+                continue  # the log is marked dirty again after its running write, or by its new writer
             if (exposed > self._tight or durable.unsynced_bytes > self._unsynced_max) and self._has_to_wait(
                 log, exposed
             ):
@@ -369,7 +370,7 @@ class LogWriter:
                 if callback is None:
                     written_logs.append(log)
                 else:
-                    _notify([log])  # before the callback changes it
+                    _notify([log])  # notify now, because the callback may change the log
             elif isinstance(error, OSError):
                 self._failed(log, run, error)
             else:
@@ -420,7 +421,8 @@ class LogWriter:
         """Slow down or reject appends while too many bytes are waiting to be written.
 
         Backpressure starts at a quarter of the limit and ends at an eighth. Rejection starts at the limit and ends at
-        half of it. It is the last resort, because retries reorder the records of a producer that is not idempotent.
+        half the limit. Rejection is the last resort, because retries reorder the records of a producer that is not
+        idempotent.
         """
         waiting = self._in_flight_bytes
         if waiting or self._held:
@@ -439,7 +441,10 @@ class LogWriter:
 
 
 def _notify(written: list[PartitionLog]) -> None:
-    """Notify the listeners of the written logs. Doing so after all writes lets a client's responses go together."""
+    """Notify the listeners of the written logs.
+
+    This is done after all writes, so that the responses to one client can be sent together.
+    """
     for log in written:
         if log.listener is not None:
             log.listener.on_written()
@@ -471,4 +476,5 @@ def _write_all(runs: dict[PartitionLog, PendingWrite], reserve: DiskReserve) -> 
 
 
 def _not_open(log: PartitionLog, _: object) -> None:
+    """Raise InvariantBroken. This is the default for the writer's callbacks until the log directory is opened."""
     raise InvariantBroken(f"{log.directory} belongs to a log directory that is not open")

@@ -19,8 +19,8 @@ from moldau.core.log.producer_state.state_manager import ProducerUndo
 from moldau.core.log.recovery.checkpoint_files import encode_partition_metadata, replace_unsynced
 from moldau.core.log.segments.log_segment import LogSegment
 
-# Many small pieces are cheaper to copy together than to hand over one by one (measured: 200 pieces of 85 bytes on
-# average, 16 us against 25).
+# Joining many small buffers before a write is faster than passing them separately. For 200 buffers of about 85 bytes,
+# the write took 16 us instead of 25 us.
 JOIN_PIECES = 16
 JOIN_BYTES = 128 * KIB
 
@@ -40,7 +40,7 @@ class WriteTarget(NamedTuple):
 
     files: FencedFiles  # for the write thread
     topic_id: bytes
-    empty: bool  # never written, so its directory may not exist yet
+    empty: bool  # the log was never written, so its directory may not exist yet
 
 
 class PendingWrite:
@@ -121,6 +121,7 @@ def coalesce(pieces: list[Buffer], size: int) -> list[Buffer]:
 
 
 def _write(files: Files, handle: int, pieces: list[Buffer], size: int) -> None:
+    """Append all of `pieces` to the file, continuing after partial writes."""
     pieces = coalesce(pieces, size)
     for start in range(0, len(pieces), IOV_MAX):
         group = pieces[start : start + IOV_MAX]
@@ -148,7 +149,7 @@ def roll_back_write(files: Files, run: PendingWrite, error: OSError) -> None:
                 path = part.segment.path()
                 if not files.exists(path):
                     continue
-                if part.segment.file is not None:  # else it could not be opened, and nothing was written
+                if part.segment.file is not None:  # a file that could not be opened needs no truncation
                     files.truncate(part.segment.file.handle, part.position)
                 # Delete the segments that this write created; the log drops them too.
                 if part is not run.parts[0]:

@@ -1,4 +1,4 @@
-"""Decides which logs get preallocated space: those with a steady stream of small durable appends."""
+"""Decides which logs get preallocated space. A log qualifies if it gets many small durable appends."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ logger = logging.getLogger(__name__)
 
 CHECK_INTERVAL_MS = 500
 APPENDS_FIRST = 8  # appends within one check interval before a log qualifies
-LOGS_MAX = 64  # each needs a descriptor, and more logs are synced by syncfs anyway
+LOGS_MAX = 64  # each preallocated log needs a file descriptor, and many busy logs are synced by syncfs anyway
 
 
 class PreallocationPolicy:
     """Starts and ends preallocation for the logs of one directory. All methods run on the loop."""
 
     def __init__(self, files: Files) -> None:
-        # A custom `Files` may need to see every append as a `writev`.
+        # Preallocate only if the `Files` implementation opts in, because some need every append to use `writev`.
         self._wanted = getattr(files, "makes_room", False)
         self._appends: dict[PartitionLog, int] = {}
         self._seen: dict[PartitionLog, int] = {}  # preallocated logs: end offset at the last check

@@ -6,8 +6,9 @@ large sync of page-cache logs from delaying the durable logs.
 A partition's synced offset advances only after its files, their directory entries and its leader epochs are synced. A
 failed sync is never retried: the kernel has dropped the pages, and a second call would report success.
 
-The kernel reports a lost page once per open file. So each set has its own syncfs handle, and a log is never in both
-sets' rounds at once: one round could consume the error and the other report success.
+The kernel reports a failed write only once per open file. If two rounds synced the same file, one could get the error
+while the other reports success. So each set has its own syncfs handle, and a log is never in a round of both sets at
+the same time.
 """
 
 from __future__ import annotations
@@ -35,10 +36,10 @@ from moldau.core.log.write_path.syncfs_avoidance import SyncfsAvoidance
 logger = logging.getLogger(__name__)
 
 
-# Synchronous producers return together, shortly after a round acknowledged them. If the next round began at once, each
-# would wait for two. So after a small round the next one lingers until as many bytes have arrived again, nothing has
-# arrived for some loop turns, or a millisecond has passed. After a large round it starts at once, since the loop has
-# enough to do meanwhile.
+# Synchronous producers send their next records shortly after a round has acknowledged them. If the next round began at
+# once, they would just miss it and wait for two rounds. So after a small round, the next round is delayed ("lingers").
+# It starts when as many bytes as before have arrived, when nothing has arrived for some loop turns, or after a
+# millisecond. After a large round there is no delay, because the loop has enough to do during the next sync.
 LINGER_BYTES_MAX = 4096
 LINGER_TURNS = 32
 LINGER_MS = 1
@@ -62,11 +63,11 @@ class SyncPlan:
     handles: list[int]
     directories: dict[str, Files]
     contents: list[tuple[Files, str, bytes]]
-    filesystem: int | None  # a handle to sync the whole file system by, instead of each file
+    filesystem: int | None  # if set, one syncfs on this handle replaces the syncs of single files
 
     @property
     def is_one_file(self) -> bool:
-        """Whether it only syncs the data of one existing file."""
+        """Whether the round only syncs the data of one existing file."""
         return len(self.handles) == 1 and not self.directories and not self.contents and self.filesystem is None
 
 
@@ -87,7 +88,7 @@ class SyncRounds:
         self._root_handle = root_handle
         self.syncfs_threshold = sync_method(files, config, root).files_max
         self._avoidance = SyncfsAvoidance(config.sync_occasional_files_max if config.sync_method == "auto" else 0)
-        self.others: SyncRounds | None = None  # the directory's other set
+        self.others: SyncRounds | None = None  # the directory's other set of rounds
         self._wanted: dict[PartitionLog, None] = {}
         self.running: list[_SyncTarget] | None = None
         self._started_ms = 0
@@ -99,8 +100,8 @@ class SyncRounds:
         self.saves_epochs = True
         self.call_soon: Callable[[Callable[[], None]], object] | None = None  # None: never linger
         self.inline_policy: InlineSyncPolicy | None = None  # None: rounds never run on the loop
-        self._linger_bytes = 0  # the next round lingers for this many bytes
-        self._linger_turns = 0  # but for at most this many loop turns
+        self._linger_bytes = 0  # the next round waits until this many bytes are written
+        self._linger_turns = 0  # the maximum number of loop turns that the next round still waits
         self._polling = False
         self._done_ms = 0
         self.release_reserve: Callable[[], bool] = _no_reserve  # called on the thread when the disk is full
@@ -125,6 +126,7 @@ class SyncRounds:
         self._linger_turns = LINGER_TURNS
 
     def request(self, log: PartitionLog) -> None:
+        """Queue `log` for the next sync round."""
         self._wanted[log] = None
 
     def start(self) -> None:
@@ -179,6 +181,7 @@ class SyncRounds:
         return True
 
     def _poll(self) -> None:
+        """Check again whether the delayed sync round should start."""
         self._polling = False
         self.start()
 
@@ -216,7 +219,7 @@ class SyncRounds:
         """Collect what a round must write and sync for `logs`, and choose between single syncs and one syncfs."""
         directories: dict[str, Files] = {}
         contents: list[tuple[Files, str, bytes]] = []
-        known: list[tuple[Files, str, bytes]] = []  # already written, so syncfs covers it
+        known: list[tuple[Files, str, bytes]] = []  # small files that are written already, and only need a sync
         has_metadata = False
         for log in logs:
             has_metadata = has_metadata or log.topic == METADATA_TOPIC
@@ -262,7 +265,7 @@ class SyncRounds:
         moved: list[PartitionLog] = []
         for log, offset, place, generation, epochs_version in covered:
             if generation != log.fencing.generation or log.fencing.files.gone:
-                continue  # deleted, truncated or being moved
+                continue  # the log was deleted or truncated, or is being moved, so this sync no longer counts
             newer = self.saves_epochs and epochs_version > log.leader_epochs.saved_version
             if newer and offset > log.segments[0].base_offset:
                 log.leader_epochs.mark_saved(epochs_version)
@@ -273,14 +276,14 @@ class SyncRounds:
         self._linger_turns = LINGER_TURNS
         self._done_ms = self._clock.monotonic_ms()
         if self._linger_bytes == 0:
-            self.start()  # overlaps the next round with sending these responses
+            self.start()  # start now, so that the next sync runs while the responses are sent
         for log in moved:
             if log.listener is not None:
                 log.listener.on_synced()
         self.on_round()
         self.start()
         if self.others is not None:
-            self.others.start()  # its logs may have waited for this round
+            self.others.start()  # the other set may have logs that waited for this round
 
 
 def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_reserve) -> None:
@@ -290,7 +293,7 @@ def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_r
     except OSError as error:
         if error.errno not in DISK_FULL or not make_room():
             raise
-        _write_contents(plan)  # the records fit, but the small files did not
+        _write_contents(plan)  # retry now that the reserved space is free
     if plan.filesystem is not None:
         files.sync_filesystem(plan.filesystem)
         return

@@ -1,8 +1,9 @@
-"""Decides when an occasional round of several files syncs them one by one instead of using syncfs.
+"""Decides when a sync round with several files should sync them one by one instead of calling syncfs.
 
-syncfs also writes all other dirty pages of the file system: those of page-cache topics and of other processes. Under a
-steady load on many partitions, few of them collect between two calls. A rare call can find gigabytes, and every
-producer of the directory waits for them. So such a round syncs each file, as long as that adds few syncs overall.
+syncfs also writes all other dirty pages of the file system, including the pages of page-cache topics and of other
+processes. This is harmless if syncfs is called all the time, because few pages become dirty between two calls. But a
+rare call may have to write gigabytes, and every producer of the directory waits for it. So if rounds with several files
+are rare, they sync each file separately.
 """
 
 from __future__ import annotations
@@ -12,7 +13,10 @@ REMEMBERED_ROUNDS = 256
 
 
 class SyncfsAvoidance:
-    """Keeps a budget for extra syncs, to which each round adds. At most `syncs_max` syncs may replace one syncfs."""
+    """Limits how often separate syncs may replace a syncfs.
+
+    Each round earns credit, and each extra sync spends credit. At most `syncs_max` syncs may replace one syncfs.
+    """
 
     __slots__ = ("_credit", "_syncs_max")
 
@@ -21,10 +25,11 @@ class SyncfsAvoidance:
         self._credit = 0
 
     def admit(self, syncs: int, *, has_metadata: bool) -> bool:
-        """Count a round that needs `syncs` separate syncs, and return whether it can afford them.
+        """Account for a round that needs `syncs` separate syncs, and return whether there is enough credit for them.
 
-        A sync of the metadata log costs nothing, so that administrative requests do not change how records are synced.
-        A round is charged even if it ends up using syncfs, so that a steady load keeps using syncfs.
+        A sync of the metadata log spends no credit, so that administrative requests do not change how records are
+        synced. A round spends credit even if it then uses syncfs, so that a steady load on many files keeps using
+        syncfs.
         """
         extra = max(0, min(syncs, self._syncs_max) - 1 - has_metadata)
         credit = self._credit + 1 - extra * ROUNDS_PER_EXTRA_SYNC

@@ -1,11 +1,12 @@
 """Conditional append: a log wrapper that accepts records only if they continue the versions of their keys.
 
-It replaces the log as `Partition.appends`, so other topics have no overhead. Versions are checked against the log end,
-not the high watermark, so two writers that expect the same version cannot both succeed. The response still waits for
-the commit.
+The wrapper is used as `Partition.appends` only for conditional topics, so other topics have no overhead. Versions are
+checked against the log end, not the high watermark, so two writers that expect the same version cannot both succeed.
+The response still waits for the commit.
 
-A new leader has most of the `VersionIndex` from its time as follower. It loads the rest in slices, and rejects appends
-until then. It does the same after it has found a damaged index file. On a tiered topic, that may need downloads.
+A new leader has already built most of the `VersionIndex` as a follower. It loads the rest in slices, and rejects
+appends until loading is complete. The index is also reloaded if one of its files is damaged. On a tiered topic, loading
+may need downloads.
 
 Lookups run on the loop. A caller first tries without blocking; if a block is not in the page cache, a thread reads what
 the request needs, and the lookup is repeated. That second lookup may block, so a request always makes progress.
@@ -38,7 +39,7 @@ log = logging.getLogger("moldau.replication")
 
 # Clients refresh their metadata and retry.
 _LOADING = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The partition's key versions are being loaded")
-COLD = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The stream index must be read from the disk")  # never sent
+COLD = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The stream index must be read from the disk")  # never reaches a client
 _MEMORY_FULL = Refusal(
     ErrorCode.KAFKA_STORAGE_ERROR, "The stream index waits for the disk (moldau.append.index.memory.bytes)"
 )
@@ -50,9 +51,9 @@ _BATCH_TOO_LARGE = Refusal(
     ErrorCode.MESSAGE_TOO_LARGE,
     "The compressed batch has too many or too long keys for the stream index: split it, or raise max.message.bytes",
 )
-EXPANSION_MAX = 4  # how far a batch's keys may exceed max.message.bytes; they are looked up on the loop
-KEY_OVERHEAD = 16  # the minimum overhead of a key in an uncompressed batch: the name of its header
-SETTLE_RECORDS = 64  # the memory is counted at least this often
+EXPANSION_MAX = 4  # lookups block the loop, so a batch's keys may total at most this many times max.message.bytes
+KEY_OVERHEAD = 16  # bytes added per key, because each key needs at least a header name in an uncompressed batch
+SETTLE_RECORDS = 64  # the index's memory use is updated at least once per this many records
 TRANSACTION_SHARE = 4  # one transaction may fill a quarter of the memtables, so that it cannot block all writers
 
 
@@ -94,7 +95,7 @@ class ConditionalLog:
             standby = StandbyVersions(partition_log, partitions, in_background, memory)
         self._standby = standby
         self._written_offset = self._settle_at = 0
-        # A new topic accepts records at once.
+        # Always load the index of an empty log now, so that a new topic accepts records at once.
         self._begin_loading(at_once=at_once, has_time=has_time or not partition_log.end_offset)
 
     def _begin_loading(self, *, at_once: bool = False, has_time: bool = False) -> None:
@@ -103,7 +104,7 @@ class ConditionalLog:
         self.index, self._keeper = self._standby.take_over()
         self._keeper.on_tick = self._on_tick
         self._refusal: Refusal | None = _LOADING
-        self._paused: Iterator[None] | None = None  # the slices, while they wait for the disk or a download
+        self._paused: Iterator[None] | None = None  # the replay, while it waits for the disk or a download
         self._end_offset = partition_log.end_offset
         keeper, slices = self._keeper, self._keeper.replay_slices()
         while has_time and self._load(slices) and at_once:
@@ -129,7 +130,7 @@ class ConditionalLog:
         except (CorruptData, OSError) as error:
             self._keeper.close()
             self._keeper.reloadable = is_transient(error)
-            # An incomplete index would accept a version twice.
+            # Reject all records, because an incomplete index could accept the same version twice.
             text = f"The partition's key versions are not known, because the log cannot be read: {error}"
             log.error("%s rejects all records: %s", partition_log.directory, text)
             self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, text)
@@ -167,7 +168,7 @@ class ConditionalLog:
         keeper = self._keeper
         if not keeper.closed:
             return self._refusal
-        # If the log has another store by now, this broker no longer leads it.
+        # Do not reload if the log has another index store by now, which means that this broker no longer leads it.
         if keeper.reloadable and not self._log.offline and self._log not in keeper.memory.owners:
             self._begin_loading()
         return self._refusal or _LOADING
@@ -207,7 +208,7 @@ class ConditionalLog:
                 return DuplicateBatch(verdict, NO_TIMESTAMP, verdict + len(claims))
         outcome = self._log.append(whole, leader_epoch, internal=internal, transactional=transactional)
         if type(outcome) is int:
-            self.index.take(claims, outcome, producer_id)  # reads no file: the check has looked up its keys
+            self.index.take(claims, outcome, producer_id)  # needs no I/O, because `_check` has cached the lookups
             self._end_offset = self._log.end_offset
         return outcome
 
@@ -233,7 +234,7 @@ class ConditionalLog:
         except ColdIndex:
             pass
         except DamagedIndex:
-            return False  # `append` finds it again
+            return False  # `append` runs into the same damage and handles it
         else:
             return False
         finally:
@@ -333,6 +334,7 @@ class ConditionalLog:
         return any(known[0] == sequence and known[1] == last for known in state[1])
 
     def _end_transaction(self, marker: bytes, leader_epoch: int, producer_id: int) -> int | DuplicateBatch | Refusal:
+        """Append a commit or abort marker, and apply it to the stream index."""
         outcome = self._log.append(marker, leader_epoch, internal=True)
         if type(outcome) is int:
             self.index.end(producer_id, outcome, commit=marker_type(marker[HEADER_SIZE:]) == COMMIT)

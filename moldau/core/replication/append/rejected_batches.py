@@ -1,13 +1,16 @@
 """Keeps a producer's pipelined batches in order after a batch was rejected with a retriable error.
 
-Clients send several batches without waiting. If the first is rejected (too few in-sync replicas, no leader yet), the
-following ones get the same error until the first arrives again, so the client retries them all. Otherwise:
+Clients send several batches without waiting. The first may be rejected, for example because too few replicas are in
+sync. The following batches then get the same error until the first batch arrives again, so that the client retries them
+all. Without this rule, there would be two problems:
 
-* A log accepts any first sequence from an unknown producer. It would accept the second batch, and then never the first.
+* A log accepts any first sequence from an unknown producer. It would accept the second batch, and then reject every
+retry of the first batch.
 * A log that knows the producer would return OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then bumps its epoch for all
-  partitions and resends everything unacknowledged, which duplicates a stored batch whose response was lost.
+partitions and resends everything unacknowledged. This duplicates any stored batch whose response was lost.
 
-Apache Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER, and outside transactions accepts an unknown producer's second batch.
+Apache Kafka has no such rule. It returns OUT_OF_ORDER_SEQUENCE_NUMBER, and it accepts the second batch of an unknown
+producer that is not transactional.
 """
 
 from __future__ import annotations
@@ -19,7 +22,8 @@ from moldau.core.log.producer_state.state_manager import SEQUENCE_MASK, Producer
 from moldau.core.log.segments.batch_scan import BASE_SEQUENCE, LAST_OFFSET_DELTA, PRODUCER_EPOCH, PRODUCER_ID
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE
 
-# Pipelined batches arrive within this time: clients give up a request after 30 s (request.timeout.ms).
+# How long a rejection is remembered. Clients give up a request after 30 s (request.timeout.ms), so all pipelined
+# batches arrive within this time.
 RETENTION_MS = 30_000
 ENTRIES_MAX = 10_000
 
@@ -156,6 +160,7 @@ def _keep(batches: dict[K, RejectedSequences], key: K, refused: RejectedSequence
 
 
 def _forget(batches: dict[K, RejectedSequences], now_ms: int) -> None:
+    """Remove the expired entries from `batches`."""
     for key in [key for key, refused in batches.items() if refused.until_ms <= now_ms]:
         del batches[key]
 

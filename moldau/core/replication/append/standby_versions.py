@@ -39,7 +39,7 @@ class StandbyVersions:
         self._partitions = partitions
         self._in_background = in_background
         self._busy = False
-        self._broken = False  # the log is unreadable; as leader it tries again and reports the error to writers
+        self._broken = False  # the log is unreadable, so indexing is not retried until this broker becomes the leader
         self._left = 0
         self._begin()
 
@@ -47,10 +47,11 @@ class StandbyVersions:
         """Start over with a new, unloaded stream index."""
         self.index = VersionIndex(self.log.partition, self._partitions, salt=self.log.index_id)
         self.keeper = VersionIndexStore(self.log, self.index, self._in_background, self._memory)
-        self._slices: Iterator[None] | None = None  # of a replay that is under way
+        self._slices: Iterator[None] | None = None  # the replay that is under way
         self.log.replica.reset_truncation()
 
     def for_new_log(self, partition_log: PartitionLog) -> StandbyVersions:
+        """Stop indexing the current log, and return a new standby index for the log that replaces it."""
         self._busy = False
         return StandbyVersions(partition_log, self._partitions, self._in_background, self._memory)
 
@@ -67,13 +68,17 @@ class StandbyVersions:
             self._in_background(do_nothing, self._schedule_next_slice)
 
     def _handle_truncation(self) -> None:
-        """Start over if the index is closed or covers truncated records. Any other truncation restarts the replay."""
+        """Adjust the stream index after the log was truncated.
+
+        If the index covers truncated records or is closed, it is loaded again. Otherwise only the running replay is
+        restarted.
+        """
         least_end = self.log.replica.min_truncation_offset
         if least_end < self.keeper.covered_offset or self.keeper.closed:
             self._begin()
         elif least_end < LONG_MAX:
             self.log.replica.reset_truncation()
-            self._slices = None  # they may have read truncated records
+            self._slices = None  # the running replay may have read truncated records
 
     def _schedule_next_slice(self, _: object, _failure: BaseException | None) -> None:
         """Index the next slice of the log, and schedule another if this tick's quota allows it."""
@@ -99,7 +104,7 @@ class StandbyVersions:
             log.log(level, "%s: the key versions cannot be read: %s", self.log.directory, error)
             self._begin()
             if self._broken:
-                self.keeper.close()  # so that trimming does not wait for it
+                self.keeper.close()  # otherwise trimming the log would wait for the index forever
             return
         if self._left:
             self._busy = True
@@ -110,5 +115,5 @@ class StandbyVersions:
         self._busy = False
         self._handle_truncation()
         self._slices = None
-        self.keeper.replayed = 0  # count only what writers wait for
+        self.keeper.replayed = 0  # count only the records that are replayed after the takeover
         return self.index, self.keeper

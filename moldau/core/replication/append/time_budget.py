@@ -1,6 +1,7 @@
-"""Limits the time that background slices of all partitions take in one loop iteration.
+"""Limits the time that the background work of all partitions takes in one loop iteration.
 
-A slice takes a millisecond or two. A hundred of them in one iteration would delay heartbeats and votes.
+The work is split into slices of a millisecond or two. A hundred slices in one iteration would delay heartbeats and
+votes.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-BUDGET_MS = 3  # no slice starts later than this in an iteration
+BUDGET_MS = 3  # once an iteration has spent this long, further slices wait for the next iteration
 
 
 class LoopTimeBudget:

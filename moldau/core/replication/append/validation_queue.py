@@ -28,7 +28,7 @@ from moldau.core.protocol.compression import DecompressedSizeExceeded
 
 log = logging.getLogger("moldau.replication")
 
-# The limits for inline validation: a round trip to another process costs about as much.
+# Batches within these limits are validated on the loop, because sending them to another process would cost as much.
 SMALL_BYTES = 4 * KIB
 SMALL_UNPACKED = 8 * KIB
 SMALL_COUNT = 32
@@ -36,7 +36,8 @@ SMALL_COUNT = 32
 QUEUE_FULL = Refusal(ErrorCode.REQUEST_TIMED_OUT, "Too many batches are waiting for record validation")
 
 OutcomeCallback = Callable[[ValidationResult], None]
-# Returns True if a valid batch must wait for the disk, and then calls back in a later loop iteration.
+# Starts reading the index entries for a valid batch. It returns True if the batch must wait for that read, and then
+# calls the callback in a later loop iteration.
 Prefetch = Callable[[bytes, Callable[[], None]], bool]
 
 
@@ -149,7 +150,7 @@ class ValidationQueue:
                 rules, batch[:size], now_ms, self._report_directory, SMALL_UNPACKED
             )
         except DecompressedSizeExceeded:
-            return None  # small only while compressed
+            return None  # the batch is too large once decompressed
 
     def _starts_prefetch(self, held: _QueuedBatch) -> bool:
         """Start reading the index entries that the next batch needs, and return whether it must wait for them."""
@@ -168,6 +169,7 @@ class ValidationQueue:
                 self._answer(held, Refusal(ErrorCode.REQUEST_TIMED_OUT))
 
     def close(self, code: ErrorCode) -> None:
+        """Fail all queued batches with `code`."""
         while self._queue:
             held = self._queue.popleft()
             self._gates.bytes_held -= held.size
@@ -190,7 +192,7 @@ class ValidationQueue:
         """Pass the result to the batch's callback, at most once. An exception in the callback is logged."""
         then, held.then = held.then, None
         if then is None:
-            return  # it has timed out already
+            return  # the batch has already timed out
         try:
             then(outcome)
         except Exception:

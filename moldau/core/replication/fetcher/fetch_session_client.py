@@ -27,7 +27,7 @@ class FetchSessionClient:
         self._epoch = FULL_EPOCH
         self._known: dict[Key, None] = {}  # the partitions in the leader's session after the last request
         self._changed: dict[Key, None] = {}
-        self._forgotten: dict[Key, None] = {}  # a key stays here if it is wanted again, as that may be undone
+        self._forgotten: dict[Key, None] = {}  # partitions to remove from the session, unless also in `_changed`
 
     def __bool__(self) -> bool:
         """Return whether any partition is being fetched."""
@@ -43,6 +43,7 @@ class FetchSessionClient:
         self._changed[key] = None
 
     def forget(self, key: Key) -> None:
+        """Stop fetching a partition, and remove it from the leader's session with the next request."""
         self._changed.pop(key, None)
         if self._known.pop(key, False) is None:
             self._forgotten[key] = None

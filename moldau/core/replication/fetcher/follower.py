@@ -64,9 +64,9 @@ class Follower(LocalReplica):
         self.on_log_start_moved: Callable[[Follower], None] | None = None  # to report a new log start offset
         self.failed = False  # a write failed since the fetcher last checked
         self.backoff_ms = 0
-        self.is_moving = False  # the balancer is adding it
-        self.is_resumed = False  # its first copy began under another leader
-        self.leader_lacks_remote = False  # the leader's release has no tiered storage, so it reports its local start
+        self.is_moving = False  # whether the balancer is adding this replica
+        self.is_resumed = False  # whether the replica's initial copy began under another leader
+        self.leader_lacks_remote = False  # the leader does not support tiered storage, and reports its local start
         self.retry_at_ms = 0
         self.directory_id = bytes(16)
         partition_log.listen(self)
@@ -77,7 +77,7 @@ class Follower(LocalReplica):
 
     @property
     def settled(self) -> bool:
-        """Whether everything fetched is synced, or for page-cache topics written."""
+        """Whether all fetched records are stored: synced on a durable topic, or written on a page-cache topic."""
         return self.own_end == self.log.end_offset and not self.log.file_pending
 
     @property
@@ -139,7 +139,7 @@ class Follower(LocalReplica):
         records, local = answer.records, self.log
         if self.is_resumed:
             if local.end_offset >= answer.high_watermark:
-                self.is_resumed = False  # nothing later has been compacted
+                self.is_resumed = False  # stop checking, because records above the high watermark are not compacted
             elif lacks_offsets(records, local.end_offset):
                 # The new leader has compacted its log, and may lack tombstones for values that were already copied.
                 log.info("%s-%d is copied again: its new leader has compacted it", self.topic, self.index)

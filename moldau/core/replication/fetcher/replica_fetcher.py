@@ -4,8 +4,8 @@ The next request is sent once the last response is written (page-cache topics) o
 offset covers only records that this broker cannot lose, and at most one response is in memory. Each durability has its
 own fetcher, so that page-cache topics do not wait for syncs.
 
-A request may wait half a second at the leader. New partitions are sent in a second request at once, which makes a
-Moldau leader complete the first.
+The leader may hold a request for half a second. If partitions are added meanwhile, a second request is sent at once. A
+Moldau leader then answers the first request immediately.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ LATEST, EARLIEST, EARLIEST_LOCAL = -1, -2, -4
 Send = Callable[[Any, Callable[[Any], None], int], None]
 ThrottleOf = Callable[[Follower], ReplicationThrottle | None]
 
-# Transient errors while metadata propagates; not worth a warning.
+# These errors are normal while a metadata change propagates, so they are not logged.
 _TRANSIENT_ERRORS = frozenset(
     {
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -84,8 +84,8 @@ class ReplicaFetcher:
         self._throttle_of = throttle_of
         self._followers: dict[Key, Follower] = {}
         self._asked = FetchSessionClient()
-        self._positions: dict[Key, tuple[int, int, int]] = {}  # as last sent to the leader: see `_position_of`
-        self._named: dict[Key, int] = {}  # the number of the request that sent the position
+        self._positions: dict[Key, tuple[int, int, int]] = {}  # what `_position_of` returned for the last request
+        self._named: dict[Key, int] = {}  # the number of the request that sent each partition's position
         self._sent = 0
         self._delayed: dict[Key, Follower] = {}
         self._unsettled: dict[Key, Follower] = {}
@@ -158,7 +158,7 @@ class ReplicaFetcher:
         """Resume fetching a partition whose last records are stored, or back off if writing them failed."""
         key = _key(follower)
         if self._unsettled.pop(key, None) is not None:
-            if follower.failed and not follower.log.offline:  # back off, or the leader resends at once
+            if follower.failed and not follower.log.offline:  # back off, to avoid a tight loop of failing writes
                 follower.failed = False
                 self._delay(key, follower)
             else:
@@ -209,9 +209,9 @@ class ReplicaFetcher:
                 if follower is None or key in self._delayed:
                     continue
                 if self._named.get(key, number + 1) > number or self._positions.get(key) != _position_of(follower):
-                    continue  # it changed while the request was in flight, and is fetched again
+                    continue  # the partition changed after the request was sent, so it is fetched again
                 take = partial(self._take, key, follower, answer)
-                if alone:  # no other partition to batch the write with
+                if alone:  # write immediately, because there is no other partition to group the write with
                     follower.log.writer.write_at_once(take)
                 else:
                     take()

@@ -39,8 +39,8 @@ class OutOfRangeStep(NamedTuple):
 
 def after_out_of_range(end_offset: int, leader_start: int, leader_end: int) -> OutOfRangeStep:
     """Return what a follower must do when its `end_offset` is outside the leader's log."""
-    if leader_end < end_offset:  # an unclean election lost the records after it
+    if leader_end < end_offset:  # an unclean election has lost the records after `leader_end`
         return OutOfRangeStep(OutOfRangeAction.TRUNCATE, leader_end)
     if leader_start > end_offset:
         return OutOfRangeStep(OutOfRangeAction.RESET, leader_start)
-    return OutOfRangeStep(OutOfRangeAction.RETRY, end_offset)  # the leader has moved on since
+    return OutOfRangeStep(OutOfRangeAction.RETRY, end_offset)  # the offset is back in the leader's range by now

@@ -1,8 +1,9 @@
 """Decides when a leader that restarted after a crash must hand over to a follower with a longer log.
 
-Recovery cannot detect missing records above the last checkpoint. If the controller could not compare the logs of all
-replicas, the first sign is a follower with more records. These records may just be uncommitted, so the leader does not
-count as damaged. It makes the follower its only peer in the ISR and steps down, which is safe either way.
+Recovery cannot detect missing records above the last checkpoint. Normally the controller notices such a loss by
+comparing the logs of all replicas. If it could not, the loss first shows when a follower has more records than the
+leader. These records may never have been committed, so the leader is not marked as damaged. Instead, it changes the ISR
+to itself and that follower, and then steps down. This is safe whether or not the records were committed.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ def is_successor(partition: Partition, state: PartitionImage, follower: int, off
         return False
     if not log.durable or not offset > log.end_offset == log.replica.recovered_end:
         return False
-    # The follower must have every committed record: the controller knows so, or its log contains the leader's log.
+    # The follower must have every committed record. This is certain if the controller lists it as eligible, or if its
+    # log contains the leader's whole log.
     if follower in state.eligible or not log.end_offset:
         return True
     return log.end_offset_for(last_epoch, partition.leader_epoch) == (last_epoch, log.end_offset)

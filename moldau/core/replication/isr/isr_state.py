@@ -31,7 +31,7 @@ class FollowerState:
     start_offset: int = UNKNOWN
     fetched_ms: int = 0
     contact: PeerContact = field(default_factory=PeerContact)
-    repeats: int = 0  # fetches in a row at the same offset although there were records
+    repeats: int = 0  # consecutive fetches from the same offset, although newer records existed
     seen_end: int = UNKNOWN  # the leader's log end offset at the last fetch
     broker_epoch: int = UNKNOWN
 
@@ -59,8 +59,8 @@ class FollowerState:
 class IsrTimeouts(NamedTuple):
     """The times after which a follower is removed from the ISR."""
 
-    lag_max_ms: int  # if it lags
-    silence_max_ms: int  # if it does not fetch while acknowledgements wait
+    lag_max_ms: int  # for a follower that lags
+    silence_max_ms: int  # for a follower that does not fetch while acknowledgements wait
 
 
 class IsrChange(NamedTuple):
@@ -78,7 +78,7 @@ class IsrChangeRetry(Enum):
     AGAIN = "ask again"
 
 
-# The controller has newer metadata, which resolves the pending change when it arrives.
+# These errors mean that the controller has newer metadata. The change stays pending until that metadata arrives.
 _AWAIT_METADATA = frozenset(
     {
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -89,7 +89,7 @@ _AWAIT_METADATA = frozenset(
         ErrorCode.NEW_LEADER_ELECTED,
     }
 )
-# The change was definitely not made, and our state is current.
+# These errors mean that the change was definitely not made, and that the leader's metadata is current.
 _REJECTED = frozenset({ErrorCode.OPERATION_NOT_ATTEMPTED, ErrorCode.INELIGIBLE_REPLICA})
 
 
@@ -146,7 +146,7 @@ class IsrState:
         """Adopt the metadata of the same leader epoch, if its partition epoch is newer."""
         if state.partition_epoch > self.partition_epoch:
             self._take(state, now_ms)
-        else:  # our own change may have completed a reassignment, which its response does not report
+        else:  # the ISR is already known from AlterPartition, but that response lacks `min_isr_cap`
             self.min_isr_cap = state.min_isr_cap
 
     @property
@@ -164,8 +164,8 @@ class IsrState:
     def committed(self, own_end: int, now_ms: int, patience: IsrTimeouts) -> int:
         """Return the high watermark: the lowest end offset in the ISR, including replicas that are being added.
 
-        A follower outside the ISR counts too if it is nearly caught up. Otherwise it might never reach the high
-        watermark.
+        A follower outside the ISR counts too if it is nearly caught up. Otherwise the high watermark could stay ahead
+        of that follower forever, and keep it from joining the ISR.
         """
         committed = own_end
         for id, progress in self.followers.items():

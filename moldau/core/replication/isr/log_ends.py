@@ -1,7 +1,7 @@
 """Reports the log ends of this broker's leaderless partitions, so that the controller can compare replicas.
 
-A replica is unconfirmed from a crash until it is next in the ISR of a partition with a leader: until then nobody knows
-whether recovery truncated records that it had acknowledged. A clean shutdown in between does not confirm it.
+After a crash, a replica is *unconfirmed*: recovery may have truncated records that the replica had acknowledged. It
+stays unconfirmed, even across a clean restart, until it is again in the ISR of a partition that has a leader.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from moldau.core.log.segments.damage import DamageKind
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage, TopicImage
 from moldau.core.protocol.messages.broker_heartbeat import UNUSABLE_LOG, EpochStart, ReplicaLogEnd
 
-# How many leader epochs a report lists. A few suffice, as only records above the last checkpoint can be lost unseen.
+# How many of the latest leader epochs a report lists. A few are enough, because recovery itself detects any loss below
+# the last checkpoint.
 REPORTED_EPOCHS = 8
 
 Key = tuple[bytes, int]  # topic id, partition
@@ -28,7 +29,7 @@ class LogEndReporter:
         self._leaderless: dict[Key, tuple[str, int]] = {}  # the topic's name, and the leader epoch
         self._unconfirmed: set[Key] = set()
         self._started = False
-        self.on_leaderless: Callable[[], None] | None = None  # there is something new to report
+        self.on_leaderless: Callable[[], None] | None = None  # called when a partition has just lost its leader
 
     def apply(self, image: MetadataImage, before: MetadataImage | None) -> None:
         """Update the leaderless and unconfirmed replicas from a newly committed metadata image."""
@@ -79,7 +80,7 @@ class LogEndReporter:
         end = ReplicaLogEnd(*key, leader_epoch, confirmed=key not in self._unconfirmed)
         partition_log = self._directories.get(name, key[1])
         if partition_log is None:
-            return end  # nothing was ever appended, or its directory is gone
+            return end  # report an empty log: it was never written, or its directory is gone
         damage = partition_log.damage
         if partition_log.offline or (damage is not None and damage.kind is DamageKind.TAIL):
             end.end_offset = UNUSABLE_LOG

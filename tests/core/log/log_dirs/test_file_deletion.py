@@ -38,7 +38,7 @@ def test_each_file_is_deleted_at_its_deadline(caplog: pytest.LogCaptureFixture) 
     removals.run(clock.monotonic_ms())
     worker.run()
     assert (files.list("/d"), len(removals)) == (["b"], 0)
-    assert "the next start removes them" in caplog.text
+    assert "could not be removed, and remain until the next start" in caplog.text
 
 
 def shortening(files: Files, **changes: Any) -> LogStartChange:
