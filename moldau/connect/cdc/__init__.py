@@ -1,1 +1,1 @@
-"""Change data capture with Debezium's settings and records. The modules here know no particular database."""
+"""Change data capture with Debezium's settings and records. These modules are shared by all databases."""

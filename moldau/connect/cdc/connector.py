@@ -24,12 +24,13 @@ from moldau.connect.settings import BadSettings, Secret, Setting, checking, coll
 
 T = TypeVar("T")
 
-# The version whose records are imitated; readers choose their parser by `source.version`.
+# Records have the format of this Debezium version. Consumers use `source.version` to choose their parser.
 DEBEZIUM_VERSION = "3.7.0.Final"
 
 _OVERRIDES = "snapshot.select.statement.overrides"
 _SIGNAL_CONSUMER = "signal.consumer."
-_COMMENT = re.compile(r"[_#]|//|comment", re.IGNORECASE)  # JSON has no comments, so people write them as settings
+# Settings with such names are ignored. JSON has no comments, so users write their comments as settings.
+_COMMENT = re.compile(r"[_#]|//|comment", re.IGNORECASE)
 _ADJUSTMENTS = ["none", "avro", "avro_unicode"]
 _OLD_SNAPSHOT_MODES = {"schema_only": "no_data", "schema_only_recovery": "recovery", "exported": "initial"}
 
@@ -43,10 +44,11 @@ class CaptureSource(SourceConnector):
 
     prefers_bulk = True
     destinations = Destinations()  # set by the worker
-    connector_name: ClassVar[str]  # in the source block: "postgresql"
-    namespace_kind: ClassVar[str] = "schema"  # the first word of the lists that select `TableId.namespace`
+    connector_name: ClassVar[str]  # the value of `source.connector` in events, such as "postgresql"
+    # The KIND in the settings `KIND.include.list` and `KIND.exclude.list` that select schemas or databases.
+    namespace_kind: ClassVar[str] = "schema"
 
-    # Names of older Debezium versions. The current name wins if both are given.
+    # Maps setting names of older Debezium versions to their current names. The current name wins if both are given.
     renamed: ClassVar[Mapping[str, str]] = {
         "database.server.name": "topic.prefix",
         "heartbeat.topics.prefix": "topic.heartbeat.prefix",
@@ -55,7 +57,7 @@ class CaptureSource(SourceConnector):
         **{f"{kind}.whitelist": f"{kind}.include.list" for kind in ("table", "column")},
         **{f"{kind}.blacklist": f"{kind}.exclude.list" for kind in ("table", "column")},
     }
-    # Accepted with any value: they tune parts that Moldau does not have, and cannot change the records.
+    # These settings are accepted and ignored. They tune parts that Moldau does not have, and cannot change the records.
     without_effect: ClassVar[Sequence[str]] = (
         *("max.queue.size", "max.queue.size.in.bytes", "poll.interval.ms", "query.fetch.size", "topic.cache.size"),
         *("snapshot.fetch.size", "snapshot.max.threads", "snapshot.max.threads.multiplier", "snapshot.delay.ms"),
@@ -66,7 +68,7 @@ class CaptureSource(SourceConnector):
         *("signal.kafka.groupId", "signal.kafka.group.id", "database.history", "database.history."),
         *("schema.history.internal", "schema.history.internal.", "database.tcpKeepAlive"),
     )
-    # Accepted only with one of these values.
+    # Each of these settings is accepted only with one of the listed values.
     fixed: ClassVar[Mapping[str, Sequence[str]]] = {
         "topic.naming.strategy": [f"io.debezium.schema.{kind}TopicNamingStrategy" for kind in ("Schema", "Default")],
         "source.struct.version": ["v2"],
@@ -75,7 +77,7 @@ class CaptureSource(SourceConnector):
         "openlineage.integration.enabled": ["false"],
         "guardrail.collections.max": ["0"],
     }
-    # Rejected, with what to do instead.
+    # These settings are rejected. The text tells the user what to do instead.
     unsupported: ClassVar[Mapping[str, str]] = {
         "converters": "custom converters are Java classes; use a transform, which can be a Python function",
         "post.processors": "post processors are Java classes; use a transform, which can be a Python function",
@@ -112,8 +114,8 @@ class CaptureSource(SourceConnector):
         "column.include.list",
         str,
         None,
-        doc="Regular expressions of the columns in values. Keys keep their columns. If a change of the column lists "
-        "adds a column, its table is read again.",
+        doc="Regular expressions of the columns to include in values. Keys are not affected. If a change of the "
+        "column lists adds a column, its table is read again.",
     )
     column_exclude = Setting("column.exclude.list", str, None, doc="Regular expressions of the columns to leave out.")
     key_columns = Setting("message.key.columns", str, None, doc="Keys other than the primary key: TABLE:A,B;TABLE:C.")
@@ -149,10 +151,10 @@ class CaptureSource(SourceConnector):
         ["t"],
         allowed=["c", "u", "d", "t", "none"],
         doc="The operations to skip: create, update, delete or truncate. If this is not set, a TRUNCATE still "
-        "empties copies. With an explicit `t`, it does not.",
+        "empties the table's copies in sinks. If you set `t` explicitly, the copies keep their rows.",
     )
     skips_unchanged = Setting(
-        "skip.messages.without.change", bool, False, doc="Whether an update of no captured column is skipped."
+        "skip.messages.without.change", bool, False, doc="Whether to skip updates that change no captured column."
     )
     decimal_mode = Setting(
         "decimal.handling.mode",
@@ -228,7 +230,7 @@ class CaptureSource(SourceConnector):
         "signal.kafka.bootstrap.servers",
         str,
         None,
-        doc="The brokers of the signal topic. `signal.consumer.*` has further client settings. Without both, "
+        doc="The brokers of the signal topic. `signal.consumer.*` has further client settings. If neither is set, "
         "the topic is read with the worker's brokers and login.",
     )
     signal_poll_ms = Setting("signal.poll.interval.ms", int, 5000, least=1, doc="How often the signal topic is read.")
@@ -344,10 +346,12 @@ class CaptureSource(SourceConnector):
 
     @property
     def stop_scope(self) -> str:
+        """The address of the database to which a stored fatal error applies."""
         return f"{self.hostname}:{self.settings.get('database.port')}/{self.settings.get('database.dbname')}"
 
     @property
     def starts_anew_after_stop(self) -> bool:
+        """Whether the snapshot mode lets the connector recover from a stored fatal error with a new snapshot."""
         return self.snapshot_mode in ("when_needed", "always")
 
     @property
@@ -377,7 +381,7 @@ class CaptureSource(SourceConnector):
 
     @property
     def rereads_cascades(self) -> bool:
-        """Whether a table is read again after a foreign key's cascade, because the database's log lacks those rows."""
+        """Whether a table is read again after a foreign key's cascade, whose changes are not in the database's log."""
         return False
 
     def reread_obstacle(self, table: TableId) -> str | None:

@@ -14,7 +14,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 _PREFIXES = ("database.", "driver.")
-_CLOSE = 0.8  # a name that is this similar to a setting's is taken for a typo
+_CLOSE = 0.8  # An unknown name that is at least this similar to a known setting is reported as a likely typo.
 _BOTH = {"user": "database.user", "password": "database.password"}
 # The parameters that are rejected, each with the setting to use instead.
 _MYSQL_INSTEAD = {
@@ -48,7 +48,8 @@ class DriverParameters:
         parameters = self._parsed(libpq_parameters, _BOTH, {"sslmode": mode.strip().lower()} if mode else {})
         for name in _POSTGRESQL_TLS:
             self._set(f"database.{name}", parameters.pop(name, None))
-        parameters.pop("application_name", None)  # a task finds the sessions of its predecessor by their name
+        # Ignore the user's application name, because a task uses this name to find the previous task's sessions.
+        parameters.pop("application_name", None)
         return parameters
 
     def for_mysql(self, *, mariadb: bool) -> tuple[TLSVersion, ...]:
@@ -100,7 +101,8 @@ class DriverParameters:
                 parse({**parameters, parameter: value})
             except ValueError as error:
                 close = difflib.get_close_matches(name, self._declared, 1, _CLOSE)
-                why = str(error).replace(f"{parameter}={value}", parameter)  # it may be a misspelled password
+                # Keep the value out of the message, because the parameter may be a password with a misspelled name.
+                why = str(error).replace(f"{parameter}={value}", parameter)
                 self._problems[name] = why + (f"; did you mean {close[0]}?" if close else "")
             else:
                 parameters[parameter] = value

@@ -47,7 +47,9 @@ class Column(NamedTuple):
     type_name: str = ""  # the database's name for the type
     length: int | None = None
     scale: int | None = None
-    zero: Any = None  # replaces NULL in a required column without a default; None means the zero of the schema's type
+    # The value that replaces NULL in a required column without a default. If this is None, the zero value of the
+    # schema's type is used.
+    zero: Any = None
 
 
 class Field(NamedTuple):
@@ -57,7 +59,7 @@ class Field(NamedTuple):
     at: int  # the column's index in a row
     schema: Schema
     mask: Mask | None
-    stand_in: Any  # replaces None
+    stand_in: Any  # the value to write if the row has None
 
 
 def source_block(connector: CaptureSource, database: str, time_us: int, snapshot: str = "false") -> dict[str, Any]:
@@ -95,7 +97,7 @@ class TableEvents:
         self._skips_unchanged = connector.skips_unchanged
         self.table = table
         self.topic = connector.topic(*table)
-        self.headers = connector.history.headers(table)  # `rows` for creates and updates, `reads` for snapshots
+        self.headers = connector.history.headers(table)
         self._width = len(columns)
         known = {
             column.name: self._field(at, column, column.schema)
@@ -225,7 +227,8 @@ class TableEvents:
 
         Key columns and masked columns are left out.
         """
-        keys = {field.at for field in self.key_fields}  # a delete must find the row by the value in its key
+        # Key columns get no exact text, because a sink must store the same key that a later delete looks for.
+        keys = {field.at for field in self.key_fields}
         fields = (field for field in self.fields if field.mask is None and field.at not in keys)
         inexact = [field for field in fields if field.at in row.texts]
         values = _values(inexact, row)

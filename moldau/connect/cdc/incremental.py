@@ -6,8 +6,9 @@ Each chunk takes three steps:
 2. Stream changes up to that point, and drop the rows that change from the chunk.
 3. Emit the remaining rows.
 
-The stream has a value for each dropped row that is at least as new, so a snapshot's row never follows a newer change.
-The cursor is stored with the same batch as the chunk's records, so a restart repeats none of them.
+Dropping a row is safe, because the stream has already delivered a value that is at least as new. In this way, a row of
+the snapshot never overwrites a newer change. The scan's cursor is stored in the same batch as the chunk's records, so a
+restart does not repeat these records.
 
 A scan of a whole table also tells sinks which rows are gone (see `table_rereads`). Before such a scan begins, the
 stream must reach the end of the log. Otherwise sinks would take an older change as proof that its row still exists.
@@ -36,10 +37,11 @@ _STATE = "moldau_incremental"
 _TABLES = "moldau_tables"
 _MASKS = "moldau_masks"
 _COLUMN_LISTS = "moldau_column_lists"
-# The count changes this text with each chunk, so a snapshot that advances is not reported as stuck.
+# The number of chunks is part of this text, so that the text keeps changing while the snapshot advances. Otherwise the
+# snapshot would be reported as stuck.
 _WAITING = "the snapshot of %s waits for the server's open transactions, a lock, or earlier changes (chunks read: %d)"
 
-Key = list[Any]  # JSON values that the reader can bind again
+Key = list[Any]  # a row's key, as JSON values that can be used as query parameters
 
 
 class TableScan(msgspec.Struct, omit_defaults=True):
@@ -51,19 +53,22 @@ class TableScan(msgspec.Struct, omit_defaults=True):
     after: Key | None = None  # the last key that was read
     last: Key | None = None  # the greatest key when the scan began
     is_reread: bool = False  # the connector itself asked for the scan, so it must not be skipped
-    is_repeated: bool = False  # the scan is a re-read that replaces no snapshot which a user asked for
+    # The scan is an automatic re-read, and no snapshot that a user requested was merged into it.
+    is_repeated: bool = False
     is_new: bool = False  # the table was not captured before
-    # `connector.history` does not know of the scan yet; false in offsets of earlier releases.
+    # The start of the scan has not been reported to `connector.history` yet. Offsets of earlier releases lack this
+    # field.
     is_unannounced: bool = False
-    is_carrier: bool = False  # the scan reads one row, to show new columns or to mark the end of an earlier scan
+    # The scan reads only one row. Its record tells sinks about new columns, or about the end of an earlier scan.
+    is_carrier: bool = False
 
 
 class Chunk(NamedTuple):
-    """The rows of one query of an incremental snapshot, by the identity that the connector passes to `changed`."""
+    """The result of one query of an incremental snapshot. `rows` is indexed by a hashable form of each row's key."""
 
     rows: dict[Hashable, Any]
     after: Key | None  # the key of the last row; None if the table has no more
-    log_end: Any  # the end of the log after the rows were read, comparable with the stream's place
+    log_end: Any  # the end position of the database's log after the rows were read
 
 
 class CannotScan(Exception):
@@ -120,15 +125,16 @@ class IncrementalSnapshot:
         self._history.on_altered = self._altered
         self._placement = KeyPlacement(connector, position)
         self._masks = connector.masks_checksum
-        if self._placement.position and stored.get(_MASKS, 0) != self._masks:  # older offsets have neither
+        # Skip this warning for offsets of older releases, which store neither key placements nor masks.
+        if self._placement.position and stored.get(_MASKS, 0) != self._masks:
             logger.warning(
-                "%s has other masks than at its last run. Copies keep the earlier form of the existing rows until you "
-                "send a snapshot signal for their tables. Topics keep it until their records expire",
+                "The masks of %s have changed since its last run. Copies keep the earlier form of the existing rows "
+                "until you send a snapshot signal for their tables. Topics keep that form until their records expire",
                 connector.name,
             )
         self._chunk: Chunk | None = None
         self._chunks_read = 0
-        self._awaited: tuple[TableScan, Any] | None = None  # a scan, and the place at which it may begin
+        self._awaited: tuple[TableScan, Any] | None = None  # a scan, and the log position at which it may begin
         self._carriers: list[SourceRecord] = []
         self.watched: TableId | None = None  # the table whose changes must be passed to `changed`
 
@@ -216,7 +222,7 @@ class IncrementalSnapshot:
             self._queue(scan)
         else:
             logger.warning(
-                "%s reads %s with your own SELECT, so each column that it lacks becomes NULL in copies. If the table "
+                "%s reads %s with your own SELECT, so each unselected column becomes NULL in copies. If the table "
                 "has such columns, add them to the SELECT, and send a signal for a blocking snapshot",
                 *(connector.name, table),
             )
@@ -309,8 +315,9 @@ class IncrementalSnapshot:
             return None
         if self._chunk is None:
             if scan.is_carrier and not self._reader.describe(scan.table)[0].key_fields:
-                raise CannotScan("readers could not tell that its row is repeated")
-            if scan.last is None and self._reader.visible_end() is None:  # a streamed row could be after the last key
+                raise CannotScan("it has no key, so consumers would take a repeated row for a new row")
+            # Wait until queries see all streamed changes. Otherwise the query for the greatest key could miss a row.
+            if scan.last is None and self._reader.visible_end() is None:
                 return None
             scan.last = scan.last or self._reader.last_key(scan)
             if scan.last is None:

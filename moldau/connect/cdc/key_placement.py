@@ -3,8 +3,8 @@
 A row's partition depends on the number of partitions and on the bytes of its key. Converters put the key's field names
 and its schema (or schema id) into these bytes, so even a new default moves rows.
 
-After a move, a row has records in two partitions, and a sink that lags could apply an older record last. A snapshot
-repairs that, because sinks skip the records from before it.
+After a move, a row has records in two partitions, and a sink that lags could apply an older record last. A new snapshot
+repairs this, because sinks skip all records that are older than the snapshot.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class _Placement(msgspec.Struct, array_like=True):
 
     table: TableId
     key_form: int  # a checksum of the key's fields
-    snapshot: int  # the id of the latest mark on a record with that form
+    snapshot: int  # the id of the latest snapshot whose records had this key schema
     partitions: int = 0  # 0 until the topic exists
     has_new_form: bool = False  # the key's fields have changed, and no snapshot has begun since
 
@@ -49,8 +49,8 @@ class KeyPlacement:
         self._position: Position | None = None
         self._latest: dict[str, tuple[Schema, object]] = {}  # by topic: the key schema and headers that were noted last
         self._unchecked = set(self._placements)
-        # The changes of key form seen in this run. Each causes only one read, so that keys which alternate between two
-        # forms cannot cause endless reads.
+        # The changes of key schema seen in this run. The same change causes only one re-read, so that keys which
+        # alternate between two schemas cannot cause endless re-reads.
         self._transitions: set[tuple[str, int, int]] = set()
         self._prune_above = 0
 
@@ -84,7 +84,8 @@ class KeyPlacement:
     def _note(self, record: SourceRecord, schema: Schema) -> None:
         """Record the checksum of a record's key schema, and flag its table if the schema changed without a snapshot."""
         topic, table = record.topic, self._connector.history.table_of(record.topic)
-        if table is None or AWAITS_SNAPSHOT in record.headers:  # the rows of that snapshot will show the form
+        # If a snapshot of the table is pending, its records will provide the key schema later.
+        if table is None or AWAITS_SNAPSHOT in record.headers:
             return
         mark = find_mark(record.headers)
         form, snapshot = zlib.crc32(msgspec.json.encode(schema.fields, enc_hook=str)), mark.id if mark else 0
@@ -103,7 +104,7 @@ class KeyPlacement:
     def _forget_dropped_tables(self) -> None:
         """Forget tables that are no longer captured, so that the stored position stays small.
 
-        This is safe, because a table that returns is read again anyway.
+        This is safe, because a table that is captured again later gets a new snapshot anyway.
         """
         captured = {self._connector.topic(*table) for table in self._connector.history.captured()}
         for topic in self._placements.keys() - captured:

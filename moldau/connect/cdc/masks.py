@@ -73,6 +73,7 @@ def mask_rule(name: str, columns: str, placeholder: bytes) -> MaskRule:
 
 
 def _with(schema: Schema, parameters: Mapping[str, str]) -> Schema:
+    """Return a copy of a schema with additional parameters."""
     return structs.replace(schema, parameters={**schema.parameters, **parameters})
 
 

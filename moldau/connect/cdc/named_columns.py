@@ -1,4 +1,4 @@
-"""Stops the task when a migration makes a column escape a setting that names it.
+"""Stops the task if a setting that names a column no longer matches that column after a migration.
 
 Masks, exclusions and `message.key.columns` select columns by name. After a column or its table is renamed, such a
 setting may no longer match. Hidden values would then be published, or different rows would get the same key.
@@ -43,7 +43,7 @@ def require_current_names(
             if is_chosen and old not in key and connector.message_key(table, key, ()):
                 raise ConfigError(
                     f"the column {table}.{old} of message.key.columns was dropped, so rows may share a key. "
-                    "Remove it from that setting, and name columns there that are unique"
+                    "Remove it from that setting, and list columns that identify a row"
                 )
             continue
         if is_chosen and new not in key:
@@ -66,7 +66,7 @@ def require_no_successor(connector: CaptureSource, table: TableId, before: Set[s
         if setting := uncovered(connector, f"{table}.{old}", f"{table}.{new}"):
             raise ConfigError(
                 f"the column {table}.{old} of {setting} is gone, and the new column {new} may have its values. Add "
-                f"{table}.{new} to that setting. If it is unrelated, remove it again once the connector has caught up"
+                f"{table}.{new} to that setting. If the column is unrelated, undo that once the connector has caught up"
             )
 
 
@@ -81,7 +81,7 @@ def require_no_hidden_key(connector: CaptureSource, table: TableId, added: Itera
         if (is_masked or not connector.columns.match(name)) and not connector.message_key(table, [column], ()):
             raise ConfigError(
                 f"the masked or excluded column {name} has become a part of the key, so its values would be published. "
-                "Name other unique columns in message.key.columns. To publish it in the keys, name the new key there"
+                "Name other unique columns in message.key.columns. To publish the values, name the new key's columns"
             )
 
 
@@ -93,12 +93,15 @@ def require_hidden(connector: CaptureSource, old: str, new: str) -> None:
     if setting := uncovered(connector, old, new):
         raise ConfigError(
             f"the column {old} of {setting} was moved or copied to {new}, so its values would be published. "
-            f"{_ADD_NAME}. Or exclude a table that only a migration uses. To publish them, remove the old name"
+            f"{_ADD_NAME}. Or exclude a table that only a migration uses. To publish the values, remove the old name"
         )
 
 
 def uncovered(connector: CaptureSource, name: str, other: str) -> str | None:
-    """Return the setting that hides the column `name`, if no setting hides the column `other`. Else return None."""
+    """Return the setting that hides the column `name`, provided that the column `other` is not hidden.
+
+    Return None if `name` is not hidden, or if both columns are hidden.
+    """
     is_shown = connector.columns.match(other) and not _hidden_by(connector, other)
     return _hidden_by(connector, name) if is_shown else None
 

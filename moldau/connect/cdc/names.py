@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from moldau.core.base.java_regex import compile_java
 
-# A comma inside braces belongs to a quantifier, and a comma after a backslash is literal.
+# Matches the commas that separate patterns. It skips an escaped comma, and the comma in a quantifier like {1,3}.
 _SEPARATOR = re.compile(r"(?<!\\),(?![0-9]*\})")
 _NOT_IN_TOPIC = re.compile(r"[^a-zA-Z0-9._-]")
 
@@ -58,9 +58,10 @@ class Selection(NamedTuple):
 
 
 def in_sequence(steps: Mapping[str, str | None], spare: str) -> Iterator[tuple[str, str | None]]:
-    """Yield simultaneous renames and drops of columns in an order in which each new name is free.
+    """Turn simultaneous column renames and drops into steps that can be applied one after another.
 
-    If columns swap their names, one of them temporarily gets the name `spare`.
+    No step renames a column to a name that is still in use. If columns swap their names, one of them temporarily gets
+    the name `spare`.
     """
     waiting = dict(steps)
     while waiting:

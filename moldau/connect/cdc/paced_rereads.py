@@ -14,7 +14,7 @@ class PacedRereads:
     """Holds the tables that must be read again, and keeps a pause between two reads of a table.
 
     Args:
-        field: The position's field for the tables that wait.
+        field: The key under which the waiting tables are stored in the position.
         position: The stored position.
         interval_ms: The pause between two reads of a table.
         is_queued: Tells whether a table is being read, or is about to be.

@@ -121,7 +121,7 @@ _ZEROS: dict[str | None, Any] = {
 
 
 def stand_in(schema: Schema) -> Any:
-    """Return the value for a field that the database left empty: None if allowed, else its default or a zero."""
+    """Return the value to use if the database sent none: None for an optional field, and else its default or zero."""
     if schema.optional:
         return None
     if schema.default is not None:

@@ -57,9 +57,11 @@ class Signal(NamedTuple):
     surrogate_key: str | None
 
     def names(self, table: TableId) -> bool:
+        """Return whether the signal applies to a table."""
         return _names(self.tables, table)
 
     def condition(self, table: TableId) -> str | None:
+        """Return the signal's SQL filter for a table, or None."""
         return next((condition for tables, condition in self.conditions if _names(tables, table)), None)
 
 
@@ -72,7 +74,8 @@ def _names(patterns: Patterns, table: TableId) -> bool:
 def parse_signal(connector: CaptureSource, kind: str, data: str | bytes | None) -> Signal | None:
     """Parse a signal. Return None for an invalid signal, and for a `log` signal, which is handled here.
 
-    An invalid signal is only logged and counted. Failing would not help, because it would come again after a restart.
+    An invalid signal is only logged and counted. Failing the task would not help, because the same signal would be read
+    again after a restart.
     """
     try:
         if kind not in _TYPES:
@@ -96,6 +99,7 @@ def parse_signal(connector: CaptureSource, kind: str, data: str | bytes | None) 
 
 
 def _skip(connector: CaptureSource, kind: str, error: ValueError) -> None:
+    """Count and log an invalid signal."""
     connector.counts["invalid_signals"] += 1
     logger.warning("%s skips an invalid %s signal: %s", connector.name, kind, error)
 
@@ -118,7 +122,8 @@ class SignalTopic:
                 **from_java(connector.signal_consumer),
                 "enable.auto.commit": False,
                 "auto.offset.reset": "earliest",
-                "topic.metadata.refresh.interval.ms": max(1000, connector.signal_poll_ms),  # it may not exist yet
+                # Refresh the metadata often, because the signal topic may not exist yet.
+                "topic.metadata.refresh.interval.ms": max(1000, connector.signal_poll_ms),
                 "logger": logger,
             }
             self._consumer = Consumer(settings) if worker is None else worker.consumer(settings)

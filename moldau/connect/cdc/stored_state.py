@@ -1,4 +1,7 @@
-"""Stores structured state in a source position, which can hold only scalars, as JSON that is compressed if long."""
+"""Encodes structured state as text, because a source position can hold only scalars.
+
+The text is JSON, which is compressed if it is long.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +22,7 @@ _COMPRESSED = "zlib:"
 
 
 def pack(state: object) -> str:
+    """Encode state as JSON text for a source position, and compress it if it is long."""
     content = msgspec.json.encode(state)
     if len(content) <= _PLAIN_BYTES_MAX:
         return content.decode()

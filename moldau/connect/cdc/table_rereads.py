@@ -4,8 +4,8 @@ When a table is read again, its records get a *mark*: a header with the snapshot
 the number of rows, so that a SQL sink can then delete the rows that the snapshot did not have. If there is no record
 that could have the mark, a *carrier* is sent, which is a record that changes nothing.
 
-No mark is set if a sink must not delete rows: for a filtered snapshot, a topic that several tables share, or deletes or
-truncates that the user skips.
+No mark is set if a sink must not delete rows. This is the case if the snapshot is filtered, if several tables share the
+topic, or if the user skips deletes or truncates.
 
 The state is stored in the position as `moldau_table_history`. A change takes effect with the next record that is built.
 Call the methods in stream order, and never for a part of the log that is being read a second time.
@@ -64,14 +64,17 @@ class _Entry(msgspec.Struct, omit_defaults=True):
     table: TableId
     renames: list[tuple[str, str | None, int | str]] = []
     mark: SnapshotMark | None = None
-    rows: int = 0  # written so far under a mark that is READING
-    in_chunks: bool = False  # whether the mark is that of an incremental snapshot
+    rows: int = 0  # the number of records written since the running snapshot began
+    in_chunks: bool = False  # whether the mark belongs to an incremental snapshot
     lacks_carrier: bool = False  # no record has said yet that the snapshot has finished
     lacks_row: bool = False  # no record has shown the table's new columns yet
     is_repeated: bool = False  # the connector itself has asked for the current or next snapshot
-    is_awaited: bool = False  # such a snapshot is queued or being read, and will have a mark
-    is_repartitioned: bool = False  # never reset, because any later snapshot may be the first that a lagging sink sees
-    has_lost_past: bool = False  # its topic has records from before the position began, with unknown columns
+    is_awaited: bool = False  # a re-read is queued or running, and sinks can wait for its mark
+    # The topic has gained partitions. This is never reset, because a lagging sink may first learn of it from any later
+    # snapshot.
+    is_repartitioned: bool = False
+    # The topic has records from before the stored history began, so copies may have unknown columns.
+    has_lost_past: bool = False
 
 
 class TableHistory:
@@ -87,15 +90,17 @@ class TableHistory:
         self._entries: dict[TableId, _Entry] = {}
         self._headers: dict[TableId, TableHeaders] = {}
         self._tables: dict[str, TableId | None] = {}  # by topic
-        self._counted: dict[tuple[str, bytes], _Entry] = {}  # by the header of the records that `complete` looks for
-        self._ended: list[tuple[_Entry, list[SourceRecord]]] = []  # in this batch, with the carrier of an empty table
-        self._lacking: dict[TableId, None] = {}  # in order
+        # The running snapshots, by the mark header of their records.
+        self._counted: dict[tuple[str, bytes], _Entry] = {}
+        # The snapshots that end in this batch, each with the record to send if its table was empty.
+        self._ended: list[tuple[_Entry, list[SourceRecord]]] = []
+        self._lacking: dict[TableId, None] = {}  # an ordered set of the tables that still need a carrier record
         self._restored: list[_Entry] = []  # the entries whose `reads` headers are rebuilt after this batch
         self._warnings = LogLimiter(logger)
         self._position: Position | None = {}
         self._latest_id = 0
-        self._is_taken_over = False  # from Debezium or an earlier release, which kept no history
-        # Carriers need incremental snapshots.
+        self._is_taken_over = False  # whether the offset came from Debezium or an earlier release, without a history
+        # `initial_only` sends no carriers, because a carrier row is read by an incremental snapshot.
         self._sends_carriers = connector.rereads and connector.snapshot_mode != "initial_only"
         self._listing: dict[str, list[TableId]] = {}
         self._listing_due_s = 0.0
@@ -135,11 +140,17 @@ class TableHistory:
         return self._headers[table]
 
     def table_of(self, topic: str) -> TableId | None:
-        """Return the table that writes to a topic, before transforms. Return None if no table or several tables do."""
+        """Return the table whose records go to this topic, ignoring routing transforms.
+
+        Return None if no table or several tables have this topic.
+        """
         return self._tables.get(topic)
 
     def _of_deletes(self, table: TableId) -> Headers:
-        """Return the header for a table's deletes which says that cascaded tables are read again, if they are."""
+        """Return the extra headers for a table's deletes.
+
+        If the connector re-reads tables after cascades, a header tells sinks so. Otherwise the result is empty.
+        """
         connector = self._connector
         is_reread = connector.rereads_cascades and not (connector.kept_operations or connector.reread_obstacle(table))
         return (READS_CASCADES,) if is_reread else ()
@@ -165,7 +176,7 @@ class TableHistory:
         self._entry(table).has_lost_past, self._position = True, None
 
     def added_column(self, table: TableId, column: str) -> str | None:
-        """Return why a table must be read again although its new column is NULL in all rows, or None.
+        """Return the reason to read a table again after a column without values was added, or None if there is none.
 
         Copies may still have old values in a column of that name. For example, a restore has undone a migration, and
         the migration is now run again.
@@ -174,7 +185,7 @@ class TableHistory:
             return f"copies may have values for its new column {column} from before the connector started anew"
         if self._is_taken_over:
             logger.warning(
-                "%s: %s has the new column %s. If one of that name was dropped under Debezium or an earlier release, "
+                "%s: %s has the new column %s. If such a column was dropped under Debezium or an earlier release, "
                 "copies still have its values; a snapshot signal removes them",
                 *(self._connector.name, table, column),
             )
@@ -192,16 +203,18 @@ class TableHistory:
         return True
 
     def repartitioned(self, table: TableId) -> None:
-        """Record that a table's topic has gained partitions, so that a row's older records may be in another one."""
+        """Record that a table's topic has gained partitions, so that the records of one row may be in two
+        partitions.
+        """
         entry = self._entry(table)
         entry.is_repartitioned = True
         self._changed(entry)
 
     def retyped(self, table: TableId, column: str, place: int | str) -> None:
-        """Report a column as dropped, because it has changed between binary data, a date or time, and another type.
+        """Report a column as dropped because its type has changed to another kind, for example from text to a date.
 
-        Otherwise a sink would write the new values to its old column as Base64 or as numbers. Nothing is reported if
-        the settings forbid reading the table again.
+        Sinks then replace their column. Otherwise they would write the new values to the old column as Base64 or as
+        numbers. Nothing is reported if the settings forbid reading the table again.
         """
         if self._connector.reread_obstacle(table) is None:
             self.renamed(table, column, None, f"{place}{RETYPED_SUFFIX}")
@@ -209,7 +222,7 @@ class TableHistory:
     def altered(self, table: TableId) -> None:
         """Record that a table's columns have changed.
 
-        If no change event follows, one row is sent again to show them.
+        If no change event follows, one row is sent again, so that sinks learn the new columns.
         """
         connector, entry = self._connector, self._entry(table)
         entry.lacks_row = connector.reread_obstacle(table) is None and connector.snapshot_select(table) is None
@@ -249,7 +262,9 @@ class TableHistory:
                 self.awaits(table, is_awaited=True)
 
     def sends_row(self, table: TableId) -> None:
-        """Label the table's one snapshot row in this batch as a repeat, sent only for its headers or columns."""
+        """Mark the table's snapshot row in this batch as a repeat, which is sent only to deliver headers or new
+        columns.
+        """
         self.needs_no_carrier(table)
         holder = self.headers(table)
         holder.reads = (*holder.rows, REPEATED_ROW)
@@ -258,7 +273,8 @@ class TableHistory:
     def truncated(self, events: Events, source: Source) -> list[SourceRecord]:
         """Return the records for a TRUNCATE.
 
-        If truncates are skipped only by default, return a record that tells sinks that the table is empty instead.
+        By default, `skipped.operations` suppresses truncate events. A record that tells sinks that the table is empty
+        is then returned instead. If the user skips truncates explicitly, nothing is returned.
         """
         connector = self._connector
         if "t" in connector.skipped_operations:
@@ -271,7 +287,7 @@ class TableHistory:
     def emptied(self, events: Events, source: Source, reason: str) -> list[SourceRecord]:
         """Return the records that tell sinks that a table is now empty.
 
-        If the settings do not let copies lose rows, warn and return no record.
+        If the settings do not allow removing rows from copies, warn and return no record.
         """
         table = events.table
         if not self._connector.rereads:
@@ -289,7 +305,7 @@ class TableHistory:
         Args:
             events: The table's record builder.
             source: The source block for the returned records.
-            is_new: Whether the position knows of no earlier record of the table. Its topic may still have some.
+            is_new: Whether the table is new according to the stored position. Its topic may still have old records.
             is_filtered: Whether a condition or the user's own statement selects the rows.
             in_chunks: Whether it is an incremental snapshot.
         """
@@ -324,7 +340,7 @@ class TableHistory:
 
     def _carrier(self, events: Events, source: Source, mark: SnapshotMark) -> list[SourceRecord]:
         """Return a record that marks the snapshot of an empty table as finished."""
-        if not self._connector.rereads:  # with this setting, write only the records that Debezium would write
+        if not self._connector.rereads:  # with moldau.reread.enabled=false, write only what Debezium would write
             return []
         return events.carrier(source, structs.replace(mark, state=SnapshotState.READ))
 
@@ -415,7 +431,8 @@ class TableHistory:
 
     def _mark(self, table: TableId, state: SnapshotState, *, in_chunks: bool = False) -> SnapshotMark:
         """Give a table a new snapshot mark with a new id, which its records have as a header from now on."""
-        # The time keeps ids in order after the offsets were reset. No two tables have the same id.
+        # Base the id on the time, so that ids keep increasing even after the offsets are reset. Ids are unique across
+        # tables.
         self._latest_id = max(time.time_ns() // 1_000_000, self._latest_id + 1)
         if len(self._entries) > len(self._by_topic()) + _SPARE_ENTRIES:
             self._forget_dropped_tables()
@@ -442,7 +459,8 @@ class TableHistory:
         if entry.mark is not None:
             is_reading = entry.mark.state is SnapshotState.READING
             holder.rows = (*headers, entry.mark.header)
-            if not is_reading:  # transforms may drop deletes, so a sink could not count them
+            # During a snapshot, deletes get no mark. Sinks count the marked records, and transforms may drop deletes.
+            if not is_reading:
                 holder.deletes = holder.rows
             else:
                 self._counted[entry.mark.header] = entry
@@ -450,8 +468,8 @@ class TableHistory:
             holder.deletes = (*holder.deletes, AWAITS_SNAPSHOT)
             if entry.mark is None or entry.mark.state is not SnapshotState.READING:
                 holder.rows = holder.deletes
-        # This must be a different object than `rows`, because `complete` must not take a delete for a record that shows
-        # the table's columns.
+        # Always create a new tuple here. `complete` recognizes full rows by the identity of `holder.rows`, and must not
+        # mistake a delete for a full row.
         holder.deletes = (*holder.deletes, *self._of_deletes(entry.table))
         holder.reads = (*holder.rows, REPEATED_TABLE) if entry.is_repeated else holder.rows
         if entry.lacks_carrier or entry.lacks_row:
@@ -474,6 +492,7 @@ class TableHistory:
         return next((other for other in self._by_topic().get(self._topic(table), ()) if other != table), None)
 
     def _topic(self, table: TableId) -> str:
+        """Return a table's topic after routing transforms."""
         return self._connector.destinations.route(self._connector.topic(*table))
 
     def _by_topic(self) -> dict[str, list[TableId]]:
@@ -491,7 +510,8 @@ class TableHistory:
     def _forget_dropped_tables(self) -> None:
         """Forget tables that are no longer captured, so that the stored position stays small.
 
-        Keep entries with an unfinished snapshot. Also keep entries with renames, which a table needs if it returns.
+        Keep entries with an unfinished snapshot. Also keep entries with renamed columns, which are needed if the table
+        is captured again.
         """
         listing = self._by_topic()
         for entry in list(self._entries.values()):
@@ -502,7 +522,7 @@ class TableHistory:
     def _warn_of_kept_rows(self, table: TableId, why: str) -> None:
         self._connector.counts["unreported_removals"] += 1
         self._warnings.warn(
-            "%s: copies of %s keep the rows that are gone: %s. For an equal copy, delete those that "
+            "%s: copies of %s keep the rows that are gone: %s. To correct a copy, delete the rows that "
             "`moldau connect verify` lists",
             *(self._connector.name, table, why),
             key=(table, why),

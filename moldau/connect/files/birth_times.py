@@ -15,7 +15,7 @@ _AT_EMPTY_PATH = 0x1000
 _STATX_BTIME = 0x800
 _STATX = struct.Struct("=I76xqI164x")  # struct statx: stx_mask, and the seconds and nanoseconds of stx_btime
 
-# Python's os.stat has no birth time on Linux.
+# Call statx directly, because Python's os.stat has no birth time on Linux.
 _statx = getattr(ctypes.CDLL(None), "statx", None)
 
 

@@ -14,8 +14,8 @@ from moldau.connect.files.file_system import FileStat, LogFiles
 from moldau.connect.files.positions import LineBlock
 
 _READ_BYTES = 1 << 20
-# Verifying a large file each time that it grows would take quadratic time. Above _SMALL_BYTES, each verification is
-# therefore followed by a pause that is about twenty times as long.
+# Verifying a large file each time that it grows would take quadratic time. A file above _SMALL_BYTES is therefore not
+# verified again for about twenty times the duration of one verification.
 _SMALL_BYTES, _PAUSE_NS_PER_BYTE = 1 << 20, 20
 
 
@@ -40,7 +40,8 @@ class ContentChecksums:
         """Extend the checksum to the end of a block that was just read."""
         checksum, end = self.by_generation.get(block.generation, Checksum(0, 0)), block.start + len(block.data)
         if checksum.length < end:
-            crc = crc_up_to(files, handle, checksum, block.start)  # of the bytes that were skipped
+            # First add any bytes that were skipped before the block.
+            crc = crc_up_to(files, handle, checksum, block.start)
             unsummed = block.data[max(0, checksum.length - block.start) :]
             self.by_generation[block.generation] = Checksum(end, zlib.crc32(unsummed, crc))
 
@@ -66,7 +67,7 @@ class ContentChecksums:
 
 
 def _has_just_grown(stat: FileStat, verified: FileStat) -> bool:
-    """Return whether a large file has grown so soon after its verification that the next one can wait."""
+    """Return whether a large file was verified so recently before it grew that another verification can wait."""
     is_recent = 0 <= stat.modified_ns - verified.modified_ns < verified.size * _PAUSE_NS_PER_BYTE
     return is_recent and verified.id == stat.id and stat.size > verified.size > _SMALL_BYTES
 

@@ -60,7 +60,7 @@ class OsLogFiles:
 
     def stat(self, path: str) -> FileStat:
         status = file_stat(os.stat(path))
-        # Links to files are followed, links to directories are not: they may form a cycle.
+        # Follow links to files, but not links to directories, which could form a cycle.
         return status._replace(kind="other") if status.kind == "directory" and os.path.islink(path) else status
 
     def open(self, path: str) -> int:
@@ -120,7 +120,8 @@ def why_not_text(data: bytes) -> str | None:
         return "compressed"
     if b"\0" not in data[:SAMPLE_BYTES]:
         return None
-    # Text can have a NUL in a line, and a run of them after a crash or a truncation.
+    # A NUL does not prove that a file is binary: a log can have many after a crash or truncation. Count each run of
+    # NULs as one control character.
     sample = _NULS.sub(b"\0", data.lstrip(b"\0")[:SAMPLE_BYTES])
     controls = len(sample) - len(sample.translate(None, _CONTROLS))
     return "binary" if controls > sample.count(b"\n") and controls * 20 > len(sample) else None

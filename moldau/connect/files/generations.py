@@ -17,7 +17,8 @@ from moldau.connect.files.file_system import FileId, LogFiles
 from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition
 
 HEAD_BYTES = 1024
-SHORTEST_HEAD = 128  # bytes; a shorter head may be just a header that every rotated file has
+# The minimum number of first bytes that identify a file. Fewer bytes may be just a header that every rotated file has.
+SHORTEST_HEAD = 128
 _CLOCK_ERROR_MS = 2000  # the tolerance for a file's modification time
 
 
@@ -28,8 +29,8 @@ class ReadHistory(NamedTuple):
     """
 
     positions: Mapping[str, FilePosition]
-    closed: Collection[str] = ()  # generations whose absence needs no warning
-    ran_ms: int | None = None  # when a follower is known to have run; later rotations are read
+    closed: Collection[str] = ()  # the generations for which no loss is reported if their file is missing
+    ran_ms: int | None = None  # the time of the last known run; files rotated after it are read
     checksums: ContentChecksums | None = None  # only for data files, which may be rewritten in any row
     births: dict[str, int] | None = None  # the birth time of each generation's original file
     modified_ms: dict[str, int] | None = None  # the file's modification time at the first read
@@ -45,7 +46,8 @@ class FileGenerations:
         self.positions: dict[str, FilePosition] = {}
         self.by_key: dict[str, dict[str, None]] = {}  # each log's generations, the most recently read last
         self._forgotten: list[tuple[str, str]] = []  # (key, generation)
-        self.closed: set[str] = set()  # gone after they were read to their end, or after the loss was reported
+        # The generations whose file is gone, and that were either fully read or already reported as lost.
+        self.closed: set[str] = set()
         self._closed_changes: set[str] = set()  # generations whose `closed` flag has yet to be stored
         self._by_inode: dict[str, dict[str, None]] = {}
         self.files = files
@@ -76,7 +78,10 @@ class FileGenerations:
             self._births[generation] = birth_us
 
     def has_reused_inode(self, generation: str, file: int | str) -> bool:
-        """Return whether a file's birth time shows that it only reuses the inode of a generation's original file."""
+        """Return whether a file is not a generation's original file, although it has the same inode.
+
+        The birth times decide. Return False if the file's birth time is not available.
+        """
         if self._births is None or (birth_us := birth_time_us(file)) is None:
             return False
         if generation in self._births:
@@ -108,7 +113,8 @@ class FileGenerations:
     def held_by(self, generations: Iterable[str], handle: int) -> list[str]:
         """Return the generations among `generations` that an open file holds.
 
-        Their last lines are first checked in file order, so that one pass over a gzip file rules out the mismatches.
+        The last lines of the generations are checked in the order of their offsets, so that a gzip file is decompressed
+        only once to rule out mismatches.
         """
         head = self.files.pread(handle, HEAD_BYTES, 0)
         alike = {name: self.positions[name] for name in generations if has_head(name, head)}
@@ -139,7 +145,9 @@ class FileGenerations:
         stat = self.files.fstat(handle)
         if generation in self.closed and generation != next(reversed(self.by_key[position.key])):
             with suppress(OSError):
-                if self.files.stat(position.key).id == stat.id:  # an export that reverts a change is read again
+                # The current file never matches an older, closed generation. An export that goes back to earlier
+                # content must be read again.
+                if self.files.stat(position.key).id == stat.id:
                     return False
         if stat.id == inode_of(generation) and stat.modified_ns // 1_000_000 < position.seen_ms - _CLOCK_ERROR_MS:
             return True

@@ -17,7 +17,7 @@ from moldau.connect.files.file_system import COMPRESSED_NAMES, FileStat, LogFile
 GZIP = ".gz"
 LENGTH_MODULUS = 1 << 32
 
-_WINDOW = 31  # zlib's name for the gzip format
+_WINDOW = 31  # the `wbits` value that selects the gzip format in zlib
 _READ = 1 << 16
 _PIECE = 1 << 20
 _HEAD = 4096
@@ -106,6 +106,7 @@ class _GzipReader:
         self._rewind()
 
     def size(self) -> int:
+        """Return the uncompressed size. The first call decompresses the whole file."""
         if self._size is None:
             self._rewind()
             while self._advance(keep_from=self._start + len(self._kept)):
@@ -114,6 +115,7 @@ class _GzipReader:
         return self._size
 
     def pread(self, size: int, position: int) -> bytes:
+        """Return up to `size` uncompressed bytes from the offset `position`."""
         if position < self._start:
             self._rewind()
         while self._start + len(self._kept) < position + size and self._advance(keep_from=position):
@@ -122,8 +124,9 @@ class _GzipReader:
         return self._kept[first : first + size] if first >= 0 else b""
 
     def _rewind(self) -> None:
-        self._read = 0  # bytes of the compressed file
-        self._start = 0  # where in the content `_kept` begins
+        """Restart decompression at the beginning of the file."""
+        self._read = 0  # the number of compressed bytes read so far
+        self._start = 0  # the uncompressed offset at which `_kept` begins
         self._kept = b""
         self._input = b""
         self._more = False  # whether the decoder may have output left from its last input
@@ -141,7 +144,7 @@ class _GzipReader:
             if not self._decoder.eof:
                 raise _broken(self._path)
             return False
-        if self._decoder.eof:  # concatenated gzip members
+        if self._decoder.eof:  # another gzip member follows, as in concatenated files
             self._decoder = zlib.decompressobj(_WINDOW)
         piece = _decompress(self._decoder, self._input, self._path, _PIECE)
         self._more = len(piece) == _PIECE and not self._decoder.eof
@@ -160,4 +163,5 @@ def _decompress(decoder: zlib._Decompress, data: bytes, path: str, most: int) ->
 
 
 def _broken(path: str) -> OSError:
+    """Return the error for a damaged or incomplete gzip file."""
     return OSError(errno.EIO, "not a complete gzip file", path)

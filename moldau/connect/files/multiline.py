@@ -1,8 +1,8 @@
 """Splits blocks into record values: single lines, or multiline events such as a log line with its traceback.
 
-An event is a line that `begins` accepts, plus all lines before the next such line. A file's last event may still grow,
-so it is held back until the next event begins or `wait_ms` has passed. After a rotation, the next event may be in the
-new file. The position of a held event is not stored, so a restart reads the event again.
+An event starts at a line that matches the start pattern, and ends before the next such line. A file's last event may
+still grow, so it is held back until the next event begins or `wait_ms` has passed. After a rotation, the next event may
+be in the new file. The position of a held event is not stored, so a restart reads the event again.
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ class Assembler(ABC):
     too_long: Callable[[str], None] = lambda _: None
 
     def __post_init__(self) -> None:
-        self._held: dict[str, tuple[LineBlock, int]] = {}  # by generation, with the time at which the last line came
+        # By generation: the held event, and the time at which its last line was read.
+        self._held: dict[str, tuple[LineBlock, int]] = {}
 
     @property
     def waiting(self) -> bool:
@@ -85,6 +86,7 @@ class Assembler(ABC):
         return [self._release(piece.generation)] if piece.generation in self._held else []
 
     def _release(self, generation: str) -> LineBlock:
+        """Remove and return the held event of a generation."""
         return self._held.pop(generation)[0]
 
 
@@ -105,7 +107,7 @@ class MultilineAssembler(Assembler):
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
         """Add a block, and return the blocks whose events are now complete. Hold back the last event."""
         complete = self._release_rotated(block)
-        known = 0  # bytes of the held event, whose lines were already matched
+        known = 0  # the length of the held lines, which need not be matched again
         if block.generation in self._held:
             held = self._release(block.generation)
             if held.start + len(held.data) == block.start and held.newline == block.newline:
@@ -127,9 +129,11 @@ class MultilineAssembler(Assembler):
         return [*complete, done] if size else complete
 
     def before(self, piece: LineBlock) -> list[LineBlock]:
+        """Release the held events that must be sent before `piece`, including the events of finished rotated files."""
         return self._release_rotated(piece) + super().before(piece)
 
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, list[str]]]:
+        """Split a block into pieces of at most `most` events, and yield each piece with its events."""
         lines = block.texts()
         starts = [0, *(number for number, line in enumerate(lines) if number and self.begins(line))]
         return joined_lines(block, lines, starts, most)

@@ -89,7 +89,7 @@ class StoredOffsets:
                 if isinstance(earlier := at.get("earlier"), str):
                     for name, numbers in msgspec.json.decode(earlier, type=_Earlier).items():
                         implied[name] = FilePosition(key, *numbers)
-        # These positions exist only in an `earlier` field, because a crash came before they were stored separately.
+        # These positions exist only in an `earlier` field, because the task crashed before it stored them separately.
         self.unstored = {
             name: at for name, at in implied.items() if name not in self.known or self.known[name].end < at.end
         }

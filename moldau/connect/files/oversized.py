@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 MAX_VALUE_BYTES = 900_000  # leaves room for the key and the batch within Kafka's default limit of 1 MB
-WORST_GROWTH = 6  # a control character becomes \u0000
+WORST_GROWTH = 6  # JSON can make text this many times longer: one control character becomes \u0000
 _BOUNDARY_WITHIN = 256
 # Prefer not to split at a space between two groups of digits, which may be one number.
 _TO_LAST_BOUNDARY = re.compile(r".*(?:[\n\t,<>/]|(?<![0-9 -]) | (?=[^0-9 -]))|.* ", re.DOTALL)
@@ -52,7 +52,7 @@ class SplitValues(list[Any]):
         own: The names of the fields that the source adds.
         as_json: Whether to split a value's JSON instead of its `text_field`.
         are_lines: Whether the text is the whole line, and so includes the content of all parsed fields.
-        long_lines: A line id for each index in `whole` that is itself only a piece of an overlong line.
+        long_lines: Some values in `whole` are pieces of an overlong line. This maps their indexes to a line id.
             Filters use the id to decide once for all pieces of the line.
     """
 

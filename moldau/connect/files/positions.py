@@ -5,7 +5,7 @@ The quickstart's records carry their position in a header:
     moldau.file.position: GENERATION START END
 
 END is the offset after the line terminator. The record's value has no terminator (LF or CR LF) and no byte order mark.
-The difference between END - START and the value's length shows which of them the line had.
+The original bytes can still be reconstructed, by comparing END - START with the length of the value.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ CHECKSUM_BYTES = 4096
 
 Line = tuple[bytes, int, int]  # the text, its start, and the position after its terminator
 
-_LINE_ENDS = {1: b"\n", 2: b"\r\n"}  # by their length
+_LINE_ENDS = {1: b"\n", 2: b"\r\n"}  # the line terminators, by their length in bytes
 
 
 class FilePosition(NamedTuple):
@@ -44,10 +44,10 @@ class LineBlock(NamedTuple):
     data: bytes
     start: int
     encoding: str = "utf-8"
-    newline: str = "\n"  # or CR, in a file without line feeds
-    header: bytes | None = None  # the generation's first lines, if the follower was asked for it
-    is_skipped: bool = False  # not to be sent: it only marks the position at which reading begins
-    long_line: int | None = None  # if it has only a piece of a line that is too long: where that line starts
+    newline: str = "\n"  # CR in a file that has no line feeds
+    header: bytes | None = None  # the file's first lines, if the option `reads_headers` is set
+    is_skipped: bool = False  # if true, the block is not sent, and only marks where reading begins
+    long_line: int | None = None  # for a piece of an overlong line: the offset at which that line starts
 
     @property
     def feed(self) -> bytes:

@@ -27,8 +27,8 @@ class FileSettings(ParserSettings):
         "file.exclude",
         list[str],
         None,
-        doc="Patterns of files that are not followed. One without a slash matches the name; others match the path or "
-        "a directory above it. The rotations of a followed file are still read to their end.",
+        doc="Patterns of files that are not followed. A pattern without a slash matches the file name. Others match "
+        "the path or a directory above it. The rotations of a followed file are still read to their end.",
     )
     read_from = Setting(
         "read.from",
@@ -60,17 +60,17 @@ class FileSettings(ParserSettings):
         "container.format", str, None, allowed=tuple(FORMATS), doc="The files are logs of a container runtime."
     )
     partial_wait_ms = Setting(
-        "container.partial.wait.ms", int, 5000, least=0, doc="How long a partial line waits for its rest."
+        "container.partial.wait.ms", int, 5000, least=0, doc="How long to wait for the rest of a split line."
     )
     begins = Setting(
         "multiline.start",
         str,
         None,
         doc="A regular expression that matches a record's first line. It may use Python's or Onigmo's syntax, and "
-        "grok's names. A record ends with its file.",
+        "grok's names. A record never spans two files.",
     )
     begins_timeout_ms = timeout_setting(
-        "multiline.start.timeout.ms", "A slower line begins a record, and is counted as `pattern_timeouts`."
+        "multiline.start.timeout.ms", "A line that times out begins a record, and is counted as `pattern_timeouts`."
     )
     languages = Setting(
         "multiline.rules", list[str], None, allowed=LANGUAGES, doc="The languages whose stack traces are kept together."
@@ -83,7 +83,7 @@ class FileSettings(ParserSettings):
         int,
         None,
         least=0,
-        doc="How long a last line without a line end must be unchanged. By default a minute; with --once, 0.",
+        doc="How long to wait for the line end of a file's last line. The default is a minute, or 0 with --once.",
     )
     copy_wait_ms = Setting(
         "files.copy.wait.ms", int, COPY_WAIT_MS, least=0, doc="How long a copy may take to overwrite a followed file."
@@ -108,7 +108,7 @@ class FileSettings(ParserSettings):
         int,
         None,
         least=0,
-        doc="How long offsets are kept while the running connector finds neither their file nor a rotated copy. By "
+        doc="How long a running connector keeps the offsets of a file after it and its rotated copies are gone. By "
         "default a week; for containers ten minutes.",
     )
     most_bytes = Setting(
@@ -123,8 +123,8 @@ class FileSettings(ParserSettings):
         int,
         MAX_LINE_BYTES,
         least=8192,
-        doc="A longer line is read in pieces, which are parsed separately (counter `long_lines`). The further lines "
-        "of a longer multiline record or CSV row are also filtered separately (`long_records`). Both cause a "
+        doc="A longer line is read in pieces, which are parsed separately (counter `long_lines`). A longer multiline "
+        "record or CSV row is split too, and its parts are also filtered separately (`long_records`). Both cause a "
         "warning.",
     )
 
@@ -165,7 +165,8 @@ class FileSettings(ParserSettings):
 def file_encoding(name: str) -> str:
     """Return the Python codec name for a configured encoding.
 
-    Raise LookupError if the encoding is unknown, and ValueError if line feeds cannot be found in it without decoding.
+    Raise LookupError if the encoding is unknown. Raise ValueError if it is not supported, because it is neither
+    compatible with ASCII nor UTF-16.
     """
     codec = codecs.lookup(name).name
     codec = {"utf-16": "utf-16-le", "utf-8-sig": "utf-8"}.get(codec, codec)

@@ -37,6 +37,7 @@ class FileSink(SinkConnector):
     _is_regular = False
 
     def start(self) -> None:
+        """Open the output file for appending. If its last line is incomplete, warn and end that line."""
         if not self.path:
             return
         try:
@@ -98,7 +99,7 @@ def _ends_in_a_line(path: str) -> bool:
             file.seek(-1, os.SEEK_END)
             return file.read(1) != b"\n"
     except PermissionError:
-        return False  # the file is write-only
+        return False  # a write-only file cannot be checked
 
 
 def java_text(value: Any, schema: Schema | None = None) -> str:

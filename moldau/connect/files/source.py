@@ -51,11 +51,13 @@ logger = logging.getLogger("moldau.connect")
 
 _LOOK_S = 0.05
 _LOOK_SHARE = 20  # the pause after a scan is this many times the scan's duration
-# With inotify, full scans are rarer by this factor. They only find unreported changes, such as writes through mmap.
+# With inotify, the pause between full scans is this many times longer. Full scans are then needed only for changes that
+# inotify misses, such as writes through mmap.
 _WATCHED_FACTOR = 10
 _LONGEST_WATCHED_PAUSE_S = 60.0
 _LONGEST_PARTIAL_PAUSE_S = 0.2
-_CONTAINER_GONE_MS = 600_000  # a pod's path never returns
+# Offsets of container logs are forgotten sooner, because a pod's log path is never used again.
+_CONTAINER_GONE_MS = 600_000
 _OPEN_LINE = (
     "%s: the last line of %s has no line end and was just written, so it may be incomplete. "
     "To leave such a line for the next run, set last.line.wait.ms."
@@ -81,7 +83,7 @@ _MISSING_ADVICE = "correct `file`, or end it with * if it may be absent. A new d
 _FROM_WILDCARD = re.compile(r"/[^/]*[*?[{\\].*")
 _READ_ERRORS = frozenset(os.strerror(code) for code in errno.errorcode if code != errno.ENOENT)
 _SLASHES = (
-    "%s: the slashes of multiline.start=%s match slashes in a line. If they are delimiters, as in Fluent Bit, remove "
+    "%s: the slashes of multiline.start=%s are matched literally. If they are delimiters, as in Fluent Bit, remove "
     "them. Otherwise write the first one as [/] to avoid this warning."
 )
 _COPIED = (
@@ -170,7 +172,9 @@ class FileSource(FileSettings, SourceConnector):
                     return None
                 time.sleep(max(0.0, min(max(_LOOK_S, self._look_s - now), max(deadline - now, _LOOK_S))))
         batch = self._batches.popleft()
-        if not self._batches and self._follower is not None:  # any earlier, a crash would skip queued batches
+        # Advance the stored search time only with the last queued batch. Otherwise a restart could skip the files of
+        # batches that were still queued.
+        if not self._batches and self._follower is not None:
             self._searched_ms = self._follower.searched_ms or self._searched_ms
         generation = str(batch.partition.get("generation"))
         birth_us, modified_ms = self._births.get(generation), self._modified_ms.get(generation)
@@ -190,6 +194,7 @@ class FileSource(FileSettings, SourceConnector):
             self._follower.close()
 
     def _paths(self) -> list[str]:
+        """Return the entries of the setting `file` as absolute paths."""
         return [os.path.abspath(os.path.expanduser(path)) for path in rejoin_braces(self.file)]
 
     def _follow_options(self) -> FollowOptions:
@@ -250,7 +255,7 @@ class FileSource(FileSettings, SourceConnector):
             self._events = CsvRowAssembler(*limits, table_of=self._headers.table_of)
 
     def _is_first_line(self, line: str) -> bool:
-        """Return whether a line matches `multiline.start`. A line on which the pattern times out also counts."""
+        """Return whether a line matches `multiline.start`. If the pattern times out, treat the line as a match."""
         try:
             return self._begins.search(line) is not None
         except PatternTimeout as error:
@@ -260,14 +265,15 @@ class FileSource(FileSettings, SourceConnector):
             return True
 
     def _has_ended(self, block: LineBlock) -> bool:
+        """Return whether a block's file was rotated or deleted, and has been read to its end."""
         assert self._follower is not None
         return self._follower.has_ended(block.key, block.generation)
 
     def _skips(self, file: FileStat, is_first_scan: bool) -> bool:
         """Return whether `read.from=end` or `ignore.older.ms` skips the existing lines of a new file."""
         modified_ms = file.modified_ns // 1_000_000
-        # If the first start was interrupted, a file that has changed since is read whole, because its size at that
-        # start is unknown.
+        # The first start may have been interrupted before all end positions were stored. A file that has changed since
+        # then is read from its beginning, because its size at the first start is unknown.
         since_ms = self._skipping_since_ms
         if is_first_scan and since_ms is not None and (self._skips_all or modified_ms < since_ms):
             return True
@@ -287,7 +293,8 @@ class FileSource(FileSettings, SourceConnector):
             if block.is_skipped:
                 self.counts["skipped_files"] += 1
                 if self._headers is not None:
-                    self._headers.of(block)  # the next generation may need it
+                    # Remember the CSV header, in case the file is later truncated and continues without a header.
+                    self._headers.of(block)
                 self._batches.append(offsets.batch_at([], block.generation, block.position(now_ms)))
         wanted = [block for block in blocks if not block.is_skipped]
         if self._joiner is None:
@@ -327,7 +334,7 @@ class FileSource(FileSettings, SourceConnector):
         now, watched = time.monotonic(), self._watched
         is_full = follower.has_scanned_all or not watched.is_active
         if is_full:
-            # The cheaper of two scans counts, so that one garbage collection does not cause a long pause.
+            # Use the cheaper of the last two scans, so that one garbage collection does not cause a long pause.
             cost_s, self._scan_s = min(cost_s, self._scan_s), cost_s
         pause_s = _LOOK_SHARE * cost_s if follower.is_scan_unproductive else 0.0
         if not watched.is_active:
@@ -372,13 +379,18 @@ class FileSource(FileSettings, SourceConnector):
             self._batches.extend(self._with_hour(batch, key) if self._hours.previous else batch for batch in batches)
 
     def _with_hour(self, batch: SourceBatch, key: str) -> SourceBatch:
-        """Add to a batch's offset the file's last time in the hour that repeats when summer time ends."""
+        """Add the field `repeated_hour` to a batch's offset.
+
+        When summer time ends, one hour of local time occurs twice. The field has the time of the file's last line in
+        that hour, so that later timestamps are interpreted correctly after a restart.
+        """
         return offsets.with_fields(batch, repeated_hour=self._hours.last_of({"file": key}))
 
     def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> Sequence[SourceRecord]:
         return self._keyed(key, self._values.of_block(key, piece, texts, self._most_value_bytes(key), now_ms))
 
     def _keyed(self, key: str, values: Sequence[Any]) -> SameKeyRecords:
+        """Return a record for each value, all with the same key."""
         if self._values.are_encoded:
             return encoded_same_key(self.converters, self.topic, key, values)
         return SameKeyRecords(self.topic, key, values)
@@ -410,15 +422,16 @@ class FileSource(FileSettings, SourceConnector):
 
     @property
     def unreadable_inputs(self) -> list[str]:
-        """A message for each unreadable file, and one if none of the configured paths exists."""
+        """A message for each unreadable file, plus a message if none of the configured paths exists."""
         problems = []
         places = [_FROM_WILDCARD.sub("/", path) for path in self._paths()]
-        # A directory that was missing at the start is taken for a named file, and so is never read.
+        # A path that did not exist at the start is treated as a file. If it appears later as a directory, it is not
+        # read, so it still counts as missing.
         if not any(os.path.isfile(place) if place in self._named else os.path.exists(place) for place in places):
             problems.append(f"{', '.join(places)} was not found; {_MISSING_ADVICE}")
         for path, reason in self.left_out.items():
             if reason in _READ_ERRORS and not (self._is_excluded and self._is_excluded(path)):
-                try:  # the follower keeps a reason after the file has become readable
+                try:  # Try the file again, because the follower's error may be out of date.
                     os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
                 except OSError as error:
                     if error.strerror in _READ_ERRORS:
@@ -439,6 +452,7 @@ class FileSource(FileSettings, SourceConnector):
         return min(self.most_bytes, self.record_bytes - oversized.size_of(key))
 
     def _note_oversized(self, file: str) -> None:
+        """Count a line that is too large for one record, and warn once for each file."""
         self.counts["oversized_lines"] += 1
         limit = f"record.max.bytes={self.most_bytes}"
         if (most := self._most_value_bytes(file)) < self.most_bytes:

@@ -1,1 +1,1 @@
-"""Compares the tables of a capture connector with the copies that a SQL sink writes. It changes neither."""
+"""Compares the tables of a capture connector with the copies that a SQL sink writes. It only reads from both."""

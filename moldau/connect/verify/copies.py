@@ -3,8 +3,8 @@
 Source values are converted to the type of the copy's column, as the sink would convert them. A column that the copy
 lacks counts as NULL. Columns that describe the change, such as `__op`, are not compared.
 
-Rows are matched by their *identity*: the texts of the sink's key, or else of the source's key, or else of all compared
-columns.
+Rows are matched by their *identity*, which is the text of their key columns. The sink's key is used if it has one, and
+otherwise the source's key. Without any key, all compared columns form the identity.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ _BATCH_BYTES = 4 << 20
 
 
 class Feed:
-    """A source table that is written to a copy. `fields` has its field for each compared column, or None."""
+    """A source table that is written to a copy.
+
+    For each compared column of the copy, `fields` has the name of the record field that fills it, or None.
+    """
 
     def __init__(self, table: SourceTable, shape: Shape) -> None:
         self.table = table
@@ -70,7 +73,7 @@ class Copy:
         self._target = target
         self._route = route
         self._restored: set[str] = set()  # the fields for which the sink takes values from `moldau.texts`
-        self._unfit: set[str] = set()  # the fields with such a value that their column cannot hold
+        self._unfit: set[str] = set()  # the fields that had an exact value which their column cannot hold
         self._options = options
         self._ignored = ignored
         heirs = {heir for feed in feeds for heir in feed.table.heirs} - {feed.table.id.name for feed in feeds}
@@ -97,7 +100,7 @@ class Copy:
     def _describe(self, table: SqlTable) -> None:
         """Create the reader of the sink's table.
 
-        It skips soft-deleted rows, and child tables that are separate copies.
+        The reader skips soft-deleted rows, and the rows of child tables that are compared separately.
         """
         self._table, self.reader = table, self._target.reader(table)
         flags = {table.column(feed.shape.delete_flag) for feed in self.feeds if feed.shape.delete_flag}
@@ -109,6 +112,7 @@ class Copy:
         self.reader.condition = " AND ".join(filter(None, conditions))
 
     def _column(self, field: str) -> str:
+        """Return the name of the copy's column for a field, or the field's own name if there is no such column."""
         return self._table.column(field) or field
 
     def _require_rows(self) -> None:
@@ -209,7 +213,7 @@ class Copy:
 
     @property
     def hashes_on_servers(self) -> bool:
-        """Whether the databases can hash the rows themselves, because equal texts prove that the copy is correct."""
+        """Whether the databases can hash the rows themselves. This requires that the connectors change no values."""
         if self.absent or self.origins_failed or any(self._normalizers[: self.width]):
             return False
         kinds = {self._table.kinds[column] for column in self.columns}
@@ -234,7 +238,7 @@ class Copy:
 
     @property
     def shared_key(self) -> list[str] | None:
-        """The copy's primary key if both databases can be compared by ranges of it, and else None.
+        """The copy's primary key, if source and copy can be divided into the same key ranges. Otherwise None.
 
         This requires a single source table whose key sorts in the same way.
         """
@@ -247,6 +251,7 @@ class Copy:
         return key if all(one.order == other.order and one.form is not Form.OTHER for one, other in pairs) else None
 
     def target_rows(self, condition: str) -> Iterator[Texts]:
+        """Return the copy's rows that match a condition, as normalized texts."""
         rows = self.reader.query(self.reader.select(self.target_texts_sql, condition))
         return map(self._normalized if any(self._normalizers) else tuple, rows)
 
@@ -302,7 +307,8 @@ class Copy:
     def _stored(self, shape: Shape, column: str, field: str | None, values: Sequence[Any]) -> Sequence[str | None]:
         """Return the texts that a column would hold after the sink has written these values.
 
-        A value that the column cannot hold is found by bisection, and gets a text that matches nothing.
+        If the column cannot hold one of the values, the list is halved repeatedly to find that value. It then gets a
+        special text, so that its row is reported as different.
         """
         if column not in self._table.columns or not values:
             return list(map(texts.text, values))
@@ -342,6 +348,7 @@ class Copy:
 
 
 def _batches(rows: Iterable[SourceRow]) -> Iterator[list[SourceRow]]:
+    """Group rows into batches of limited count and size."""
     batch, size = [], 0
     for row in rows:
         batch.append(row)

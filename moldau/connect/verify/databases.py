@@ -15,7 +15,9 @@ from moldau.core.base.errors import ConfigError
 
 
 def open_source(source: CaptureSource) -> SourceDatabase:
-    # A value that the connector cannot convert is a difference, and neither stops the comparison nor fills the log.
+    """Open the database of a capture connector for reading."""
+    # Values that the connector cannot convert are reported as differences. They must not stop the comparison or fill
+    # the log with warnings.
     source.settings = {**source.settings, "event.converting.failure.handling.mode": "skip"}
     if isinstance(source, PostgresSettings):
         from moldau.connect.verify.postgresql import PostgresSourceDatabase

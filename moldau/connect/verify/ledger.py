@@ -12,7 +12,7 @@ from moldau.connect.verify.texts import Texts
 SOURCE, TARGET = 1, -1
 
 _MEMORY_BYTES = 32 << 20
-_ENTRY_BYTES = 160  # what Python needs for an entry, apart from its identity
+_ENTRY_BYTES = 160  # the approximate memory overhead of one entry, not counting its identity
 _IDENTITY = msgspec.json.Decoder(Texts)
 
 
@@ -26,7 +26,8 @@ class Ledger:
         self._memory_bytes = memory_bytes
         self._balances: dict[tuple[bytes, int], int] = {}
         self._bytes = 0
-        self._file = sqlite3.connect("")  # SQLite creates it when its cache is full, and unlinks it at once
+        # An empty name gives a temporary database, which uses the disk only when its cache is full.
+        self._file = sqlite3.connect("")
         self._file.executescript(
             "PRAGMA journal_mode = OFF; PRAGMA temp_store = FILE; CREATE TABLE entries (identity, hash, balance)"
         )
@@ -48,6 +49,7 @@ class Ledger:
         return count
 
     def _spill(self) -> None:
+        """Move the unmatched rows from memory to the temporary database."""
         entries = ((*entry, balance) for entry, balance in self._balances.items())
         self._file.executemany("INSERT INTO entries VALUES (?, ?, ?)", entries)
         self._balances.clear()

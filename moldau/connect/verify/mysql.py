@@ -34,12 +34,13 @@ _DECLARED = re.compile(r"(\w+)(?:\((\d+)(?:,(\d+))?\))?")
 _TRIMMED = "TRIM(TRAILING '.' FROM TRIM(TRAILING '0' FROM {}))"
 _BYTES = f"IF(LENGTH({{0}}) > {LONGEST_BYTES}, CONCAT('sha256:', SHA2({{0}}, 256)), LOWER(HEX({{0}})))"
 _TYPES = {
-    **dict.fromkeys(INTEGERS, (Form.INTEGER, "{0} + 0")),  # the sum has no ZEROFILL
+    **dict.fromkeys(INTEGERS, (Form.INTEGER, "{0} + 0")),  # adding 0 removes the padding of ZEROFILL
     **dict.fromkeys(TEXTS, (Form.TEXT, "{0}")),
     **dict.fromkeys(BINARIES, (Form.BYTES, _BYTES)),
     **dict.fromkeys((*SPATIAL, "geomcollection", "vector"), (Form.OTHER, _BYTES)),
     **dict.fromkeys(("bit", "year"), (Form.OTHER, "{0} + 0")),
-    **dict.fromkeys(("float", "double"), (Form.OTHER, "{0} + 0e0")),  # the server prints only six digits of a FLOAT
+    # Adding 0e0 gives the full precision. Otherwise the server prints only six digits of a FLOAT.
+    **dict.fromkeys(("float", "double"), (Form.OTHER, "{0} + 0e0")),
     **dict.fromkeys(("datetime", "timestamp"), (Form.TIMESTAMP, "{0}")),
     "decimal": (Form.DECIMAL, "{0} + 0"),
     "date": (Form.DATE, "{0}"),
@@ -61,6 +62,7 @@ class MySqlReader(TableReader):
         super().__init__(query, name, columns, key if columns.keys() >= {*key} else [], int(rows[1]) if rows else 0)
 
     def literal(self, column: Column, text: str) -> str:
+        """Return a SQL literal of the column's type for the value with this text."""
         if column.form is Form.TEXT:
             charset = column.type.partition("_")[0]
             return f"CONVERT({self.string(text)} USING {quoted(charset)}) COLLATE {quoted(column.type)}"
@@ -74,13 +76,15 @@ class MySqlReader(TableReader):
         return "NULL" if text is None else f"_utf8mb4 x'{text.encode().hex()}'"
 
     def hash_sql(self, texts: Sequence[str]) -> str:
-        # CONCAT gives NULL for a text above max_allowed_packet, so the hash is NULL too. CONCAT_WS would silently skip
-        # that text.
+        """Return SQL that hashes a row's text expressions into a number."""
+        # Use CONCAT, so that the hash is NULL if a text exceeds max_allowed_packet. CONCAT_WS would silently skip that
+        # text.
         parts = (f"""IF({value} IS NULL, 'N', CONCAT('"', REPLACE({value}, '"', '""'), '"'))""" for value in texts)
         line = "CONCAT(" + ", ',', ".join(parts) + ")"
         return f"CAST(CONV(LEFT(SHA2({line}, 256), {HASH_DIGITS}), 16, 10) AS UNSIGNED)"
 
     def compared(self, names: Sequence[str], operator: str, values: Sequence[str]) -> str:
+        """Return a SQL condition that compares key columns with values, in a form that can use an index."""
         return row_comparison(names, operator[0], operator, values)
 
 
@@ -100,7 +104,7 @@ def _column(name: str, declared: str, collation: str | None) -> Column:
     order = form.name
     if form is Form.TEXT:
         order = CODE_POINTS if collation in _BINARY_COLLATIONS else f"MySQL {collation}"
-    elif form is Form.UUID:  # MariaDB sorts its parts from the last to the first
+    elif form is Form.UUID:  # MariaDB has its own order for UUIDs: it compares their groups from last to first
         order = "MariaDB UUID"
     text_sql = f"CAST({value} AS CHAR CHARACTER SET utf8mb4) COLLATE utf8mb4_bin"
     return Column(quoted(name), form, text_sql, order, collation or kind, kind in ("float", "double"))
@@ -113,16 +117,19 @@ def _stream(driver: Any, statement: str) -> Iterator[Sequence[Any]]:
 
 
 class MySqlSourceTable:
+    """A captured MySQL table, whose rows are converted as the connector converts them."""
+
     unsupported: Sequence[str] = ()
     heirs: Sequence[str] = ()
-    generated: Sequence[str] = ()  # the binlog has their values
+    generated: Sequence[str] = ()  # empty, because the binlog includes generated columns
 
     def __init__(self, settings: BinlogSettings, connection: Connection, table: Table) -> None:
         self._counts = settings.counts
         self._connection = connection
         self._table = CapturedTable(settings, table, is_read=True)
         self._adjusts_years = settings.adjusts_years is not False
-        # The exact years are then in a header, so report zero dates first.
+        # By default, a header restores years below 100 in the copy. If a column has such years and also zero dates, the
+        # report then mentions the zero dates.
         self._sends_years = settings.adjusts_years is None
         self._dated = [index for index, column in enumerate(table.columns) if column.type in ("date", "datetime")]
         self.adjusted: dict[str, str] = {}
@@ -133,6 +140,7 @@ class MySqlSourceTable:
         self.source_block: Source = source_block(settings, self.id, time.time_ns() // 1000, "", 0, "true")
 
     def rows(self, texts: Sequence[str], condition: str, limit: int | None = None) -> Iterator[SourceRow]:
+        """Yield the converted rows that match a condition, with the results of the SQL expressions in `texts`."""
         table, width = self._table.table, len(self.names)
         statement = self.reader.select([select_list(table, self._table.used), *texts], condition)
         for cells in read_cells(self._connection, table, statement + ("" if limit is None else f" LIMIT {limit}")):
@@ -176,12 +184,13 @@ class MySqlSourceDatabase:
     def tables(self) -> list[TableId]:
         tables = sorted(self._catalog.tables())
         captured = list(filter(self._settings.captures, tables))
-        Rights(self._settings, self._server, None).require_listed(captured, ())  # warns of what the catalog may hide
+        # This warns of tables that the user may not read, because the catalog hides them.
+        Rights(self._settings, self._server, None).require_listed(captured, ())
         return tables
 
     def table(self, table: TableId) -> SourceTable:
         if not self._settings.column_include and not self._settings.column_exclude:
-            # This fails for columns that the user may not read. The catalog would hide them.
+            # Fail now if the user may not read all columns. The catalog would silently leave such columns out.
             self._server.control.rows(f"SELECT * FROM {quoted(*table)} LIMIT 0")
         described = self._catalog.describe(table)
         if described is None:
@@ -203,11 +212,13 @@ class MySqlTarget(TargetDatabase):
     def stored_texts(
         self, table: SqlTable, reader: TableReader, column: str, values: Sequence[Any]
     ) -> list[str | None]:
+        """Return the texts that a MySQL column would hold after storing these values."""
         described = reader.columns[column]
         fitted = literals.fitted(table.declared[column], table.columns[column], values)
         if described.type == "float":
             fitted = [None if value is None else _FLOAT.unpack(_FLOAT.pack(value))[0] for value in fitted]
-        elif described.type in ("time", "datetime", "timestamp"):  # text that Python has no value for
+        # Times that Python cannot represent, such as zero dates, arrive as strings.
+        elif described.type in ("time", "datetime", "timestamp"):
             fitted = [without_trailing_zeros(value) if isinstance(value, str) else value for value in fitted]
         elif described.type == "uuid":
             fitted = [value and value.lower() for value in fitted]

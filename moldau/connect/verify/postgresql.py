@@ -26,7 +26,8 @@ from moldau.connect.verify.texts import HASH_DIGITS, LONGEST_BYTES, Form, text
 
 # JIT is off, because compiling a checksum's expression takes longer than computing it for one range.
 _SOURCE_TRANSACTION = "SET TRANSACTION READ ONLY; SET LOCAL lock_timeout = '5s'; SET LOCAL jit = off"
-# As in the capture connector's sessions. With row-level security, an error is better than some of the rows.
+# Use the same text formats as the capture connector. With row_security off, a query fails instead of silently returning
+# only some rows.
 _TARGET_TRANSACTION = """
 SET LOCAL IntervalStyle = iso_8601; SET LOCAL TimeZone = UTC; SET LOCAL bytea_output = hex;
 SET LOCAL row_security = off; SET LOCAL jit = off
@@ -78,11 +79,12 @@ _TYPES = {
     "date": (Form.DATE, _PLAIN),
     "timestamp": (Form.TIMESTAMP, _PLAIN),
     "timestamptz": (Form.TIMESTAMP, "({0} AT TIME ZONE 'UTC')::text"),
-    "float4": (Form.OTHER, "{0}::text::float8::text"),  # as in the double column that the sink creates for it
+    # Convert to float8, because the sink stores a float4 in a double column.
+    "float4": (Form.OTHER, "{0}::text::float8::text"),
     "money": (Form.OTHER, "trim_scale({0}::numeric)::text"),
 }
 _BINARY_COLLATIONS = ("C", "POSIX", "C.UTF-8", "C.utf8", "ucs_basic", "pg_c_utf8")
-_ROWS_PER_PAGE = 100  # a guess, which only sets the size of a piece
+_ROWS_PER_PAGE = 100  # an estimate; it only affects how many rows one query covers
 _PAGE_RANGES_SINCE = 140000  # older servers would scan the whole table for each range of pages
 
 
@@ -105,7 +107,9 @@ class PostgresReader(TableReader):
         super().__init__(query, relation, columns, [key[place] for place in sorted(key)], int(rows or 0))
 
     def literal(self, column: Column, text: str) -> str:
-        if column.form is Form.INTEGER:  # a quoted number that is too large for the column would be an error
+        """Return a SQL literal of the column's type for the value with this text."""
+        # Leave integers unquoted, because a quoted number that is too large for the column would be an error.
+        if column.form is Form.INTEGER:
             return str(int(text))
         return literal(f"\\x{text}" if column.form is Form.BYTES else text)
 
@@ -113,6 +117,7 @@ class PostgresReader(TableReader):
         return f"{literal(text)}::text"
 
     def hash_sql(self, texts: Sequence[str]) -> str:
+        """Return SQL that hashes a row's text expressions into a number."""
         quoted = (f"""coalesce('"' || replace({value} COLLATE "C", '"', '""') || '"', 'N')""" for value in texts)
         line = f"array_to_string(ARRAY[{', '.join(quoted)}], ',')"
         digits = f"left(encode(sha256(convert_to({line}, 'UTF8')), 'hex'), {HASH_DIGITS})"
@@ -144,6 +149,7 @@ class _SourceSession:
 
     @contextmanager
     def reading(self) -> Iterator[Connection]:
+        """Yield the connection inside a configured read-only transaction, which is rolled back afterwards."""
         with self.connection.transaction(force_rollback=True):
             self._connections.configure(self.connection)
             self.connection.execute(_SOURCE_TRANSACTION)
@@ -159,6 +165,8 @@ class _SourceSession:
 
 
 class PostgresSourceTable:
+    """A captured PostgreSQL table, whose rows are converted as the connector converts them."""
+
     def __init__(self, session: _SourceSession, context: TableContext, stored: StoredTable) -> None:
         """Describe a captured table: its conversions, its reader, and its unsupported and generated columns."""
         self._session, settings = session, context.settings
@@ -186,6 +194,7 @@ class PostgresSourceTable:
         return self._table.events
 
     def rows(self, texts: Sequence[str], condition: str, limit: int | None = None) -> Iterator[SourceRow]:
+        """Yield the converted rows that match a condition, with the results of the SQL expressions in `texts`."""
         columns, width = self.reader.columns, len(self.names)
         selected = [columns[name].quoted if index in self._used else "NULL" for index, name in enumerate(self.names)]
         statement = self.reader.select([*selected, *texts], condition) + ("" if limit is None else f" LIMIT {limit}")
@@ -244,7 +253,10 @@ class PostgresTarget(TargetDatabase):
         return PostgresReader(self._query, name, name)
 
     def without_children(self, table: SqlTable, children: Collection[str]) -> str | None:
-        # The rows of other child tables count, because a trigger or an extension may move the table's own rows there.
+        """Return a condition that excludes the rows of the named child tables, or None if the table has none
+        of them.
+        """
+        # Other child tables stay included, because a trigger or an extension may move the table's own rows there.
         is_named = f"names && ARRAY[{', '.join(map(literal, children))}]::name[]"
         rows = self._query(_DESCENDANTS.format(literal(self.database.quote(table.name)), is_named))
         oids = ", ".join(oid for oid, _ in rows)
@@ -253,12 +265,13 @@ class PostgresTarget(TargetDatabase):
     def stored_texts(
         self, table: SqlTable, reader: TableReader, column: str, values: Sequence[Any]
     ) -> list[str | None]:
+        """Return the texts that a PostgreSQL column would hold after storing these values."""
         described = reader.columns[column]
         with self._reading() as connection:
             fitted = self.database.fitted(table, column, values)
             if described.type in ("smallint", "integer", "bigint", "boolean", "text", "bytea"):
                 return list(map(text, fitted))
-            # Only the server knows the text of an array, an interval or a range.
+            # Let the server format all other types, such as arrays, intervals and ranges.
             stored = described.text.format(f"(given::{described.type.replace('%', '%%')})")
             statement = f"SELECT {stored} FROM unnest(%b::text[]) WITH ORDINALITY inputs(given, place) ORDER BY place"
             inputs = [None if value is None else input_text(value) for value in fitted]

@@ -34,7 +34,7 @@ class Column(NamedTuple):
     form: Form
     text: str
     order: str
-    type: str = ""  # what the dialect needs to write a constant
+    type: str = ""  # the column's type or collation, as needed to write a literal
     is_float: bool = False
 
     @property
@@ -92,7 +92,7 @@ class TableReader(ABC):
 
         A sum is used because equal rows would cancel each other with XOR.
         """
-        # The limit keeps the server from merging the subquery, which would compute each hash twice.
+        # The huge LIMIT keeps the server from inlining the subquery, which would compute each hash twice.
         hashed = self.select([f"{self.hash_sql(texts)} AS row_hash"], condition) + f" LIMIT {2**62}"
         [(rows, hashes, total)] = self.query(f"SELECT count(*), count(row_hash), sum(row_hash) FROM ({hashed}) hashed")
         return (int(rows), int(total or 0)) if rows == hashes else None
@@ -111,7 +111,7 @@ class TableReader(ABC):
     def ranges(self, rows: int) -> Iterator[KeyRange]:
         """Yield adjacent key ranges of about `rows` rows each.
 
-        The first and the last range are open-ended, so the ranges also cover all rows of the other side's table.
+        The first and the last range are open-ended, so the ranges also cover keys that only the other database has.
         """
         columns = [self.columns[name] for name in self.range_columns]
         names = ", ".join(column.quoted for column in columns)
@@ -121,7 +121,8 @@ class TableReader(ABC):
             after = self.within(self.range_columns, KeyRange(low, None))
             last = f"SELECT {names} FROM {self.relation} WHERE {after} ORDER BY {names} LIMIT 1 OFFSET {rows - 1}"
             high = next(map(tuple, list(self.query(f"SELECT {texts} FROM ({last}) bound"))), None)
-            if high == low:  # the key's text is not exact, so no range would ever get past it
+            # No progress was made, because the key's text is not exact. Put all remaining rows in one range.
+            if high == low:
                 high = None
             yield KeyRange(low, high)
             if high is None:
@@ -144,6 +145,7 @@ class TableReader(ABC):
         return " AND ".join(bounds) or "1 = 1"
 
     def compared(self, names: Sequence[str], operator: str, values: Sequence[str]) -> str:
+        """Return a SQL condition that compares the columns `names` with `values` as tuples."""
         return f"({', '.join(names)}) {operator} ({', '.join(values)})"
 
     def lookups(
@@ -163,7 +165,8 @@ class TableReader(ABC):
             and all(parts[index] is None or self.can_search([name], (parts[index],)) for parts in identities)
         }
         indexed = list(takewhile(searchable.__contains__, self.key))
-        if len(indexed) > 1:  # a list for each column would make the server try all combinations
+        # Spell out each composite key. One IN list per column would make the server try all combinations.
+        if len(indexed) > 1:
             listed = list(identities)
             for start in range(0, len(listed), _KEYS_PER_LOOKUP):
                 batch = listed[start : start + _KEYS_PER_LOOKUP]

@@ -56,12 +56,14 @@ def _through_table(capture: CaptureSource, table: tuple[str, str], data: str) ->
 def _through_topic(capture: CaptureSource, bootstrap: str | None, signal: str) -> str:
     """Return instructions for sending a signal through the signal topic, and for enabling that channel if needed.
 
-    A topic needs no right in the source database, and keeps the signal until the connector has restarted.
+    This channel needs no privilege in the source database, and the topic keeps the signal until the connector has
+    restarted.
     """
     servers = capture.signal_servers or bootstrap
     topic, lines = capture.signal_topic or f"{capture.prefix}-signal", []
     if "kafka" not in capture.signal_channels:
-        topic = capture.signal_topic or f"signals-{capture.prefix}"  # a sink's topics.regex would match the default
+        # Avoid the default name PREFIX-signal, because a sink's topics.regex may match it.
+        topic = capture.signal_topic or f"signals-{capture.prefix}"
         lines = [
             f"Add these settings to {capture.name}, and restart it:",
             f"  signal.enabled.channels={','.join([*capture.signal_channels, 'kafka'])}",

@@ -15,7 +15,7 @@ class Result(StrEnum):
     """The result of a comparison. The members are ordered from worst to best."""
 
     DIFFERENT = "different"
-    NOT_COMPARED = "not compared"  # or compared only in part
+    NOT_COMPARED = "not compared"  # also used for a table that was compared only in part
     CHANGING = "changing"  # equal, except for rows that changed too often to be compared
     EQUAL = "equal"
 
@@ -32,14 +32,14 @@ class TableReport:
 
     sources: Sequence[str]
     target: str | None = None
-    rows: int = 0  # in the source
+    rows: int = 0  # the number of rows in the source
     findings: list[Finding] = field(default_factory=list)
-    unchecked: int = 0  # the keys that did not match in the first pass, and were not looked at again
+    unchecked: int = 0  # the number of keys that did not match in the first pass and were not checked again
     is_absent: bool = False  # whether the source has rows, and the sink's table does not exist
-    problems: list[str] = field(default_factory=list)  # why it was not compared completely
+    problems: list[str] = field(default_factory=list)  # the reasons why the table was not compared completely
     absent_columns: Sequence[str] = ()
     skipped_columns: dict[str, str] = field(default_factory=dict)
-    mapped_columns: dict[str, str] = field(default_factory=dict)  # those with a lossy or surprising mapping
+    mapped_columns: dict[str, str] = field(default_factory=dict)  # the columns with a lossy or surprising conversion
 
     def count(self, *verdicts: Verdict) -> int:
         return sum(finding.verdict in verdicts for finding in self.findings)
@@ -80,10 +80,11 @@ class TableReport:
 class Report:
     tables: list[TableReport] = field(default_factory=list)
     not_copied: list[str] = field(default_factory=list)  # the captured tables whose records do not reach the sink
-    signal_table: TableId | None = None  # if the connector reads one, and it exists
+    signal_table: TableId | None = None  # the connector's signal table, if it is configured and exists
 
     @property
     def result(self) -> Result:
+        """The worst result of any table."""
         results = {table.result for table in self.tables}
         return next((result for result in Result if result in results), Result.NOT_COMPARED)
 

@@ -1,7 +1,7 @@
 """Computes the row that the sink should write for a source row, by applying both connectors' transforms and settings.
 
-Converters are skipped, except before custom transforms. A converter should not change a value, so any change that it
-makes shows up as a difference.
+The converters are normally not applied here, so that a converter which changes a value shows up as a difference. They
+are applied only to give custom transforms the input that they would get in a worker.
 """
 
 from __future__ import annotations
@@ -43,11 +43,15 @@ _MOVING_TRANSFORMS = frozenset({
 _SAME_IN_ALL_CHANGES = ("connector", "name", "db", "schema", "table")
 SAMPLE_ROWS = 100
 _FLAG_CHANGES = (("false", "true"), ("0", "1"))
-_LATER = 40_000_000_007  # added to numbers; in milliseconds it changes each part of a date
+# This is added to times and positions to simulate a later change. As milliseconds, it changes every part of a date.
+_LATER = 40_000_000_007
 
 
 class Written(NamedTuple):
-    """A row as the sink would write it. `record` is flat, and `captured` says that it was in an envelope."""
+    """A row as the sink would write it.
+
+    `record` is the record without its envelope. `captured` is true if the record was a change event.
+    """
 
     table: TableName
     fields: Mapping[str, Any]
@@ -66,7 +70,8 @@ class Shape(NamedTuple):
     captured: bool
     metadata: frozenset[str]  # the fields that describe the change instead of the row
     origins: Mapping[str, str]  # by field: the source column that probably supplies its value
-    constants: Mapping[str, Any] | None  # the values of all other fields; None if they or the origins are uncertain
+    # The values of the fields that come from no source column. This is None if the fields cannot be traced reliably.
+    constants: Mapping[str, Any] | None
     delete_flag: str | None  # the field that is true in a deleted row, if the transforms rewrite deletes
 
 
@@ -200,13 +205,14 @@ class Route:
         return Shape(sample.table, fields, key, schemas, sample.captured, frozenset(metadata), origins, constants, flag)
 
     def _delete_flag(self, table: SourceTable, row: Row, sample: Written) -> str | None:
-        """Return the field by which the transforms mark a deleted row, or None, by sending a trial delete through them.
+        """Return the field that marks a row as deleted, or None if the transforms add no such field.
 
-        The name `__deleted` proves nothing: a transform may rename that field, and the source may have such a column.
+        The field is found by passing a trial delete through the transforms. Looking for the name `__deleted` would not
+        work, because a transform may rename that field, and the source may have a column of that name.
         """
         [record] = _records(table, [row])
         delete = record.replace(value=record.value | {"op": "d", "before": record.value["after"], "after": None})
-        with suppress(Incomparable):  # the sink or a transform rejects deletes
+        with suppress(Incomparable):  # there is no such field if the sink or a transform rejects deletes
             for _, deleted in self._written([delete]):
                 for name, value in deleted.fields.items():
                     if (str(sample.fields.get(name)).lower(), str(value).lower()) in _FLAG_CHANGES:
@@ -223,7 +229,8 @@ class Route:
         if self._only_moves:
             try:
                 [(_, marked)] = self.written(table, [list(map(_Marker, table.names))])
-            except (Incomparable, ValueError):  # a transform needs values of the columns' own types
+            # A transform has rejected the markers because it needs real values. Fall back to matching by name.
+            except (Incomparable, ValueError):
                 pass
             else:
                 values = {name: marked.fields.get(name) for name in fields}
@@ -252,12 +259,14 @@ def _sink_record(record: Record, offset: int = 0) -> SinkRecord:
 
 
 def _with_contents(record: Record, other: SinkRecord) -> Record:
+    """Return a copy of `record` with the key, value and schemas of `other`."""
     return record.replace(
         key=other.key, key_schema=other.key_schema, value=other.value, value_schema=other.value_schema
     )
 
 
 def _records(table: SourceTable, rows: Sequence[Row]) -> list[Record]:
+    """Return the snapshot records that the connector would build for these rows."""
     events, source = table.events, table.source_block
     return [to_record(events.read(row, source)) for row in rows]
 
@@ -283,7 +292,8 @@ def _zeros(table: SourceTable) -> Row:
 def _as_later_change(record: Record) -> Record:
     """Turn a snapshot record into an update of the same row, with different times and positions.
 
-    Fields that differ between the two results describe the change rather than the row.
+    The caller transforms both records. A field whose two results differ is metadata of the change, and not part of the
+    row.
     """
     assert record.value_schema is not None
     schemas = record.value_schema.fields["source"].fields

@@ -36,8 +36,10 @@ class Scan:
         self.rows = 0
 
     def run(self) -> None:
+        """Scan the copy by checksums of key ranges if possible, and otherwise row by row."""
         if self.on_servers and (key := self._copy.shared_key):
-            with ThreadPoolExecutor(1) as thread:  # both servers work at once, and see nearly the same moment
+            # Query both servers in parallel, which is faster and lets them see nearly the same moment.
+            with ThreadPoolExecutor(1) as thread:
                 self._by_ranges(key, thread)
         else:
             self._by_rows()
@@ -52,7 +54,8 @@ class Scan:
         [feed], target = copy.feeds, copy.reader
         source, low = feed.table.reader, None
         for key_range in source.ranges(self._range_rows):
-            if not target.can_search(key, key_range.high):  # the range is joined with the next
+            # The target cannot search for this bound, so merge this range with the next.
+            if not target.can_search(key, key_range.high):
                 continue
             key_range, low = key_range._replace(low=low), key_range.high
             ours, theirs = source.within(source.range_columns, key_range), target.within(key, key_range)
@@ -65,7 +68,10 @@ class Scan:
                 self._ledger.add(TARGET, self._target_hashes(theirs))
 
     def _by_rows(self) -> None:
-        """Enter the hashes of all rows in the ledger. The two sides alternate, so that most rows match in memory."""
+        """Enter the hashes of all rows in the ledger.
+
+        Source and target are read in turns, so that most rows find their match before the ledger must use the disk.
+        """
         copy, rows = self._copy, self._range_rows
         sources = ((feed, piece) for feed in copy.feeds for piece in feed.table.reader.pieces(rows))
         for source, piece in itertools.zip_longest(sources, copy.reader.pieces(rows)):
@@ -75,6 +81,7 @@ class Scan:
                 self._ledger.add(TARGET, self._target_hashes(piece))
 
     def _add_source(self, feed: Feed, condition: str) -> None:
+        """Enter the hashes of the source rows that match a condition in the ledger."""
         copy = self._copy
         if self.on_servers:
             identity = list(filter(None, feed.origins))
@@ -84,15 +91,20 @@ class Scan:
         self._count(self._ledger.add(SOURCE, hashes))
 
     def _target_hashes(self, condition: str) -> _Hashes:
+        """Return the identity and hash of each row of the copy that matches a condition."""
         copy = self._copy
         if self.on_servers:
             return self._split(copy.reader.hashes(copy.columns[: copy.width], copy.target_texts_sql, condition))
         return self._hashed(copy.target_rows(condition))
 
     def _split(self, rows: Iterable[Sequence[Any]]) -> _Hashes:
-        """Split query rows into identity and hash. A row that was too large to hash gets a number that matches none."""
+        """Split each result row into its identity and its hash.
+
+        A row that was too large to hash gets a unique negative number, so that it matches no other row.
+        """
         return ((tuple(row[:-1]), next(self._unhashed) if row[-1] is None else int(row[-1])) for row in rows)
 
     def _hashed(self, rows: Iterable[Texts]) -> _Hashes:
+        """Return the identity and the locally computed hash of each row."""
         width = self._copy.width
         return ((row[:width], digest(row)) for row in rows)

@@ -26,12 +26,13 @@ class SourceTable(Protocol):
 
     id: TableId
     reader: TableReader
-    names: Sequence[str]  # of the columns of a row
+    names: Sequence[str]  # the column names, in the order of a row's values
     source_block: Source
     unsupported: Sequence[str]  # the selected columns that records lack because of their type
     generated: Sequence[str]  # the columns that snapshots have and changes lack
-    adjusted: dict[str, str]  # the columns in which `rows` has met a value that the connector replaces, and how
-    heirs: Sequence[str]  # the names of the tables that inherit from it, whose rows are not its own
+    # The columns in which the connector replaces some of the values read so far, each with a description.
+    adjusted: dict[str, str]
+    heirs: Sequence[str]  # the names of the child tables that inherit from this table
 
     @property
     def events(self) -> TableEvents: ...
@@ -39,12 +40,13 @@ class SourceTable(Protocol):
     def rows(self, texts: Sequence[str], condition: str, limit: int | None = None) -> Iterator[SourceRow]:
         """Yield the rows that match a condition, together with the results of the SQL expressions in `texts`.
 
-        If the connector would replace a value with null, the row has its text, so that the loss shows as a difference.
+        A value that the connector cannot convert is returned as its text instead of null. The null in the copy then
+        shows as a difference.
         """
 
 
 class SourceDatabase(Protocol):
-    errors: tuple[type[Exception], ...]  # the driver's
+    errors: tuple[type[Exception], ...]  # the exception classes of the database driver
 
     def tables(self) -> list[TableId]:
         """Return all tables that the user can see, including tables that the connector does not capture."""
@@ -65,7 +67,7 @@ class TargetDatabase(ABC):
     def reader(self, table: SqlTable) -> TableReader: ...
 
     def without_children(self, table: SqlTable, children: Collection[str]) -> str | None:
-        """Return a condition that excludes the rows which `table` has from the named child tables, or None."""
+        """Return a SQL condition that excludes the rows of the named child tables, or None if none is needed."""
         del table, children
         return None
 

@@ -1,4 +1,4 @@
-"""Reads SQLite as the target of a comparison. Hashes and unusual texts are computed in Python."""
+"""Reads SQLite as the target of a comparison. Row hashes, and the texts of uncommon values, are computed in Python."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from moldau.connect.verify.reader import CODE_POINTS, Checksum, Column, KeyRange
 from moldau.connect.verify.sides import TargetDatabase
 from moldau.connect.verify.texts import Form, digest, text, unstorable
 
-# Times and decimals are not listed: they may be stored in any spelling, so a query cannot search for them.
+# The column kinds that a query can search by text. Times and decimals are left out, because SQLite may store the same
+# value in several formats.
 _FORMS = {ColumnKind.INTEGER: Form.INTEGER, ColumnKind.TEXT: Form.TEXT, ColumnKind.BYTES: Form.BYTES}
 _AS_INTEGER = "WHEN typeof({0}) = 'integer' THEN CAST({0} AS TEXT)"
 _SECONDS = "'____-__-__ __:__:__"
@@ -21,7 +22,7 @@ _AS_TIMESTAMP = (
     f"WHEN typeof({{0}}) = 'text' AND {{0}} LIKE {_SECONDS}.______' AND substr({{0}}, 21) NOT GLOB '*[^0-9]*' "
     "THEN rtrim(rtrim({0}, '0'), '.')"
 )
-# SQL for the texts of the values that the sink usually writes, which saves calling a Python function.
+# SQL that converts the most common values to text. It is faster than calling a Python function for each value.
 _SHORTCUTS = {
     ColumnKind.INTEGER: _AS_INTEGER,
     ColumnKind.DECIMAL: _AS_INTEGER,
@@ -47,6 +48,7 @@ class SqliteReader(TableReader):
             [(self.estimated_rows,)] = target.query(f"SELECT count(*) FROM {name}")
 
     def literal(self, column: Column, text: str) -> str:
+        """Return a SQL literal of the column's type for the value with this text."""
         if column.form is Form.BYTES:
             return f"x'{bytes.fromhex(text).hex()}'"
         return str(int(text)) if column.form is Form.INTEGER else self.string(text)
@@ -55,14 +57,20 @@ class SqliteReader(TableReader):
         return "NULL" if text is None else "'" + text.replace("'", "''") + "'"
 
     def hash_sql(self, texts: Sequence[str]) -> str:
-        return ", ".join(texts)  # `hashes` hashes them in Python, because a SQLite function takes at most 127 arguments
+        """Return a plain SELECT list of the expressions in `texts`, in place of SQL that hashes them.
+
+        The row hash is computed in Python instead, because a SQLite function takes at most 127 arguments.
+        """
+        return ", ".join(texts)
 
     def hashes(self, identity: Sequence[str], texts: Sequence[str], condition: str) -> Iterator[Sequence[Any]]:
+        """Yield the identity columns and the hash of each matching row. The hash is computed in Python."""
         width = len(identity)
         for row in super().hashes(identity, texts, condition):
             yield *row[:width], digest(row[width:])
 
     def checksum(self, texts: Sequence[str], condition: str) -> Checksum:
+        """Return the number of matching rows and the sum of their hashes."""
         rows = total = 0
         for row in self.query(self.select(texts, condition)):
             rows += 1
@@ -91,6 +99,7 @@ class SqliteReader(TableReader):
 
 
 def _column(quoted: str, kind: ColumnKind) -> Column:
+    """Describe a SQLite column for the comparison: the SQL that gives its text, and how its values sort."""
     form, text_sql = _FORMS.get(kind, Form.OTHER), f"moldau_{kind.name}({{0}})"
     if kind in _SHORTCUTS:
         text_sql = f"CASE {_SHORTCUTS[kind]} ELSE {text_sql} END"
@@ -106,7 +115,8 @@ def _stored_text(kind: ColumnKind, value: Any) -> str | None:
     """
     if value is None:
         return None
-    if kind is ColumnKind.DECIMAL and isinstance(value, float) and 1e-4 <= abs(value) < 1e15:  # it has no exponent
+    # In this range, `repr` uses no exponent, so it already gives the decimal's text.
+    if kind is ColumnKind.DECIMAL and isinstance(value, float) and 1e-4 <= abs(value) < 1e15:
         return repr(value).removesuffix(".0")
     if kind is not ColumnKind.ANY and isinstance(value, bytes) != (kind is ColumnKind.BYTES):
         return unstorable(repr(value))

@@ -3,8 +3,8 @@
 Such a row, a *suspect*, is looked up repeatedly in both databases. It matches as soon as the copy has any state that
 the source had during that time.
 
-The row is `changing` if it changed on both sides, and no column was wrong throughout. If it changes only in the source,
-it is `different`.
+A row that never matches is reported as `changing` if it changed on both sides, and lag can explain every differing
+column. If it changed only in the source, it is reported as `different`.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ _BUSY_AFTER_CHANGES = 3
 
 
 class Verdict(StrEnum):
-    MISSING = "missing"  # from the copy
+    MISSING = "missing"  # the row is missing from the copy
     EXTRA = "extra"
     DIFFERENT = "different"
-    CHANGING = "changing"  # on both sides, so that no two states could be compared
+    CHANGING = "changing"  # the row kept changing on both sides, so it could not be compared
 
 
 class _Side:
@@ -32,9 +32,10 @@ class _Side:
     def __init__(self, rows: Rows) -> None:
         self.rows = rows
         self.changes = 0
-        self.changed_columns = 0  # as bits
+        self.changed_columns = 0  # a bit mask with one bit for each column
 
     def see(self, rows: Rows) -> None:
+        """Record the result of another lookup, and note which columns have changed."""
         if rows != self.rows:
             self.changes += 1
             self.changed_columns |= _differing(rows, self.rows)

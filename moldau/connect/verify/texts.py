@@ -1,7 +1,8 @@
 """Defines the text form in which values are compared. Each database's SQL gives the same text for common types.
 
-Invariant: two different values of one column never have the same text. Equal texts therefore prove equal values, while
-different texts from two databases prove nothing until the connectors' own conversions have been applied.
+Two different values of one column never have the same text, so equal texts prove equal values. The reverse is not true:
+two databases may format the same value differently. Rows with different texts are therefore checked again with the
+connectors' own conversions.
 """
 
 from __future__ import annotations
@@ -19,8 +20,11 @@ from moldau.connect.sql.values import text_of
 
 Texts = tuple[str | None, ...]  # None is NULL
 Normalizer = Callable[[str], str]
-HASH_DIGITS = 15  # hexadecimal digits of SHA-256 in a hash; MySQL converts no more than 64 bits to a number
-LONGEST_BYTES = 4096  # longer than any key; longer values are hashed, because MySQL's HEX gives NULL for huge ones
+# How many hexadecimal digits of SHA-256 form a row's hash. MySQL can convert at most 64 bits to a number.
+HASH_DIGITS = 15
+# Longer binary values are represented by their hash, because MySQL's HEX returns NULL for huge values. No key is this
+# long.
+LONGEST_BYTES = 4096
 
 _FRACTION_ZEROS = re.compile(r"\.?0*Z$")
 
@@ -42,6 +46,7 @@ class Form(Enum):
     OTHER = r"(?!)"
 
     def accepts(self, text: str) -> bool:
+        """Return whether a text is a valid value of this type, so that a query can search for it."""
         if not re.fullmatch(self.value, text):
             return False
         if self in (Form.DATE, Form.TIMESTAMP):
@@ -99,7 +104,7 @@ def normalized_float(number: str) -> str:
 
 
 def normalized_instant(instant: str) -> str:
-    """Remove the trailing zeros of a ZonedTimestamp's fraction, in which MySQL's snapshots and changes differ."""
+    """Remove the trailing zeros from a ZonedTimestamp's fraction. MySQL's changes have them, but snapshots do not."""
     return _FRACTION_ZEROS.sub("Z", instant) if "." in instant else instant
 
 

@@ -37,15 +37,15 @@ from moldau.core.base.errors import ConfigError
 
 _PLAIN_TABLE = re.compile(r"([\w-]+)\\?\.([\w-]+)")
 _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 0.1, 2.0
-_PAGE_BYTES = 24 << 20  # of the suspects that are watched at a time
+_PAGE_BYTES = 24 << 20  # the memory limit for the mismatched rows that are rechecked together
 _SUSPECT_BYTES, _COLUMN_BYTES = 2000, 160
 
 
 @dataclass(frozen=True)
 class Limits:
     wait_s: float = 30.0  # how long a row may take to reach the copy
-    range_rows: int = 20_000  # in one statement
-    differences: int = 1000  # for each table; after so many, its other suspects are only counted
+    range_rows: int = 20_000  # the number of rows that one statement covers
+    differences: int = 1000  # the limit of reported differences per table; further mismatches are only counted
     tables: Sequence[str] = ()  # regular expressions of source tables; by default all
     ignored_columns: Collection[str] = ()
 
@@ -62,7 +62,7 @@ class _Check:
     def __init__(self, copy: Copy, report: TableReport) -> None:
         self.copy = copy
         self.report = report
-        self.on_servers = False  # whether the scan took the rows' identities from the source server, without conversion
+        self.on_servers = False  # whether the scan let the database servers compute the keys and hashes
         self.waiting: Iterator[Texts] = iter(())
         self.watched: dict[Texts, Suspect | None] = {}
 
@@ -224,6 +224,7 @@ class Verification:
             self._sleep(min(_LONGEST_PAUSE_S / 4, self._limits.wait_s))
 
     def _advance(self, rows: int) -> None:
+        """Add to the number of scanned rows, and report the progress."""
         self._rows += rows
         self._progress(Progress(self._rows, self._estimated_rows, 0))
 
@@ -277,12 +278,14 @@ class Verification:
         Report a row that still differs if this is the last lookup, or if the row changes too often.
         """
         copy, report, watched, check.watched = check.copy, check.report, check.watched, {}
-        waiting, check.waiting = check.waiting, iter(())  # after an error, nothing more is looked up
+        # Empty the queue for now, so that nothing more is looked up if an error occurs. It is restored below.
+        waiting, check.waiting = check.waiting, iter(())
         with self._reporting(report):
             copy.look_for_absent_columns()
             source, target = copy.look_up(watched.keys(), self._limits.range_rows)
             report.absent_columns, report.mapped_columns = copy.absent, copy.mapped
-            if check.on_servers and copy.origins_failed:  # the connectors change its key, so it is scanned again
+            # The connectors turn out to change the key's text, so the scan was invalid. `run` scans the table again.
+            if check.on_servers and copy.origins_failed:
                 return
             check.waiting, differences = waiting, report.differences
             for identity, suspect in watched.items():

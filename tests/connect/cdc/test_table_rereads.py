@@ -287,4 +287,4 @@ def test_changes_say_that_they_await_a_snapshot_until_it_covers_them() -> None:
 def test_a_read_with_the_users_select_warns_of_the_columns_that_it_lacks(caplog):
     overrides = "snapshot.select.statement.overrides"
     Capture([1], {overrides: "public.t", f"{overrides}.public.t": "SELECT id FROM t"}).incremental.reread(TABLE, "why")
-    assert "each column that it lacks becomes NULL" in caplog.text
+    assert "each unselected column becomes NULL" in caplog.text

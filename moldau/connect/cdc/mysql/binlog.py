@@ -40,7 +40,7 @@ _PACKET_BYTES_MAX = 0xFFFFFF
 _CANNOT_DUMP, _SAME_SERVER_ID = 1236, 4052
 _HEARTBEAT_S = 0.2
 _ROWS = frozenset({23, 24, 25, 30, 31, 32})
-_COMPRESSION, _UNCOMPRESSED_SIZE, _ZSTD = 2, 3, 0  # in the header of a payload
+_COMPRESSION, _UNCOMPRESSED_SIZE, _ZSTD = 2, 3, 0  # field ids and a compression type in a compressed transaction
 
 NEW_SNAPSHOT = "take a new snapshot: reset the connector's offsets, or set snapshot.mode=when_needed"
 
@@ -64,7 +64,7 @@ class HistoryLost(BinlogGone, StoredStop):
 
 
 class DumpEnded(ConnectionError):
-    """The server has ended the dump. For a probe this is the end of the binlog."""
+    """The server has stopped sending its binlog. A non-blocking dump ends in this way at the end of the binlog."""
 
     def __init__(self) -> None:
         super().__init__("the server ended the binlog connection")
@@ -108,7 +108,9 @@ class Binlog:
         opened: list[Connection] = []
 
         def connect(cursorclass: Any = pymysql.cursors.Cursor, **_: Any) -> Any:
-            if len(opened) == 2:  # one for the dump, and one for the library's own queries
+            # The library needs one connection for the dump and one for its queries. A third means that it tries to
+            # reconnect.
+            if len(opened) == 2:
                 raise ConnectionError("the server closed the binlog connection")
             opened.append(server.connect())
             opened[-1].driver.cursorclass = cursorclass
@@ -187,9 +189,9 @@ class Binlog:
         return True
 
     def _packet(self) -> bytes | None:
-        """Take the next complete packet from the buffer, joining the parts of a large one.
+        """Take the next packet from the buffer, or return None if it has not arrived completely.
 
-        Return None if incomplete.
+        The server splits a large packet into parts, which are joined here.
         """
         buffer = self._buffer
         while len(buffer) >= 4 and len(buffer) >= (end := 4 + int.from_bytes(buffer[:3], "little")):
@@ -212,7 +214,8 @@ class Binlog:
         if kind == FORMAT:
             self._has_checksums = packet[-5] == 1
             self.trail.note_file(self.file, time_s)
-        # The server generates these events, also between files with and without checksums.
+        # Detect whether these events have a checksum. The server also generates them between two files, of which only
+        # one may use checksums.
         elif kind in (ROTATE, HEARTBEAT):
             has_checksum = _is_intact(packet)
         elif has_checksum and kind in _ROWS and not _is_intact(packet):

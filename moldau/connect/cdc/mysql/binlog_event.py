@@ -1,4 +1,4 @@
-"""One event of the binlog, with its header decoded. `row_events` has the types of the events with rows."""
+"""Defines a binlog event with a decoded header, and the event types. The types of row events are in `row_events`."""
 
 from __future__ import annotations
 

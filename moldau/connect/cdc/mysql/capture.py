@@ -36,7 +36,7 @@ _QUIET_OFFSET_S = 1.0  # the time between batches that have only an offset and n
 _LAG_S = 5.0
 _SERVER_CHECK_S = 5.0
 _TABLE_CHECK_S = 30.0  # listing the tables is slow on a server that has many
-_BUSY_S = 0.05  # how long a batch collects changes that keep coming
+_BUSY_S = 0.05  # the maximum time for collecting a batch while changes keep arriving
 _CHUNK_WAIT_S = 0.01
 
 
@@ -55,7 +55,7 @@ class Capture:
         self._stream: Stream | None = None
         self._records: list[SourceRecord] = []
         self._returned: Position | None = None
-        self._has_reached_end = False  # of the binlog, as it was at the start
+        self._has_reached_end = False  # whether the stream has reached the position where the binlog ended at the start
         self._offset_due_s = self._lag_due_s = self._server_check_due_s = self._table_check_due_s = 0.0
 
     def interrupt(self) -> None:
@@ -112,6 +112,7 @@ class Capture:
         self._table_check_due_s = time.monotonic() + _TABLE_CHECK_S
 
     def _read_newly_readable(self, tables: list[TableId]) -> None:
+        """Queue a snapshot of each table for which the user has been granted more rights since the last check."""
         for table in self._rights.newly_readable(tables):
             self._incremental.reread(table, "the user has been granted the right to read it")
 
@@ -139,7 +140,8 @@ class Capture:
             self._place = server.log_start() if mode == "never" else server.end_place()
         self._migrations.begin(tables, self._place_text)
         self._migrations.is_ahead_until(None if self._snapshot else server.log_end())
-        if mode != "initial_only":  # this reads the binlog, so a missing privilege shows before the snapshot
+        # Read the binlog once now, so that a missing privilege is reported before the snapshot and not after it.
+        if mode != "initial_only":
             self._server_history.begin(self._place)
         if not settings.reads_existing_rows:
             self._open_stream()
@@ -182,7 +184,7 @@ class Capture:
         self._incremental.discard_chunk()
 
     def _continue_snapshot(self, progress: Progress) -> None:
-        """Continue the snapshot in a new consistent view. The binlog is first streamed up to the place of that view."""
+        """Continue the snapshot in a new consistent view, after streaming the binlog up to that view's position."""
         self._stop_reading()
         self._snapshot = Snapshot(self._settings, self._server, self._catalog, progress)
         self._migrations.is_ahead_until(None)
@@ -199,7 +201,9 @@ class Capture:
         elif _LISTS in position and settings.reads_existing_rows:
             for table in filter(settings.snapshots, settings.added_since(position[_LISTS], tables)):
                 self._incremental.add(table)
-        for table in tables:  # Debezium's cursors are Java objects, so its unfinished tables are read from their start
+        # Restart the incremental snapshots that Debezium left unfinished. They cannot be resumed, because Debezium
+        # stores its cursors as serialized Java objects.
+        for table in tables:
             if f'"{table}"' in str(position.get("incremental_snapshot_collections")):
                 self._incremental.add(table)
         self._learn_tables(position, tables)
@@ -229,11 +233,15 @@ class Capture:
         self._server_history.follow(self._stream.binlog)
 
     def _committed(self) -> Place:
+        """Return the binlog position after the last transaction that the stream has read."""
         assert self._stream is not None
         return self._stream.committed
 
     def poll(self, wait_s: float) -> SourceBatch | None:
-        """Return the next batch, or None after `wait_s`. In a one-time run, return None only when all is read."""
+        """Return the next batch, or None if there is none within `wait_s`.
+
+        If the connector runs only once, ignore `wait_s` and return None when everything has been read.
+        """
         deadline_s = time.monotonic() + wait_s
         with self._server.explaining_denials():
             while True:
@@ -298,7 +306,8 @@ class Capture:
         """Start a blocking snapshot of these tables."""
         captured = self._catalog.captured()
         others = [table for table in captured if table not in tables]
-        if others != captured:  # if all these tables are gone, the stream will show what became of them
+        # Take no snapshot if none of these tables exists any more. The stream will reach their DROP or RENAME later.
+        if others != captured:
             self._continue_snapshot(Progress(others, is_repeated=True))
 
     def _read_binlog(self, stream: Stream, deadline_s: float) -> None:
@@ -332,14 +341,16 @@ class Capture:
         self._migrations.reached(stream.reached)
         if not settings.once:
             self._migrations.cascades.step()
-        elif not self._has_reached_end and stream.reached >= self._end:  # only once, or cascades could keep it running
+        # Re-read the tables changed by cascades only once. Otherwise new cascades could keep this run from ending.
+        elif not self._has_reached_end and stream.reached >= self._end:
             self._has_reached_end = True
             self._migrations.cascades.step(at_once=True)
         if not self._incremental.is_running:
             self._chunks.release()
         if not stream.is_between_transactions or not (ready := self._incremental.step(stream.reached)):
             return False
-        # A query lacks the columns that the user may not read, so the binlog's definition is preferred.
+        # Use the chunk's table definition only if the binlog has not provided an exact one. The chunk's definition
+        # lacks the columns that the user may not read.
         if ready[1] and self._migrations.is_uncertain(ready[0]):
             self._migrations.observe(ready[1][0][0].table, self._place_text)
         source = source_block(settings, ready[0], time.time_ns() // 1000, *self._place[:2], "incremental")
@@ -358,7 +369,8 @@ class Capture:
         position |= {**self._server_history.position(self._place), **self._rights.position, **self._migrations.position}
         if self._signals is not None:
             position |= self._signals.position
-        if self._snapshot is not None:  # Debezium takes the snapshot again if it finds its own two keys
+        # The first two keys are Debezium's. If the user switches to Debezium now, they make it repeat the snapshot.
+        if self._snapshot is not None:
             position |= {"snapshot": "INITIAL", "snapshot_completed": False, _PROGRESS: pack(self._snapshot.progress)}
         if not self._records and position == self._returned:
             return None

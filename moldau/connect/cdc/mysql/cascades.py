@@ -3,9 +3,9 @@
 Before MySQL 9.6, the binlog lacks the rows that a foreign key's `CASCADE` or `SET NULL` changes. If a session logs
 statements instead of rows, the binlog also lacks the changes made through views, triggers and functions.
 
-The tables that wait to be read are stored in the offset. The foreign keys come from the current catalog, which may no
-longer have a key that caused an earlier cascade. The `migrations` module therefore reports the statements that can
-remove or move foreign keys.
+The tables that wait to be read are stored in the offset. The foreign keys come from the current catalog, so a key that
+caused an earlier cascade may be gone by now. The `migrations` module therefore tells this module about each statement
+that can remove a foreign key or rename its table.
 """
 
 from __future__ import annotations
@@ -30,7 +30,9 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _WAITING = "moldau_cascades"
-_WITHOUT_HIDDEN_CHANGES = 0x02 | 0x10  # flags of a row event: foreign_key_checks is off; MySQL logs the cascades
+# A row event with one of these flags causes no unlogged cascade: either foreign_key_checks is off (0x02), or MySQL logs
+# the cascaded changes (0x10).
+_WITHOUT_HIDDEN_CHANGES = 0x02 | 0x10
 
 
 class Parent:
@@ -47,9 +49,10 @@ class Parent:
         self._by_delete = keys.reached(name, None)
         indexes = {column.name.lower(): at for at, column in enumerate(table.columns)} if table else {}
         referenced = {column for key in keys.referring_to(name) if key.on_update for column in key.referenced}
-        # A column that is not in `indexes` was renamed since, so assume that any update changes it.
+        # A column that is not in `indexes` was renamed after this event. Assume that every update changes such a
+        # column.
         self._by_column = [(indexes.get(column), keys.reached(name, frozenset([column]))) for column in referenced]
-        if is_versioned:  # its deletes are logged as updates
+        if is_versioned:  # a system-versioned table logs its deletes as updates
             self._by_column.append((None, self._by_delete))
 
     def reached(self, event: Event, images: list[list[Any]] | None) -> set[TableId]:
@@ -69,7 +72,9 @@ class Parent:
                     images = images or row_images(event, self._name, self._readers)
                     if all(old[at] == new[at] for old, new in zip(images[::2], images[1::2], strict=True)):
                         continue
-            except Unreadable:  # no reason to stop for a table that is not captured
+            # Assume that the column has changed. Unreadable rows of a table that is not captured must not stop the
+            # task.
+            except Unreadable:
                 pass
             tables |= children
         return tables
@@ -78,7 +83,8 @@ class Parent:
 class Cascades:
     """Schedules snapshots of the tables that a cascade may have changed.
 
-    The first read of a table begins at once. The next one waits until `cascade.reread.interval.ms` after its end.
+    The first snapshot of a table begins at once. After it ends, the next snapshot of that table is delayed by
+    `cascade.reread.interval.ms`.
     """
 
     def __init__(
@@ -135,7 +141,8 @@ class Cascades:
         The statement may have run views, triggers or functions, which a read-only user cannot inspect.
         """
         settings = self._settings
-        if settings.is_builtin(table.namespace):  # managed services write their heartbeats there
+        # Ignore system databases, where managed services write their heartbeats as statements.
+        if settings.is_builtin(table.namespace):
             return
         self._warnings.warn(
             "%s: a change in the database %s was logged as a statement, which hides what views, triggers and"

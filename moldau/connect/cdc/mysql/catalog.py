@@ -27,6 +27,8 @@ _COLUMNS = (
 
 
 class Catalog:
+    """Looks up tables and their current definitions in information_schema."""
+
     def __init__(self, settings: BinlogSettings, server: Server) -> None:
         self._settings = settings
         self._server = server
@@ -62,7 +64,7 @@ class Catalog:
         return list(kinds)
 
     def hides(self, table: TableId) -> bool:
-        """Return whether the user has no right to see a table, so that it may exist although it is not listed."""
+        """Return whether the user has no right to see a table. Such a table may exist without being listed."""
         return self.describe(table) is None and not self._server.may_read(table)
 
     def describe(self, table: TableId) -> Table | None:
@@ -90,7 +92,8 @@ class Catalog:
         )
         indexes = {name: tuple(part[1] for part in index) for name, index in groupby(parts, lambda part: part[0])}
         keys = {name: columns for name, columns in indexes.items() if set(columns) == marked}
-        if len(keys) > 1 and "PRIMARY" not in keys:  # the server takes the first, and only SHOW KEYS has their order
+        # Without a primary key, the server uses the first unique key. Only SHOW KEYS lists the keys in that order.
+        if len(keys) > 1 and "PRIMARY" not in keys:
             return next(keys[row[2]] for row in self.rows(f"SHOW KEYS FROM {quoted(*table)}") if row[2] in keys)
         return keys.get("PRIMARY") or next(iter(keys.values()), ())
 
@@ -133,6 +136,7 @@ class Catalog:
 
 
 def require_plain(table: TableId, kind: str) -> None:
+    """Raise ConfigError if a table is system-versioned, because such a table cannot be captured."""
     if kind == "SYSTEM VERSIONED":
         raise ConfigError(
             f"{table} is system-versioned, and the binlog mixes its history with its rows; add it to table.exclude.list"
@@ -155,5 +159,5 @@ def _default(column: Column, text: str) -> Any:
             value = bytes.fromhex(text[2:]) if text.startswith("0x") else text.encode("ascii")
             return value.ljust(column.length or 0, b"\0") if column.type == "binary" else value
         return (text_parser(column) or str)(text)
-    except (ValueError, ArithmeticError):  # the catalog does not show it exactly
+    except (ValueError, ArithmeticError):  # the catalog does not show every default exactly
         return None

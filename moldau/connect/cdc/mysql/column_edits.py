@@ -14,9 +14,10 @@ class Edited(NamedTuple):
     """The result of applying an ALTER TABLE to a table's definition."""
 
     table: KnownTable
-    steps: dict[str, str | None]  # the new name of each renamed column, and None for each dropped one; all at once
+    # Maps each renamed column to its new name, and each dropped column to None. All steps apply simultaneously.
+    steps: dict[str, str | None]
     cause: str | None  # why the table must be read again, or None
-    retyped: list[str]  # the captured columns that have another kind of type now, by their new names
+    retyped: list[str]  # the new names of the captured columns whose type has changed to another kind
 
 
 def edited(before: KnownTable, edits: Sequence[ColumnEdit], is_captured: Callable[[str], bool]) -> Edited:

@@ -28,7 +28,8 @@ SPATIAL = (
     *("geometry", "point", "linestring", "polygon"),
     *("multipoint", "multilinestring", "multipolygon", "geometrycollection"),
 )
-ADDRESSES = {"uuid": 16, "inet6": 16, "inet4": 4}  # MariaDB's; the binlog has them as BINARY of this length
+# MariaDB's UUID and INET types, with their lengths in bytes. The binlog shows them as BINARY of that length.
+ADDRESSES = {"uuid": 16, "inet6": 16, "inet4": 4}
 DAY_US = 86_400_000_000
 _EPOCH_DAY = date(1970, 1, 1).toordinal()
 _NUMBERS = re.compile(r"\d+")
@@ -44,11 +45,12 @@ class Column(msgspec.Struct, frozen=True):
     type: str  # as information_schema's DATA_TYPE
     nullable: bool = True
     unsigned: bool = False
-    length: int | None = None  # characters, bytes, bits, digits, or digits of a fraction of a second
+    # The declared size. Depending on the type, it counts characters, bytes, bits, digits or fractional digits.
+    length: int | None = None
     scale: int | None = None
     charset: str | None = None
-    members: tuple[str, ...] = ()  # of an ENUM or SET
-    # Only the catalog knows the rest.
+    members: tuple[str, ...] = ()  # the allowed values of an ENUM or SET
+    # The following fields come from the catalog. The binlog does not provide them.
     collation: str | None = None
     default: Any = None
     default_text: str | None = None
@@ -121,7 +123,7 @@ def _timestamp(text: str) -> int:
 
 _PARSERS: dict[str, Callable[[Any], Any]] = {
     "year": int,
-    "bit": int,  # selected as a number
+    "bit": int,  # queries select a BIT column as a number
     "float": float,
     "double": float,
     "decimal": Decimal,

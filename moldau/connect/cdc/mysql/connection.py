@@ -18,25 +18,27 @@ from moldau.core.base.errors import ConfigError
 
 DENIED = (1044, 1045, 1142, 1143, 1227)
 NO_SUCH_DATABASE, NO_SUCH_TABLE, LOCK_WAIT_TIMEOUT = 1049, 1146, 1205
-SESSIONS_MAX = 8  # of one task
+SESSIONS_MAX = 8  # the maximum number of connections that one task opens
 
 _ACCESS_DENIED = (1045, 1698)
 _TLS_MISSING = 2026
 _USER_LIMITS = (1203, 1226)
 _WITHOUT_DECODERS: dict[Any, Any] = dict(encoders)
-# The timeouts are long, because the server must wait for a reader that is paused or whose broker is slow, and a
-# snapshot's SELECT lasts as long as it is read. Only MariaDB runs `/*M! */`, and only MySQL runs the other comments.
+# The timeouts are long, because the server must wait while the connector is paused or its broker is slow. A snapshot's
+# SELECT keeps running during that time. Only MariaDB executes the text in `/*M! */`, and only MySQL executes the text
+# in `/*!VERSION */`.
 _SESSION = (
     "SET time_zone = '+00:00', sql_mode = '', completion_type = NO_CHAIN, autocommit = 1, wait_timeout = 2147483,"
     " net_write_timeout = 86400, net_read_timeout = 86400, lock_wait_timeout = 86400,"
     " sql_select_limit = 18446744073709551615, max_join_size = 18446744073709551615, sql_big_selects = 1,"
-    # A sort compares only `max_sort_length` bytes, but its order must agree with a cursor's WHERE condition. The sort
-    # buffer must hold 15 keys.
+    # By default, ORDER BY compares only the start of long keys, and could then disagree with a cursor's WHERE
+    # condition. The server requires a sort buffer that holds at least 15 such keys.
     " max_sort_length = 16384, sort_buffer_size = 4194304"
     " /*M! , max_statement_time = 0, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0,"
     " idle_write_transaction_timeout = 0 */"
     " /*!50708 , max_execution_time = 0 */"
-    " /*!80030 , show_gipk_in_create_table_and_information_schema = ON */"  # the binlog has generated keys
+    # Show generated invisible primary keys in the catalog, because the binlog includes them.
+    " /*!80030 , show_gipk_in_create_table_and_information_schema = ON */"
 )
 
 
@@ -87,7 +89,8 @@ class Connection:
                 raise no_tls from None
             raise
         try:
-            if "ssl" in tls and not isinstance(self.driver._sock, ssl.SSLSocket):  # older drivers go on without TLS
+            # Older versions of PyMySQL silently continue without TLS if the server does not offer it.
+            if "ssl" in tls and not isinstance(self.driver._sock, ssl.SSLSocket):
                 raise no_tls
             for statement in re.findall(r"(?:[^;]|;;)+", settings.initial_statements):
                 if statement.strip():
@@ -139,7 +142,8 @@ class Connection:
 
     def close(self) -> None:
         if self.driver._result is not None:
-            self.driver._result.unbuffered_active = False  # or the driver would read the rest of a table
+            # Keep the driver from fetching the remaining rows of an unfinished query.
+            self.driver._result.unbuffered_active = False
         with suppress(pymysql.MySQLError):
             self.driver.close()
 

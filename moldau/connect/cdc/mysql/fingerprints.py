@@ -1,7 +1,7 @@
 """Computes fingerprints of binlog files and transactions, to detect that a server was restored or reset.
 
 After a restore or a reset, the server reuses file names, positions and GTIDs for other transactions. A fingerprint
-therefore holds what does not repeat: the time of a transaction, and the checksum of its first change.
+therefore also has the time of a transaction and the checksum of its first change, which are unlikely to repeat.
 """
 
 from __future__ import annotations
@@ -26,7 +26,9 @@ from moldau.connect.cdc.mysql.offsets import Order, Place, order_of
 
 _CHANGES = frozenset({QUERY, COMPRESSED_QUERY, 23, 24, 25, 30, 31, 32, *range(166, 172)})
 _CHECKED_BYTES = 4096
-_KEPT = 4  # the reader is one transaction ahead of the offset, or more after one that a crash left incomplete
+# How many recent files and transactions to remember. The reader is usually one transaction ahead of the offset. It can
+# be further ahead if a server crash left an incomplete transaction in the binlog.
+_KEPT = 4
 
 
 class TransactionMark(msgspec.Struct, frozen=True, array_like=True):
@@ -117,7 +119,8 @@ def read_gtid(event: Event) -> tuple[str | None, int | None]:
         gtid = f"{uuid.UUID(bytes=body[1:17])}:{int.from_bytes(body[17:25], 'little')}"
     if event.kind != TAGGED_GTID and len(body) >= 49:
         commit_us = int.from_bytes(body[42:49], "little")
-        if commit_us >> 55:  # it was replicated, and the time of its first commit follows
+        # This bit marks a replicated transaction. The next field then has the commit time on the original server.
+        if commit_us >> 55:
             commit_us = int.from_bytes(body[49:56], "little")
     return gtid, commit_us
 

@@ -16,7 +16,9 @@ from moldau.connect.cdc.names import TableId
 
 logger = logging.getLogger("moldau.connect")
 
-_ANY_COLUMN = frozenset({""})  # no table has this column, and `cascades` treats an unknown column as changed
+# A placeholder that makes every update count as a change of the referenced columns. This works because `cascades`
+# treats an unknown column as changed.
+_ANY_COLUMN = frozenset({""})
 
 
 class ForeignKey(NamedTuple):
@@ -44,6 +46,7 @@ class ForeignKeys:
         self._hidden = {table: self._descendants(table) for table in hidden}
 
     def _descendants(self, table: TableId) -> set[TableId]:
+        """Return a table and all tables that refer to it, directly or through other tables."""
         tables, waiting = {table}, [table]
         while waiting:
             children = {key.child for key in self._by_parent.get(waiting.pop(), ())} - tables
@@ -54,7 +57,8 @@ class ForeignKeys:
     def referring_to(self, parent: TableId) -> list[ForeignKey]:
         """Return the foreign keys that refer to a table.
 
-        A table that the user cannot see is assumed to refer to every table in its database, except its own descendants.
+        The foreign keys of a table that the user cannot see are unknown. To be safe, such a table is assumed to refer
+        to all tables in its database, except for the tables that refer to it.
         """
         keys = list(self._by_parent.get(parent, ()))
         for table, descendants in self._hidden.items():
@@ -102,7 +106,7 @@ def read_foreign_keys(settings: BinlogSettings, catalog: Catalog) -> ForeignKeys
                     hidden.append(key.parent)
                     logger.warning(
                         "%s cannot see the foreign keys of %s, so it assumes that a change of any table in that"
-                        " database may cascade to %s. For fewer snapshots, grant it SELECT on %s",
+                        " database may cascade to %s. For fewer snapshots, grant its user SELECT on %s",
                         *(settings.name, key.parent, table, key.parent),
                     )
     return ForeignKeys(keys, hidden)
@@ -134,7 +138,7 @@ def _with_actions(catalog: Catalog, table: TableId, keys: dict[str, ForeignKey])
 
     If the table's definition cannot be read, return all keys unchanged.
     """
-    # MariaDB hides REFERENTIAL_CONSTRAINTS from a user who may only read.
+    # Parse SHOW CREATE TABLE, because MariaDB hides REFERENTIAL_CONSTRAINTS from a user who may only read.
     try:
         tokens = Tokens.of(catalog.rows(f"SHOW CREATE TABLE {quoted(*table)}")[0][1], table.namespace)
     except pymysql.MySQLError as error:

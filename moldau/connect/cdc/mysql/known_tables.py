@@ -1,9 +1,10 @@
-"""Keeps the definitions that the captured tables have at the stream's place, and stores them in the offset.
+"""Tracks the definitions of the captured tables at the current binlog position, and stores them in the offset.
 
 They are needed because the catalog shows only current definitions, and the binlog describes a table only when its rows
 change. Where this state is incomplete, the connector takes an extra snapshot.
 
-Records depend on this state only for MariaDB's UUID and INET types, which the binlog shows as BINARY.
+The content of records depends on these definitions in only one case: they identify MariaDB's UUID and INET columns,
+which the binlog shows as BINARY.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _STATE = "moldau_definitions"
 
 class KnownTable(msgspec.Struct, frozen=True, omit_defaults=True):
     columns: dict[str, ColumnType] = {}
-    key: tuple[str, ...] | None = None  # the primary key; None until a row shows it
+    key: tuple[str, ...] | None = None  # the primary key, or None if it is not known yet
     is_exact: bool = True  # if false, `columns` describes the earlier records, and the table may have other columns
     is_gone: bool = False
     dropped: tuple[str, ...] = ()  # the names of dropped columns, in lower case
@@ -35,7 +36,7 @@ class KnownTable(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class _State(msgspec.Struct, omit_defaults=True):
-    tables: list[tuple[TableId, KnownTable]] = []  # a name that is empty stands for a dropped database
+    tables: list[tuple[TableId, KnownTable]] = []  # an empty table name stands for a dropped database
     lists_all: bool = True
     lists_gone: bool = True
     ahead_until: Order | None = None
@@ -43,9 +44,10 @@ class _State(msgspec.Struct, omit_defaults=True):
 
 
 class KnownTables:
-    """The definitions of the captured tables at the stream's place.
+    """The definitions of the captured tables at the current binlog position.
 
-    If they need more than `bytes_max`, the offset first leaves out the columns, and then the dropped tables.
+    If the encoded definitions exceed `bytes_max`, their columns are left out of the offset. If they are still too
+    large, the dropped tables are left out too.
     """
 
     def __init__(self, position: Position | None, bytes_max: int) -> None:
@@ -60,6 +62,7 @@ class KnownTables:
         return self._tables.get(table)
 
     def put(self, table: TableId, known: KnownTable) -> None:
+        """Store a table's definition. If its key is unknown, remember the last known key."""
         if known.key is None and table in self._tables:
             known = msgspec.structs.replace(known, former_key=self._tables[table].last_key)
         if self._tables.get(table) != known:
@@ -71,7 +74,7 @@ class KnownTables:
 
     @property
     def lists_all(self) -> bool:
-        """Whether the list is complete, so that a captured table which it lacks does not exist."""
+        """Whether all captured tables are known. If so, an unknown table is certain not to exist."""
         return self._state.lists_all and self.ahead_until is None
 
     def may_have_existed(self, table: TableId) -> bool:
@@ -88,9 +91,9 @@ class KnownTables:
 
     @property
     def ahead_until(self) -> Order | None:
-        """The binlog position up to which the stored definitions may be newer than the stream, or None.
+        """The binlog position that the stream must reach before it is in step with the stored definitions, or None.
 
-        The rows of a snapshot may be newer in the same way.
+        Until then, the definitions and the rows of a snapshot may already reflect DDL that the stream has not read.
         """
         return self._state.ahead_until
 

@@ -28,7 +28,7 @@ class Mapped(NamedTuple):
 
     captured: CapturedTable
     readers: list[cells.Reader]
-    is_captured: bool  # or else it is only the signal table
+    is_captured: bool  # false for a signal table that is not itself captured
     is_signal: bool
     is_read: IsRead | None
 
@@ -56,16 +56,18 @@ class MappedTables:
         self._metadata = metadata
         self._snapshot = snapshot
         self._by_content: dict[bytes, _Roles] = {}
-        self.by_number: dict[bytes, _Roles] = {}  # of the current transaction
+        self.by_number: dict[bytes, _Roles] = {}  # the tables of the current transaction, by table number
 
     def forget_definitions(self) -> None:
-        """Consult the catalog again for the next event of each table."""
+        """Clear the cached definitions, so that each table's next event queries the catalog again."""
         self._by_content.clear()
 
     def map(self, event: Event, file: str) -> None:
         """Register the table that a TABLE_MAP event describes under its number. May raise Unreadable or ConfigError."""
         number, content = event.body[:6], event.body[8:]
-        self.by_number[number] = None, None  # its rows are skipped if it is unreadable and that is allowed
+        # If the code below raises Unreadable and the settings tolerate that, this entry makes the stream skip the
+        # table's rows.
+        self.by_number[number] = None, None
         if content not in self._by_content:
             if len(self._by_content) >= _MAPS_MAX:
                 self._by_content.clear()
@@ -87,7 +89,7 @@ class MappedTables:
         is_versioned = current is not None and current.kind == "SYSTEM VERSIONED"
         try:
             logged = TableMap(event.body, self._charsets, None, None, is_mariadb=self._server.is_mariadb)
-        except Unreadable:  # no reason to stop for a table that is not captured
+        except Unreadable:  # Continue without decoders, because a table that is not captured must not stop the task.
             return None, Parent(keys, name, None, (), is_versioned=is_versioned)
         return None, Parent(keys, name, logged.table, logged.readers, is_versioned=is_versioned)
 

@@ -1,8 +1,8 @@
 """Follows the DDL in the binlog, and reads a table again if a statement may have changed its rows.
 
-Only statements that are known to keep the rows cause no read, such as a new index or a wider VARCHAR. Renamed and
-dropped columns are reported in the header `moldau.renames`. For a truncated or recreated table, a record says that it
-is empty.
+The table is not read again after a statement that is known to keep its rows, such as adding an index or widening a
+VARCHAR. Renamed and dropped columns are reported in the header `moldau.renames`. If a table is truncated or recreated,
+a record tells sinks that it is empty.
 
 DDL with `sql_log_bin=0` is not in the binlog. To notice it, the definition that comes with a table's next change is
 compared with the known definition.
@@ -49,7 +49,7 @@ class Context(NamedTuple):
 
     place: str  # FILE:POS
     source: Callable[[TableId], Source]
-    is_unread: Callable[[TableId], bool]  # whether a running snapshot has yet to begin with the table
+    is_unread: Callable[[TableId], bool]  # whether a running snapshot has not started to read the table yet
     uses_temporary: bool  # the statement, or an earlier one of its stored procedure, used a temporary table
 
 
@@ -67,7 +67,7 @@ class Migrations:
         self._incremental = incremental
         self.known = KnownTables(position, settings.definitions_bytes_max)
         self.cascades = Cascades(settings, catalog, incremental, position)
-        self._place = ""  # of the event that is being handled
+        self._place = ""  # the FILE:POS of the event that is being handled
 
     @property
     def position(self) -> Position:
@@ -101,7 +101,7 @@ class Migrations:
         self.known.ahead_until = place or _NEVER
 
     def columns(self, table: TableId) -> Iterable[str]:
-        """Return the known column names of a table at the stream's place."""
+        """Return the known column names of a table at the current binlog position."""
         return (self.known.get(table) or _UNKNOWN).columns
 
     def is_uncertain(self, table: TableId) -> bool:
@@ -115,7 +115,10 @@ class Migrations:
             self.known.ahead_until = None
 
     def observe(self, table: Table, place: str) -> None:
-        """Adopt the definition that came with a table's rows. Read the table again if no DDL explains a difference."""
+        """Store the table definition that came with a row event.
+
+        If it differs from the known definition although no DDL was logged, read the table again.
+        """
         self._place = place
         known = self.known.get(table.id) or _UNKNOWN
         names, message_key = [column.name for column in table.columns], self._settings.message_key
@@ -125,11 +128,13 @@ class Migrations:
                 self._incremental.reread(table.id, "its columns have changed without a statement in the binlog")
             elif {*message_key(table.id, names, table.key)} != {*message_key(table.id, names, known.key)}:
                 self._incremental.reread(table.id, "its key has changed")
-        if not (is_ahead and known.is_exact):  # or else `known` may have columns that come later
+        # Skip the comparison if `known` is ahead of the stream, because it may have columns that are added later.
+        if not (is_ahead and known.is_exact):
             known = self._with_columns(table.id, known, _types(table))
         self._adopt(table, known)
 
     def _is_captured(self, table: TableId, known: KnownTable, column: str) -> bool:
+        """Return whether a column appears in the values or keys of its table's records."""
         return self._settings.columns.match(f"{table}.{column}") or column in self._key(table, known)
 
     def _key(self, table: TableId, known: KnownTable) -> set[str]:
@@ -176,7 +181,7 @@ class Migrations:
         Return the records that say which tables are now empty.
         """
         records: list[SourceRecord] = []
-        causes: dict[TableId, str] = {}  # for reading a table again
+        causes: dict[TableId, str] = {}  # the tables to read again, each with the reason
         gone: dict[TableId, str] = {}
         steps: list[tuple[TableId, str, str | None]] = []
         retypes: list[tuple[TableId, str]] = []
@@ -221,21 +226,23 @@ class Migrations:
             self.known.note_temporary(table)
 
     def _without_temporary(self, effect: ddl.Effect) -> list[ddl.Effect]:
-        """Replace an effect that may concern a temporary table by an effect that reads the real table again.
+        """Return the effects to apply for a statement that may have been meant for a temporary table.
 
-        If both tables have the same name, the binlog does not say which of them a statement means.
+        If a temporary table has the name of a real table, the binlog does not say which of them a statement changed.
+        The effect is then replaced by a request to read the real table again.
         """
         tables = [effect.table]
         if isinstance(effect, ddl.Moved):
             self._hide(effect.to)
             tables.append(effect.to)
-        # The server logs CREATE and DROP with the word TEMPORARY.
+        # CREATE and DROP are never ambiguous, because the server logs them with the word TEMPORARY.
         if isinstance(effect, ddl.Truncated | ddl.Altered | ddl.Moved) and self.known.may_be_temporary(effect.table):
             cause = "a statement changed it or a temporary table of its name"
             return [ddl.Altered(table, cause=cause) for table in tables]
         return [effect]
 
     def _warn_of(self, gone: dict[TableId, str]) -> None:
+        """Warn about each table that was dropped or renamed."""
         for table, why in gone.items():
             self._settings.counts["dropped_tables"] += 1
             logger.warning(
@@ -248,8 +255,8 @@ class Migrations:
         moved = [effect.to for effect in effects if isinstance(effect, ddl.Moved)]
         is_new = "REFERENCES" in text.upper() or any(map(self._settings.captures, moved))
         self.cascades.forget_keys(None if is_new else [*moved, *(effect.table for effect in effects)])
-        # A connector that lags has checked the earlier rows against the keys from after this statement, so it may have
-        # missed cascades.
+        # The foreign keys come from the current catalog. If the connector lags, this statement had already changed them
+        # when the earlier row events were checked, so cascades may have been missed.
         for effect in effects:
             if isinstance(effect, ddl.Moved):
                 self.cascades.changed_somehow(effect.to)
@@ -306,12 +313,14 @@ class Migrations:
             return False
         had_rows = self.known.may_have_existed(table) or (effect.replaces and not self.known.lists_all)
         if known is not None and not known.is_gone and not effect.replaces:
-            had_rows = False  # it is known from the catalog, which was read after this statement
+            # The known definition belongs to this new table, because the catalog was read after this statement ran.
+            had_rows = False
         may_exist = effect.is_conditional and known is None and not self.known.lists_all
         if known is None and not (had_rows or may_exist):
             had_rows = self._settings.history.had_namesake(table)
         like = effect.like and self._settings.captures(effect.like) and self.known.get(effect.like)
-        for column in like.columns if like else ():  # an online migration is about to copy the rows
+        # An online migration tool may copy the rows into the new table, so hidden columns must be hidden there too.
+        for column in like.columns if like else ():
             require_hidden(self._settings, f"{effect.like}.{column}", f"{table}.{column}")
         successor = like or (KnownTable(effect.columns) if effect.columns else None)
         self._succeed(table, None if may_exist else successor)
@@ -349,7 +358,8 @@ class Migrations:
         require_current_names(self._settings, table, moved, self._settings.message_key(table, names, after.key or ()))
         if cause is None and {steps.get(name, name) for name in self._key(table, before)} != self._key(table, after):
             cause = "message.key.columns gives it another key now"
-        if cause is None and self._incremental.is_queued(table):  # its cursor may be in an order that has changed
+        # Restart an unfinished snapshot, because the statement may have changed the sort order of its key.
+        if cause is None and self._incremental.is_queued(table):
             cause = "it was altered before its snapshot had finished"
         cause = effect.cause or cause
         for edit in effect.columns:

@@ -1,4 +1,4 @@
-"""Checks that a stored offset belongs to the server's binlog, so that reading on from it misses no change.
+"""Checks that a stored offset belongs to the server's binlog, so that resuming from it misses no change.
 
 Each offset has a fingerprint: the time when its binlog file was created, and the last transaction that the connector
 wrote. A server starts a new file whenever it is restored or reset, so an unchanged file proves that the offset is
@@ -26,7 +26,8 @@ from moldau.connect.records import Position
 from moldau.core.base.errors import ConfigError
 
 _FINGERPRINT = "moldau_fingerprint"
-_SEARCHED_EVENTS_MAX = 100_000  # a replica may have committed other transactions before the one that is looked for
+# The limit on a search for a GTID. A search is needed because a replica may commit transactions in another order.
+_SEARCHED_EVENTS_MAX = 100_000
 _SEARCHED_SOURCES_MAX = 4
 _EARLY_EVENTS = 1000
 _ANOTHER_SERVER = -1
@@ -38,8 +39,9 @@ class Fingerprint(msgspec.Struct, frozen=True, omit_defaults=True):
     created_s: int | None = None  # when the offset's binlog file was created
     last: TransactionMark | None = None
     server_uuid: str | None = None  # the UUID of the server that has the offset's file; MySQL only
-    unlogged: str | None = None  # `Server.unlogged_gtids`
-    place_checksum: int = 0  # detects that a user has edited the offset and left the old fingerprint in it
+    unlogged: str | None = None  # the replication position of a server that does not log replicated changes
+    # A checksum of the offset's position. If a user edits the position, the old fingerprint is ignored.
+    place_checksum: int = 0
 
 
 class ServerHistory:
@@ -60,12 +62,12 @@ class ServerHistory:
         """Take the fingerprint of the place where the connector begins anew, and forget the earlier fingerprint."""
         self._place, self._trail = place, None
         created_s = last = None
-        with suppress(BinlogGone):  # `require` reports this error before the binlog is read
+        with suppress(BinlogGone):  # Ignore the error here, because `require` reports it before the binlog is read.
             created_s, last = self._created_s(place.file), self._last_before(place)
         self._fingerprint = Fingerprint(created_s, last, self._server.uuid, self._server.unlogged_gtids())
 
     def follow(self, binlog: Binlog) -> None:
-        """Take the fingerprints of later places from this reader."""
+        """Use the events that this binlog reader sees to compute the fingerprints of later positions."""
         self._trail = binlog.trail
 
     def position(self, place: Place) -> Position:
@@ -163,7 +165,10 @@ class ServerHistory:
         return theirs
 
     def _last_before(self, place: Place) -> TransactionMark | None:
-        """Return the fingerprint of the last transaction before `place`, or of an early one if there are no GTIDs."""
+        """Return the fingerprint of the last transaction before `place`.
+
+        Without GTIDs, return the fingerprint of a transaction near the start of the same binlog file instead.
+        """
         if not (place.gtids and self._server.has_gtids):
             return self._early_transaction(place)
         gtids = GtidSet(place.gtids)
@@ -214,6 +219,7 @@ class ServerHistory:
             return created_s
 
     def _probe(self, start: Place) -> Binlog:
+        """Open a temporary binlog reader that stops at the end of the binlog."""
         return Binlog(self._settings, self._server, start, is_probe=True)
 
 

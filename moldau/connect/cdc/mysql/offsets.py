@@ -1,9 +1,11 @@
-"""Represents places in the binlog and GTID sets, and stores them with the keys of Debezium's offsets.
+"""Represents binlog positions and GTID sets, and stores them in the format of Debezium's offsets.
 
-file, pos   the start of the first transaction that is not completely written
-gtids       the transactions before that transaction; absent if the server has no GTIDs
-event       how many events of that transaction are written, counted from its BEGIN
-row         how many rows of the next event are written
+An offset has these keys:
+
+    file, pos   the start of the first transaction that is not completely written to the topics
+    gtids       the transactions before that transaction; absent if the server has no GTIDs
+    event       how many events of that transaction are written, counted from its BEGIN
+    row         how many rows of the next event are written
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ Order = tuple[int, int]  # a file's number and a position in it; comparable only
 
 
 def order_of(file: str, pos: int) -> Order:
+    """Convert a binlog file name and position into a pair of numbers that can be compared."""
     return int(file.rpartition(".")[2]), pos
 
 
@@ -73,7 +76,11 @@ def usable_gtids(text: str) -> str | None:
 
 
 class GtidSet:
-    """A set of GTIDs: ranges of transaction numbers by server for MySQL, or the last GTID by domain for MariaDB."""
+    """A set of GTIDs.
+
+    For MySQL, it holds ranges of transaction numbers for each server. For MariaDB, it holds the last GTID of each
+    replication domain.
+    """
 
     def __init__(self, text: str) -> None:
         self._intervals: dict[str, list[list[int]]] = {}
@@ -128,12 +135,13 @@ class GtidSet:
         return str(before)
 
     def missing_from(self, executed: str, last: str | None) -> str | None:
-        """Return a GTID that a server lacks, out of this set and `last`. Return None if the server lacks none.
+        """Check that a server has executed this set and the GTID `last`. Return a missing GTID, or None.
 
         `executed` is the server's GTID set. Transactions older than the oldest that the server knows are ignored,
         because the server may have been set up after them.
         """
-        known: dict[str, list[tuple[int, int]]] = {}  # by MySQL's server, or by MariaDB's domain and server
+        # The ranges of executed transaction numbers, by server UUID (MySQL) or by domain and server id (MariaDB).
+        known: dict[str, list[tuple[int, int]]] = {}
         for part in re.findall(r"[^,\s]+", executed.lower()):
             if _MARIADB_GTID.fullmatch(part):
                 origin, _, number = part.rpartition("-")
@@ -144,8 +152,8 @@ class GtidSet:
         domains = {origin.partition("-")[0] for origin in known}
         needed = [gtid for domain, gtid in self._last.items() if domain in domains]
         for server in self._intervals.keys() & known.keys():
-            # Parallel replication can leave gaps. A gap begins just after one of the server's ranges, or at the start
-            # of one of this set's ranges.
+            # Parallel replication can leave gaps in the server's ranges. It is enough to check the numbers at which a
+            # gap can begin: just after each range of the server, and at the start of each range of this set.
             starts = [*(end + 1 for _, end in known[server]), *(first for first, _ in self._intervals[server])]
             later = (start for start in starts if start > known[server][0][0])
             needed += (f"{server}:{start}" for start in later if _covers(self._intervals[server], start))

@@ -26,12 +26,14 @@ from moldau.core.base.errors import ConfigError
 logger = logging.getLogger("moldau.connect")
 
 _READABLE = "moldau_readable"
-_ABSENT = "moldau no such name"  # the server checks the right to a table before it looks for the table
+# A name that no table or database has. Selecting from it tests a database-wide or global privilege, because the server
+# checks the privilege before it looks for the table.
+_ABSENT = "moldau no such name"
 _PLAIN_NAME = re.compile(r"[\w-]+(\\?\.[\w-]+)*")
 
 
 class _Readable(msgspec.Struct, omit_defaults=True):
-    databases: list[str] = []  # with all their tables
+    databases: list[str] = []  # the databases in which all tables are readable
     tables: list[TableId] = []
     parts: list[tuple[TableId, list[str]]] = []  # tables of which only these columns are readable
 
@@ -42,7 +44,7 @@ class Rights:
     def __init__(self, settings: BinlogSettings, server: Server, position: Position | None) -> None:
         self._settings = settings
         self._server = server
-        # None if the user may read everything, or if the offset has no record of it.
+        # This is None if the user may read everything, or if the offset does not list the user's rights.
         self._readable = unpack(position[_READABLE], _Readable) if position and _READABLE in position else None
         self.position: Position = {}  # to be merged into each offset
 
@@ -75,10 +77,10 @@ class Rights:
                     )
 
     def _lacks_columns(self, table: TableId) -> bool:
-        """Return whether the user is certain to lack the right to read a captured column of the table.
+        """Return True only if it is certain that the user may not read one of the table's captured columns.
 
-        The names of unreadable columns are not visible. If the column lists might exclude them, return False. The
-        table's first change in the binlog then settles the question.
+        The catalog hides the names of unreadable columns. If the column lists might exclude these columns, return
+        False. The check is then repeated at the table's first change, because the binlog has all column names.
         """
         settings, server = self._settings, self._server
         if server.may_read(table):
@@ -92,7 +94,7 @@ class Rights:
         return _are_plain_names(settings.column_exclude) and not any(_is_column_of(table, name) for name in excluded)
 
     def newly_readable(self, tables: Sequence[TableId]) -> list[TableId]:
-        """Record the user's current rights, and return the tables of which more is readable than before."""
+        """Record the user's current rights, and return the tables that became readable or gained readable columns."""
         before, now = self._readable, self._current(tables)
         self._readable, self.position = now, {} if now is None else {_READABLE: pack(now)}
         if before is None or before == now:
@@ -152,6 +154,7 @@ def _plain_names(listed: str | None) -> list[list[str]]:
 
 
 def _are_plain_names(listed: str | None) -> bool:
+    """Return whether a comma-separated list has only literal names and no patterns."""
     return listed is not None and len(_plain_names(listed)) == listed.count(",") + 1
 
 

@@ -14,9 +14,10 @@ from moldau.connect.cdc.mysql.values import cells
 from moldau.connect.cdc.names import TableId
 
 _PARTIAL_UPDATE = 39
-# By the event type of an insert: whether the header has extra data, and whether the rows are compressed.
+# Maps each type of insert event to two flags: whether its header has extra data, and whether its rows are compressed.
 _FORMS = {23: (False, False), 30: (True, False), 166: (False, True), 169: (True, True)}
-# By event type: the operation and the form. The types of an update and a delete follow the type of the insert.
+# Maps each type of row event to its operation and those two flags. If an insert has type N, the matching update has N +
+# 1 and the delete has N + 2.
 _ROWS = {first + number: (op, *form) for first, form in _FORMS.items() for number, op in enumerate("cud")}
 OPERATIONS = {kind: facts[0] for kind, facts in _ROWS.items()} | {_PARTIAL_UPDATE: "u"}  # by event type
 

@@ -14,7 +14,7 @@ from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.schemas import BOOLEAN, INT32, INT64, STRING, connector_struct, optional
 from moldau.connect.records import Schema, SourceRecord
 
-# java.sql.Types; 1111 is OTHER.
+# The code in java.sql.Types for each MySQL type. Unlisted types get 1111, which is OTHER.
 _JDBC_TYPES = {
     **dict.fromkeys(columns.TEXTS, 12),
     **dict.fromkeys(columns.BINARIES, 2004),

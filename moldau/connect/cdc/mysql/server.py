@@ -22,7 +22,7 @@ _SYNTAX_ERROR, _NO_SUCH_SESSION, _NOT_OWNER = 1064, 1094, 1095
 _VARIABLES = (
     *("binlog_format", "binlog_row_image", "binlog_row_metadata", "binlog_row_value_options", "log_bin", "gtid_mode"),
     *("server_id", "server_uuid", "lower_case_table_names", "log_slave_updates", "log_replica_updates"),
-    *("version", "basedir", "aurora_version", "aad_auth_only"),  # these show a managed service
+    *("version", "basedir", "aurora_version", "aad_auth_only"),  # these identify a managed service
 )
 _LOOKAHEAD_EVENTS = 5000
 
@@ -33,7 +33,7 @@ class Server:
     def __init__(self, settings: BinlogSettings) -> None:
         self._settings = settings
         self._connections: list[Connection] = []
-        self._session_locks: dict[str, Connection | None] = {}  # see `take_over`
+        self._session_locks: dict[str, Connection | None] = {}  # the connection that holds each named lock
         self._status = "SHOW MASTER STATUS"
 
     def open(self) -> None:
@@ -80,7 +80,8 @@ class Server:
         self._connections = [*(other for other in self._connections if other.driver.open), connection]
         for name, holder in self._session_locks.items():
             if holder is None or not holder.driver.open:
-                # A session that was just closed may still hold it. Clusters such as Galera reject named locks.
+                # Continue without the lock if it is not available. A session that was just closed may still hold it,
+                # and clusters such as Galera reject named locks.
                 with suppress(pymysql.NotSupportedError, pymysql.OperationalError):
                     if connection.value(f"SELECT GET_LOCK('{name}', 0)") == "1":
                         self._session_locks[name] = connection
@@ -97,7 +98,7 @@ class Server:
 
     @property
     def grant(self) -> str:
-        """The statement that gives the user all that capture needs."""
+        """The GRANT statement that gives the user all privileges that the connector needs."""
         locks = "" if self.is_mariadb else " RELOAD, LOCK TABLES,"
         return f"GRANT SELECT,{locks} REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {self.account};"
 
@@ -124,7 +125,7 @@ class Server:
         return bool(tables or re.search(r"\b(SELECT|ALL PRIVILEGES)\b", grants))
 
     def may_read(self, table: TableId, columns: str = "*") -> bool:
-        """Return whether the user may select these columns. Errors other than a denial count as True."""
+        """Return whether the user may select these columns. If the query fails for another reason, return True."""
         try:
             self.control.rows(f"SELECT {columns} FROM {quoted(*table)} LIMIT 0")
         except pymysql.MySQLError as error:
@@ -134,6 +135,7 @@ class Server:
         return True
 
     def _log_status(self) -> tuple[str, ...]:
+        """Return the row of SHOW MASTER STATUS, or an empty tuple if the binlog is off."""
         if (rows := self.control.try_rows(self._status, _SYNTAX_ERROR)) is None:
             self._status = "SHOW BINARY LOG STATUS"  # since MySQL 8.4
             rows = self.control.rows(self._status)
@@ -210,7 +212,9 @@ class Server:
         shown = f"SHOW BINLOG EVENTS IN {self.control.literal(file)} FROM {pos} LIMIT {_LOOKAHEAD_EVENTS}"
         try:
             events = self.control.rows(shown)
-        except UnicodeDecodeError:  # statements come in their clients' character sets; the response is half read
+        # The server returns each statement in its original character set, which may not be UTF-8. Reconnect, because
+        # the rest of the response is still unread.
+        except UnicodeDecodeError:
             self.control.close()
             self.control = self.connect()
             return True
@@ -218,9 +222,9 @@ class Server:
         return len(events) == _LOOKAHEAD_EVENTS or any(name.lower() in statement for statement in statements)
 
     def begin_view(self, connection: Connection) -> Place | None:
-        """Begin a transaction with a consistent snapshot. Return its binlog position if the server reports it.
+        """Begin a transaction with a consistent snapshot, and return the snapshot's binlog position.
 
-        MariaDB reports the position.
+        Return None if the server does not report that position. MariaDB reports it.
         """
         connection.rows("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         connection.rows("START TRANSACTION WITH CONSISTENT SNAPSHOT")

@@ -38,8 +38,9 @@ class BinlogSettings(CaptureSource):
         *("inconsistent.schema.handling.mode", "resolve.create.table.like.schema", "gtid.source.filter.dml.events"),
         *("memory.management.", "legacy.snapshot.max.threads", "statistics.metrics.enabled", "signal.emit.failure."),
         *("custom.sanitize.pattern", "database.ssl.truststore.password", "snapshot.new.tables"),
-        *("database.dbname", "database.name"),  # often copied from PostgreSQL's files; Debezium does not read them
-        # Text is read as utf8mb4, and TIMESTAMP columns in UTC.
+        # Users often copy these two from a PostgreSQL configuration. Debezium ignores them too.
+        *("database.dbname", "database.name"),
+        # These driver parameters are not needed: text is always read as utf8mb4, and TIMESTAMP columns in UTC.
         *(
             f"{start}.{name}"
             for start in ("database", "driver")
@@ -70,13 +71,20 @@ class BinlogSettings(CaptureSource):
     database_include = Setting("database.include.list", str, None, doc="Regular expressions of the databases.")
     database_exclude = Setting("database.exclude.list", str, None, doc="Regular expressions of databases to leave out.")
     initial_statements = Setting(
-        "database.initial.statements", str, "", doc="Run on each connection; separated by ';', and ';;' is a ';'."
+        "database.initial.statements",
+        str,
+        "",
+        doc="SQL statements to run on each new connection, separated by `;`. Write `;;` for a literal semicolon.",
     )
     connect_timeout_ms = Setting(
-        "connect.timeout.ms", int, 30_000, least=1000, doc="How long to wait for a connection or a silent binlog."
+        "connect.timeout.ms",
+        int,
+        30_000,
+        least=1000,
+        doc="How long to wait for a connection, or for any data on the binlog connection.",
     )
     query_timeout_ms = Setting(
-        "database.query.timeout.ms", int, 600_000, least=0, doc="How long to wait for a response; 0: without end."
+        "database.query.timeout.ms", int, 600_000, least=0, doc="How long to wait for a response. 0 means no limit."
     )
     given_tls_mode = Setting(
         "database.ssl.mode", str, "preferred", allowed=_TLS_MODES, doc="Whether TLS is used, and what is verified."
@@ -89,8 +97,8 @@ class BinlogSettings(CaptureSource):
         str,
         "minimal",
         allowed=["minimal", "minimal_percona", "minimal_percona_no_table_locks", "extended", "none"],
-        doc="none: MySQL's writers are never blocked, but changes at a snapshot's start may also be in its rows. All "
-        "other values act as `minimal`.",
+        doc="With `none`, MySQL's writers are never blocked, but a change made as the snapshot starts may be sent "
+        "twice. All other values act as `minimal`.",
     )
     lock_timeout_ms = Setting(
         "snapshot.lock.timeout.ms",
@@ -162,15 +170,15 @@ class BinlogSettings(CaptureSource):
         int,
         32_768,
         least=0,
-        doc="How much of the offset may describe the tables' columns. Beyond it, each rename, drop or MODIFY of a "
-        "column after a restart may cause a snapshot.",
+        doc="The maximum size of the table definitions in the offset. Larger definitions are lost at a restart, and "
+        "renaming, dropping or modifying a column may then cause a snapshot.",
     )
     payload_bytes_max = Setting(
         "binlog.compressed.transaction.max.bytes",
         int,
         256 << 20,
         least=1,
-        doc="The size of a compressed transaction of MySQL, which is decompressed in memory, at most.",
+        doc="The maximum size of a compressed MySQL transaction after it is decompressed in memory.",
     )
 
     def _declared(self, given: Mapping[str, str]) -> dict[str, str]:
@@ -230,7 +238,8 @@ class BinlogSettings(CaptureSource):
     def added_since(self, packed_lists: Scalar, tables: Sequence[TableId]) -> list[TableId]:
         """Return the tables that the stored include and exclude lists did not select.
 
-        A table that the stored lists select needs no snapshot even if it is new, because the binlog has all its rows.
+        A newly created table that those lists already selected is not returned. It needs no snapshot, because the
+        binlog has all its rows.
         """
         lists = [Patterns(listed) for listed in unpack(packed_lists, list[str | None])]
         databases, names = Selection(*lists[:2]), Selection(*lists[2:])

@@ -89,7 +89,9 @@ def require_setup(settings: BinlogSettings, server: Server, tables: Sequence[Tab
 
 
 def _warn_of_short_retention(settings: BinlogSettings, server: Server) -> None:
-    with suppress(pymysql.OperationalError, pymysql.ProgrammingError):  # the user may have no right to read it
+    """Warn if Amazon RDS has no retention time for binlogs, and therefore deletes them as soon as it can."""
+    # Skip the check if the user may not read this table.
+    with suppress(pymysql.OperationalError, pymysql.ProgrammingError):
         if server.control.rows(
             "SELECT 1 FROM mysql.rds_configuration WHERE name = 'binlog retention hours' AND value IS NULL"
         ):

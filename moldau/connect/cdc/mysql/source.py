@@ -19,7 +19,8 @@ class MySqlSource(BinlogSettings):
 
     @property
     def stop_scope(self) -> str:
-        # Changing these settings clears a stored stop, because the error for unlogged changes suggests them.
+        # A stored fatal error is cleared when this text changes. It includes these settings, because the error about
+        # unlogged changes tells the user to change them.
         return f"{super().stop_scope} {self.requires_replica_updates} {self.packed_lists}"
 
     def start(self, positions: Positions) -> None:

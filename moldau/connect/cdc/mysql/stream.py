@@ -60,15 +60,16 @@ from moldau.core.base.errors import ConfigError
 logger = logging.getLogger("moldau.connect")
 
 _STANDALONE, _COMMIT_ID, _PREPARED_XA, _COMPLETED_XA = 1, 2, 64, 128  # flags of MariaDB's GTID event
-_START_OR_ROLLBACK_ALTER = 2 | 8  # among its extra flags, with binlog_alter_two_phase
+# Extra flags of that event. With binlog_alter_two_phase, they mark an ALTER that has only started or was rolled back.
+_START_OR_ROLLBACK_ALTER = 2 | 8
 _THREAD_SPECIFIC = 4  # a flag in the header of a QUERY event
 
 
 class Stream:
-    """Reads the binlog from a place, and collects the resulting records in `records`.
+    """Reads the binlog from a given position, and collects the resulting records in `records`.
 
-    If a `snapshot` is given, the stream ends at the snapshot's place. It then skips the changes of rows that the
-    snapshot has yet to read.
+    If a `snapshot` is given, the stream only catches up to the snapshot's position. On the way, it skips the changes of
+    rows that the snapshot has not read yet.
     """
 
     def __init__(
@@ -97,12 +98,12 @@ class Stream:
         self._transaction: Transaction | None = None
         self._tables = MappedTables(settings, server, self._charsets, migrations, self._metadata, snapshot)
         self.place = place
-        # When resuming by GTIDs, the offset's file and position may belong to another server.
+        # Start from zero when resuming by GTIDs, because the offset's file and position may belong to another server.
         self.reached: Order = (0, 0) if self.binlog.by_gtids else place.order
         self.committed = Place("0", 0, place.gtids)  # the end of the last transaction
         self.records: list[SourceRecord] = []  # ready to send; the caller takes them
         self.size = 0  # the size in bytes of the events that produced `records`
-        self.time_s = 0  # the time of the last change; 0 if the server has nothing more
+        self.time_s = 0  # the time of the last change, or 0 if the stream has caught up
         self._handlers: dict[int, Callable[[Event], None]] = {
             **dict.fromkeys(TRANSACTION_STARTS, self._on_gtid),
             **dict.fromkeys((QUERY, COMPRESSED_QUERY, LOAD), self._on_query),
@@ -122,6 +123,7 @@ class Stream:
 
     @property
     def has_ended(self) -> bool:
+        """Whether the stream has reached the binlog position of the snapshot that it was catching up with."""
         return self._snapshot is not None and self._transaction is None and self.reached >= self._snapshot.place.order
 
     def step(self, wait_s: float) -> bool:
@@ -153,6 +155,7 @@ class Stream:
         return True
 
     def _handle(self, handler: Callable[[Event], None], event: Event) -> None:
+        """Call an event's handler, and apply the failure handling mode if the event cannot be read."""
         try:
             handler(event)
         except Unreadable as error:
@@ -189,12 +192,13 @@ class Stream:
 
         If the stored offset is inside it, mark the part that is already written.
         """
-        # The server crashed while it logged the previous transaction, and rolled it back.
+        # If the previous transaction is still open, the server crashed while logging it and has rolled it back.
         if self._transaction is not None:
             self._roll_back(self._transaction, "")
         resumed, self._resumed = self._resumed, None
         if resumed is not None and (resumed.event or resumed.row) and resumed.server_id not in (None, self._server.id):
-            # This server may have committed in another order, or split the rows into other events.
+            # The offset's event and row counts do not apply to another server, which may commit in another order or
+            # group the rows into different events.
             logger.warning("%s reads a transaction again from its start: the server changed", self._settings.name)
             resumed = None
         start = Place(self.binlog.file, event.start, self.place.gtids, server_id=self._server.id)
@@ -205,7 +209,9 @@ class Stream:
     def _on_gtid(self, event: Event) -> None:
         """Begin a transaction at its GTID event, and read MariaDB's flags for XA and two-phase ALTER."""
         if event.kind in (ANONYMOUS_GTID, TAGGED_GTID):
-            self._gtids = None  # the set would be incomplete, so only files and positions are left
+            # Stop tracking GTIDs, because the set cannot include this transaction. Offsets then use only file and
+            # position.
+            self._gtids = None
         transaction = self._open(event, *read_gtid(event))
         if event.kind == MARIADB_GTID:
             flags = event.body[12]
@@ -283,8 +289,10 @@ class Stream:
             for table in named:
                 self._migrations.cascades.changed_by_statement(table)
         elif kind == "TEMPORARY" and not settings.captures(statement.effects[0].table):
-            return  # temporary tables can be so frequent that discarding the chunk each time would stall a snapshot
-        elif kind == "GRANT":  # it may show more foreign keys
+            # Ignore temporary tables. Other DDL discards the waiting snapshot chunk, and doing so for each temporary
+            # table could stall the snapshot.
+            return
+        elif kind == "GRANT":  # new privileges may make more foreign keys visible in the catalog
             self._tables.forget_definitions()
             self._migrations.cascades.forget_keys()
         elif (named or statement.effects) and not transaction.is_tentative:
@@ -315,7 +323,10 @@ class Stream:
             )
 
     def _is_unread(self, table: TableId) -> bool:
-        """Return whether a running snapshot has yet to begin this table, so that its changes are skipped for now."""
+        """Return whether a running snapshot has not started this table yet.
+
+        The table's changes are skipped until then.
+        """
         if self._snapshot is None or not self._settings.snapshots(table) or self._settings.snapshot_select(table):
             return False
         return table != self._snapshot.progress.table and table not in self._snapshot.progress.done
@@ -330,6 +341,7 @@ class Stream:
         return schema_change(self._settings, self._source(transaction, event, table), text, kind, table, after)
 
     def _source(self, transaction: Transaction, event: Event, table: TableId) -> dict[str, Any]:
+        """Return the `source` block for the records of an event."""
         logged: dict[str, Any] = {"gtid": transaction.gtid, "thread": transaction.thread, "query": transaction.query}
         time_us, file = _time_us(transaction, event), self.binlog.file
         return source_block(self._settings, table, time_us, file, event.start, server_id=event.server_id, **logged)
@@ -354,8 +366,8 @@ class Stream:
         table = mapped.captured.table
         if transaction.is_xa and self._settings.xa_mode == "fail":
             raise ConfigError(
-                f"an XA transaction changes {table.id}, and the binlog has its rows before it is decided. Set"
-                " xa.handling.mode=prepared to write them then, as Debezium does, even if it is rolled back later"
+                f"an XA transaction changes {table.id}, and the binlog has its rows before it commits. Set"
+                " xa.handling.mode=prepared to write such rows at once, as Debezium does. A rollback will not undo them"
             )
         try:
             op, images = OPERATIONS[event.kind], row_images(event, table.id, mapped.readers)
@@ -372,6 +384,7 @@ class Stream:
             self._add_changes(transaction, event, mapped, op, images)
 
     def _note_cascades(self, tables: set[TableId]) -> None:
+        """Schedule a re-read of these tables, except for tables that the running snapshot will read anyway."""
         if tables:
             self._migrations.cascades.changed(filterfalse(self._is_unread, tables))
 
@@ -393,7 +406,7 @@ class Stream:
             for identity in identities:
                 self._incremental.changed(identity)
             return
-        # The change may give no record, so its row stays in the chunk, with the new values.
+        # The settings may suppress this change's record. Keep the row in the chunk, and give it the new values.
         for at in range(1, len(images), 2) if op == "u" else range(len(images)):
             if op == "u" and identities[at - 1] != identities[at]:
                 self._incremental.changed(identities[at - 1])
@@ -424,6 +437,7 @@ class Stream:
 
 
 def _replaced(new: Any, _: Any) -> Any:
+    """Return the new row and ignore the old row. This is the merge function for a row of a snapshot chunk."""
     return new
 
 

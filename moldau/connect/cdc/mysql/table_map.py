@@ -83,7 +83,8 @@ class TableMap:
                 f"changes of {self._id} were logged without column names, before binlog_row_metadata was FULL. Let"
                 " the previous connector read past them, or reset the offsets to take a new snapshot"
             )
-        # Each list has entries only for the columns of some types.
+        # Each of these metadata lists has entries only for columns of certain types. They are therefore iterators, from
+        # which each column takes what it needs.
         self._signs = (bool(byte << bit & 0x80) for byte in tags.get(_SIGNS, b"") for bit in range(8))
         self._text_charsets = self._charsets_in(tags, _CHARSETS)
         self._member_charsets = self._charsets_in(tags, _MEMBER_CHARSETS)
@@ -100,7 +101,9 @@ class TableMap:
             at += size
             columns.append(_completed(Column(name, nullable=bool(nullable >> index & 1), **facts), known.get(name)))
             self.readers.append(reader)
-        if is_mariadb:  # the hidden hashes of long unique keys are the last columns
+        # Leave out the hidden hash columns that MariaDB adds for long unique keys. They come last, so the other columns
+        # keep their indexes.
+        if is_mariadb:
             columns = [
                 column for column in columns if column.name in known or not column.name.startswith("DB_ROW_HASH_")
             ]
@@ -110,8 +113,8 @@ class TableMap:
     def _charsets_in(self, tags: dict[int, bytes], tag: int) -> Iterator[str]:
         """Return an iterator over the character sets of the columns, from the event's optional metadata.
 
-        The event has either a default collation with exceptions under `tag`, or one collation per column under `tag +
-        1`.
+        The event uses one of two forms. The field `tag` holds a default collation and its exceptions. Alternatively,
+        the field `tag + 1` holds one collation for each column.
         """
         collations: Iterator[int] = iter(_numbers(tags.get(tag + 1, b"")))
         if tag in tags:
@@ -179,7 +182,8 @@ class TableMap:
             facts["type"] = names[1 + prefix]
         else:
             size = int.from_bytes(parameters, "little")
-            if kind == _STRING:  # two more bits of the length are in the type's byte, inverted
+            # For CHAR, the two high bits of the length are stored inverted in the first parameter byte.
+            if kind == _STRING:
                 size = (parameters[0] & 0x30 ^ 0x30) << 4 | parameters[1]
             prefix = 1 if size < 256 else 2
             facts["type"] = names[kind != _STRING]
@@ -220,7 +224,10 @@ def _address(kind: str, content: bytes, size: int) -> str:
 
 
 def _completed(logged: Column, known: Column | None) -> Column:
-    """Return the catalog's more detailed column, `known`, if it agrees with the binlog's. Otherwise return `logged`."""
+    """Return the catalog's definition of a column (`known`) if it agrees with the binlog's definition (`logged`).
+
+    The catalog has more details, such as the default. If the two disagree, return `logged`.
+    """
     if known is None or (known.type, known.unsigned, known.nullable) != (logged.type, logged.unsigned, logged.nullable):
         return logged
     has_no_logged_size = logged.type in (*INTEGERS, "float", "double", "year", "vector")
@@ -238,6 +245,7 @@ def _counted(data: bytes, at: int) -> tuple[bytes, int]:
 
 
 def _numbers(data: bytes) -> list[int]:
+    """Decode a sequence of length-encoded integers."""
     numbers, at = [], 0
     while at < len(data):
         number, at = packed_integer(data, at)
@@ -246,6 +254,7 @@ def _numbers(data: bytes) -> list[int]:
 
 
 def _strings(data: bytes) -> Iterator[bytes]:
+    """Yield the length-prefixed byte strings in `data`."""
     at = 0
     while at < len(data):
         string, at = _counted(data, at)

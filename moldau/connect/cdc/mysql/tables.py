@@ -62,7 +62,8 @@ class CapturedTable:
     ) -> None:
         self._settings = settings
         self.table = table
-        # A key must be the same in a snapshot and in a change, or compaction would keep both.
+        # Format key columns in the same way for snapshots and for changes. Otherwise one row would have two different
+        # keys in a compacted topic.
         key = settings.message_key(table.id, [column.name for column in table.columns], table.key)
         types = [
             mapped(settings, table.id, column, padded=not is_read or column.name in key) for column in table.columns
@@ -114,7 +115,7 @@ class CapturedTable:
         """Count a value that cannot be converted. Raise ConfigError if it may not become null."""
         settings = self._settings
         what = f"a value of {self.table.id}.{self.table.columns[at].name} cannot be converted: {error}"
-        # A required field would get a wrong zero.
+        # Always fail for a NOT NULL column, because its field would get a misleading zero in place of null.
         if settings.conversion_failure_mode == "fail" or not self.table.columns[at].nullable:
             raise ConfigError(what) from None
         settings.counts["unconverted_values"] += 1

@@ -19,11 +19,13 @@ class Transaction:
     start: Place
     gtid: str | None = None
     commit_us: int | None = None
-    written: tuple[int, int] = (0, 0)  # the event and row before which an earlier run has written everything
-    is_begun: bool = False  # false until BEGIN; a single statement may have none
+    # An earlier run has already written everything before this event number and row number.
+    written: tuple[int, int] = (0, 0)
+    is_begun: bool = False  # false until BEGIN is read; a standalone statement has no BEGIN
     is_xa: bool = False
-    is_tentative: bool = False  # a phase of an ALTER TABLE that is not its commit
-    has_migration: bool = False  # the stored state has changed, so the place must move with it
+    is_tentative: bool = False  # whether this is the start or rollback of MariaDB's two-phase ALTER TABLE
+    # DDL has changed the stored table definitions, so the offset must advance past it in the same batch.
+    has_migration: bool = False
     thread: int | None = None
     query: str | None = None
     event: int = 0  # the number of the current event; BEGIN is 0
@@ -46,6 +48,7 @@ class Transaction:
             self.held += records
 
     def release(self) -> list[SourceRecord]:
+        """Remove and return the held records, which are now ready to be sent."""
         records, self.held, self.held_bytes = self.held, [], 0
         self.released += len(records)
         return records

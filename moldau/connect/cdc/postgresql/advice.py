@@ -55,4 +55,5 @@ def _with_block_comment(step: str) -> str:
     If a log joins the lines of a message, a `--` comment would hide all later statements.
     """
     statement, _, comment = step.partition(";  -- ")
-    return f"{statement};  /* {comment.replace('*', ' * ')} */" if comment else step  # a name must not end the comment
+    # Put spaces around `*`, so that a `*/` in a table name cannot end the comment.
+    return f"{statement};  /* {comment.replace('*', ' * ')} */" if comment else step

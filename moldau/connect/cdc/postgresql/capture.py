@@ -31,11 +31,11 @@ from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
 
-_QUIET_COMMIT_S = 1.0  # how often the offset follows the log while there are no records
+_QUIET_COMMIT_S = 1.0  # how often the offset is advanced while there are no records
 _CHUNK_WAIT_S = 0.01
 _HIDDEN_KEY = (
     "an update may have changed a key, which its replica identity does not show. REPLICA IDENTITY FULL or DEFAULT "
-    "ends these reads"
+    "makes these snapshots unnecessary"
 )
 _LOOK_SOON_S = 0.05  # a short delay, so that one catalog check covers all statements of a migration
 
@@ -54,11 +54,12 @@ class Capture:
         self._signal_topic: SignalTopic | None = None
         self._captured: list[TableId] = []
         self._confirmed = 0
-        self._writers_before: int | None = None  # chunks wait for the transactions before this id
+        # Snapshot chunks are held back until all transactions with a lower id have ended.
+        self._writers_before: int | None = None
         self._has_read_chunk = False  # if the last step read a chunk, the next step does not wait for the stream
         self._returned: Position | None = None
-        self._has_ended = False  # with `once`: everything that was in the log at the start is returned
-        self._has_taken_last_reads = False  # with `once`: the last re-reads of this run are queued
+        self._has_ended = False  # whether a one-time run has returned everything that was in the log at its start
+        self._has_taken_last_reads = False  # whether a one-time run has queued its final re-reads
         self._quiet_commit_due_s = self._refresh_due_s = 0.0
 
     def start(self, position: Position | None) -> None:
@@ -111,7 +112,8 @@ class Capture:
             reader, lsn = None, slot.confirmed
             self._watch.cover(self._captured)
         else:
-            if self._streams:  # before the snapshot, so that no migration falls between them
+            # Record the catalog state before opening the snapshot, so that a migration in between is detected.
+            if self._streams:
                 self._watch.adopt(self._captured)
             reader, lsn = self._consistent_reader(creates_slot=slot is None)
         if self._streams:
@@ -139,7 +141,7 @@ class Capture:
             self._pending += [PendingTable(table, False) for table in self._captured if self._settings.snapshots(table)]
             self._decoder.incremental.newly_captured(self._captured)
         self._note_tables(has_new_lists)
-        if not self._streams:  # chunks need the stream
+        if not self._streams:  # incremental snapshots are only possible while streaming
             return
         self._decoder.incremental.read_added_columns(self._captured)
         if self._decoder.incremental.is_running:
@@ -157,7 +159,8 @@ class Capture:
         """Queue snapshots of the tables that were not captured before."""
         settings, incremental = self._settings, self._decoder.incremental
         added = [table for table in incremental.newly_captured(self._captured) if not self._watch.knows(table)]
-        # In a publication of all tables, the stream has every row of a table that was created under this name.
+        # With a publication FOR ALL TABLES, a newly created table needs no snapshot, because the stream has all its
+        # rows. A renamed table still needs a snapshot.
         is_streamed = self._publication.has_all_tables and not has_new_lists
         for table in added:
             if is_streamed and not may_be_renamed(self._connection, table):
@@ -175,7 +178,7 @@ class Capture:
                 self._publication.require_readable([table])
                 incremental.add(table)
                 self._await_writers()
-            elif is_streamed:  # readers may have some of its rows already
+            elif is_streamed:  # Treat this as a re-read, because consumers may already have some of the table's rows.
                 self._watch.doubt(table, "it may have been renamed, and then its topic lacks its earlier rows")
             else:
                 self._pending.append(PendingTable(table))
@@ -183,8 +186,8 @@ class Capture:
     def _await_writers(self) -> None:
         """Hold snapshot chunks back until the transactions that are running now have ended.
 
-        Rows that such a transaction wrote before their table was published are never streamed, so a chunk must see
-        them.
+        A running transaction may have written rows before their table was added to the publication. These rows are
+        never streamed, so the snapshot must wait until it can see them.
         """
         self._history.mark()
         if not self._publication.has_all_tables:
@@ -194,7 +197,8 @@ class Capture:
     def poll(self, wait_s: float) -> SourceBatch | None:
         """Return the next batch, or None if there is nothing new within `wait_s`.
 
-        While the captured tables are quiet, empty batches let the stored offset follow the log.
+        If the captured tables have no changes, empty batches are returned at intervals, so that the stored offset still
+        advances.
         """
         settings, deadline = self._settings, time.monotonic() + wait_s
         if self._has_ended:
@@ -202,7 +206,8 @@ class Capture:
         while True:
             records = self._step(max(0.0, deadline - time.monotonic()))
             if carriers := self._decoder.incremental.complete(records, is_suspended=bool(self._pending)):
-                rows, records = records, self._context.new_batch()  # a plain list would be encoded again
+                # Use `new_batch`, because the worker would encode the records of a plain list a second time.
+                rows, records = records, self._context.new_batch()
                 records += [*rows, *self._context.finished(carriers)]
             self._queue_blocking()
             now = time.monotonic()
@@ -232,6 +237,7 @@ class Capture:
         return not self._pending and not decoder.incremental.is_running and decoder.place.lsn >= self._end
 
     def _position(self) -> Position:
+        """Return the complete source offset: the stream's position, plus the state of snapshots, tables and signals."""
         assert self._signal_topic is not None
         fields = to_position(self._decoder.place, self._pending, self._lists)
         fields |= {**self._owner, **self._history.position(self._decoder.place)}
@@ -264,6 +270,7 @@ class Capture:
         return records
 
     def _open_snapshot(self) -> None:
+        """Open a blocking snapshot if tables are waiting for one and none is open."""
         if self._pending and self._decoder.snapshot is None:
             self._decoder.incremental.discard_chunk()
             self._publication.require_readable([pending.table for pending in self._pending])
@@ -313,10 +320,10 @@ class Capture:
                 yield table
 
     def _announced(self, table: TableId, lacks_key: bool) -> None:
-        """Refresh the captured tables if the stream is about to deliver an unknown table, or changes without their key.
+        """Refresh the captured tables before the stream delivers changes of an unknown table, or changes without a key.
 
-        Somebody else may have added the table to the publication. Its snapshot must open at once: if the table has no
-        key, rows that are streamed now and read again later would be duplicates.
+        Someone else may have added the table to the publication. Its snapshot must be opened immediately. Otherwise,
+        for a table without a key, rows that are streamed now would be duplicated by the later snapshot.
         """
         if lacks_key or (table not in self._captured and not self._publication.has_all_tables):
             self._refresh()
@@ -326,7 +333,9 @@ class Capture:
 
     def _read_snapshot(self, snapshot: Snapshot) -> list[SourceRecord]:
         """Return the next records of the blocking snapshot, and close it when it is finished or outdated."""
-        self._close_stream()  # the stream may have sent changes after the snapshot's LSN, which were not decoded
+        # Close the stream, so that it restarts at the snapshot's LSN. Later changes that it has already sent were
+        # discarded.
+        self._close_stream()
         try:
             records = snapshot.read()
             if self._pending:
@@ -373,7 +382,7 @@ class Capture:
         if self._watch.wants_look:
             self._refresh_due_s = min(self._refresh_due_s, time.monotonic() + _LOOK_SOON_S)
         if decoder.signals or time.monotonic() >= self._refresh_due_s:
-            with suppress(psycopg.errors.LockNotAvailable):  # the next refresh tries again
+            with suppress(psycopg.errors.LockNotAvailable):  # if a table is locked, leave it to the next refresh
                 self._refresh()
             self._apply(decoder.signals)
         self._compare_tables()

@@ -12,10 +12,12 @@ from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.pgoutput import Relation, RelationColumn
 
 FIRST_USER_OID = 16384
-# The first version that can publish generated columns, and requires that for the columns of a replica identity.
+# The first PostgreSQL version that can publish generated columns. From this version on, generated columns in a replica
+# identity must be published.
 GENERATED_SINCE = 180000
 UNIQUE_INDEX = "indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL"
-KEY_ORDER = "indisprimary DESC, indisreplident DESC, relname"  # the first unique index is the key
+# Sorts a table's unique indexes so that the index to use as the record key comes first.
+KEY_ORDER = "indisprimary DESC, indisreplident DESC, relname"
 
 _COLUMN_LISTS_SINCE = 150000
 _VISIBLE_WITHIN_S = 1.0
@@ -66,8 +68,8 @@ class Type(NamedTuple):
 
     name: str
     modifier: int
-    element: Type | None = None  # of an array
-    labels: Sequence[str] | None = None  # of an enum
+    element: Type | None = None  # the element type, if this is an array
+    labels: Sequence[str] | None = None  # the allowed values, if this is an enum
     declared_name: str = ""
 
 
@@ -93,7 +95,8 @@ class TableFacts(NamedTuple):
 
     columns: Mapping[str, ColumnFacts]
     key: Sequence[str]  # the primary key, or else a unique index, as in Debezium
-    row_key: Sequence[str]  # unique, never NULL, and part of each logged change; empty if there is none
+    # The columns that identify a row: they are unique, never NULL, and included in each logged change. May be empty.
+    row_key: Sequence[str]
     is_deferrable: bool  # whether two rows may have the same `key` inside a transaction
     logs_whole_rows: bool  # REPLICA IDENTITY FULL
     unsent: Sequence[ColumnFacts] = ()  # the generated columns that a change in the stream lacks
@@ -107,7 +110,7 @@ class StoredTable(NamedTuple):
     is_partitioned: bool
     row_filter: str | None
     partitions: Sequence[int]  # the oids of the leaf partitions
-    unsent: Sequence[str]  # the generated columns of `relation` that changes lack
+    unsent: Sequence[str]  # the generated columns in `relation` that the stream does not send
 
 
 class Visibility(NamedTuple):
@@ -119,11 +122,13 @@ class Visibility(NamedTuple):
 
     @classmethod
     def read(cls, connection: Connection) -> Visibility:
+        """Query which transactions are visible to this connection now."""
         [(text,)] = connection.execute("SELECT txid_current_snapshot()::text").fetchall()
         horizon, end, *running = (int(xid) & 0xFFFFFFFF for xid in text.replace(":", ",").split(",") if xid)
         return cls(horizon, end, frozenset(running))
 
     def hides(self, xid: int) -> bool:
+        """Return whether the changes of the transaction `xid` are not yet visible."""
         return xid in self.running or not is_older(xid, self.end)
 
 
@@ -133,7 +138,7 @@ def is_older(xid: int, other: int) -> bool:
 
 
 def await_visible(connection: Connection, xid: int) -> bool:
-    """Wait a moment for a streamed commit to become visible, and return whether it has."""
+    """Wait briefly until queries can see a transaction that was already streamed. Return False on a timeout."""
     deadline = time.monotonic() + _VISIBLE_WITHIN_S
     while Visibility.read(connection).hides(xid):
         if time.monotonic() > deadline:
@@ -156,7 +161,8 @@ def sent_condition(connection: Connection) -> str:
 def record_key(relation: Relation, facts: TableFacts) -> Sequence[str]:
     """Return the key columns that a table had when the stream sent `relation`.
 
-    With the default replica identity, that message marks the primary key. Otherwise the catalog's key is used.
+    With the default replica identity, the RELATION message itself flags the primary key columns. With any other
+    identity, the current key from the catalog is used.
     """
     identity = [column.name for column in relation.columns if column.in_identity]
     return identity if relation.identity == "d" and identity and {*identity} != {*facts.key} else facts.key
@@ -199,13 +205,14 @@ def read_table(
         return None
     oid, identity, is_partitioned = row
     earlier, facts = None, read_facts(connection, oid)
-    while facts != earlier:  # a column that is renamed between the queries would seem not to be published
+    # Repeat until the definition is stable. A column that is renamed between the queries would appear unpublished.
+    while facts != earlier:
         published, row_filter = connection.execute(_PUBLISHED_PART, [publication, *table]).fetchone() or (None, None)
         earlier, facts = facts, read_facts(connection, oid)
     logged = {name for name, column in facts.columns.items() if not column.is_generated}
     if published is None:
         sent = logged
-    else:  # earlier servers list generated columns although they never send them
+    else:  # Before PostgreSQL 18, the catalog lists generated columns as published, although they are never sent.
         sent = {*published} if connection.info.server_version >= GENERATED_SINCE else logged & {*published}
     unsent = [name for name in facts.columns if name not in sent] if with_generated and sent >= logged else []
     if not isinstance(with_generated, bool):
@@ -222,8 +229,8 @@ def read_table(
 def may_be_renamed(connection: Connection, table: TableId) -> bool:
     """Return whether a table got another name, schema or owner after it was created.
 
-    Each of these changes updates the table's row in pg_type, while nothing updates the row of its `ctid` column in
-    pg_attribute. So the two rows are compared.
+    Each of these changes updates the table's row in pg_type. In contrast, the row of its `ctid` column in pg_attribute
+    is never updated. The table is therefore unchanged if the same command wrote both rows.
     """
     query = """
     SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_type t ON t.oid = reltype

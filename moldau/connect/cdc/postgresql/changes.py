@@ -43,7 +43,9 @@ from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
 
-_RECENT_TRANSACTIONS = 2048  # more than the number of commits that can be streamed but not yet visible
+# How many streamed transaction ids to remember. This exceeds the number of commits that can be streamed but not yet
+# visible to queries.
+_RECENT_TRANSACTIONS = 2048
 _ROUTES_UPDATED_SINCE = 150000
 _KEY_NOT_LOGGED = "its replica identity lacked columns of its key"
 _HIDDEN_KEYS = "moldau_hidden_keys"
@@ -72,28 +74,29 @@ class ChangeDecoder:
         self.hidden_keys = PacedRereads(_HIDDEN_KEYS, position, settings.reread_interval_ms, self.incremental.is_queued)
         self._messages = MessageEvents(settings)
         self.place = place
-        self.snapshot: Snapshot | None = None  # the stream stops at its LSN
-        self.signals: list[Signal] = []  # for the caller to take
+        self.snapshot: Snapshot | None = None  # an open blocking snapshot; decoding stops at its LSN
+        self.signals: list[Signal] = []  # the signals found in the stream; the caller removes them
         self.wants_status = False
         # Before PostgreSQL 15, the server decides once per session whether it sends a table's changes, and under which
-        # name. ATTACH and DETACH PARTITION do not update that decision. The stream therefore stops at the LSN where a
-        # catalog change is evaluated, and is opened again.
+        # name. ATTACH and DETACH PARTITION do not update that decision. On these versions, the stream is therefore
+        # reopened whenever a catalog change is found.
         self.has_stale_routes = context.connection.info.server_version < _ROUTES_UPDATED_SINCE
         self._tables: dict[int, CapturedTable | None] = {}
         self._described: dict[int, pgoutput.Relation] = {}  # the tables to prepare at their next change
         self._last_described = 0
         self._generated: dict[int, GeneratedColumns] = {}
-        self._fetched: list[GeneratedColumns] = []  # for this batch
+        self._fetched: list[GeneratedColumns] = []  # the fetchers that hold generated values for the current batch
         self._deferrable = DeferrableKeys(context)
         self._signal_table: CapturedTable | None = None
         self._previous_commit: int | None = None
         self._origin: tuple[str, int] | None = None
         self._source_parts = (b"", b"", b"")
         self._endings: dict[int, bytes] = {}
-        # The stored place, while the stream repeats changes that are in the topics.
+        # The stored position. It is set only while the stream repeats changes that are already in the topics.
         self._resumed: StreamPlace | None = None
         self._live = StreamPlace(0)
-        # Debezium's offset does not say where its transaction commits, but the commit is before this LSN.
+        # An offset written by Debezium lacks the commit LSN of its transaction. The current end of the log serves as an
+        # upper bound.
         self._takeover_end = 0 if place.is_ours else self.chunks.log_end()
         self.rewind()
 
@@ -173,13 +176,17 @@ class ChangeDecoder:
         return end
 
     def _keepalive(self, data: bytes) -> None:
+        """Handle a keepalive message: note whether the server wants a reply, and advance between transactions."""
         lsn, wants_reply = pgoutput.read_keepalive(data)
         self.wants_status |= wants_reply
         if not self._live.commit:
             self._advance(lsn)
 
     def _advance(self, lsn: int) -> None:
-        """Advance the position, now that every commit before `lsn` is decoded. Never go past an open snapshot."""
+        """Advance the position to `lsn`, but not beyond the LSN of an open snapshot.
+
+        The caller must have decoded every commit before `lsn`.
+        """
         if self.snapshot is not None:
             lsn = min(lsn, self.snapshot.lsn)
         self._live.lsn = max(self._live.lsn, lsn)
@@ -202,7 +209,7 @@ class ChangeDecoder:
             return False
         if resumed.is_ours:
             is_repeated = live.changes <= resumed.changes
-        else:  # the rows of one COPY share an LSN
+        else:  # Debezium's offset has an LSN and a count, because all rows of one COPY share the same LSN.
             self._repeated_at_lsn += lsn == resumed.change_lsn
             is_repeated = lsn <= resumed.change_lsn and self._repeated_at_lsn <= resumed.changes
         if not is_repeated:
@@ -210,7 +217,7 @@ class ChangeDecoder:
         return is_repeated
 
     def _begin(self, data: bytes) -> list[SourceRecord]:
-        """Handle a BEGIN message. Return a transaction metadata record if those are enabled."""
+        """Handle a BEGIN message. Return its transaction metadata record, if transaction metadata is enabled."""
         lsn, commit, time_us, xid = pgoutput.read_begin(data)
         live, resumed, context = self._live, self._resumed, self._context
         live.commit, live.changes, live.change_lsn = commit, 0, lsn
@@ -232,7 +239,7 @@ class ChangeDecoder:
         return [] if self._resumed else [record]
 
     def _commit(self, data: bytes) -> list[SourceRecord]:
-        """Handle a COMMIT message. Return a transaction metadata record if those are enabled."""
+        """Handle a COMMIT message. Return its transaction metadata record, if transaction metadata is enabled."""
         live, transactions = self._live, self._context.transactions
         (end,) = pgoutput.read_commit(data)
         if self._deferrable.tables:
@@ -248,6 +255,7 @@ class ChangeDecoder:
         return [transactions.end(live.time_us // 1000)]
 
     def _other(self, kind: int, data: bytes) -> list[SourceRecord]:
+        """Handle a RELATION, ORIGIN, TRUNCATE or logical message, and return its records."""
         if kind == pgoutput.RELATION:
             self._describe(pgoutput.read_relation(data))
         elif kind == pgoutput.ORIGIN:
@@ -295,7 +303,7 @@ class ChangeDecoder:
             self._prepare_generated(table)
 
     def _prepare_generated(self, table: CapturedTable) -> None:
-        """Arrange to fetch the generated columns that a table's changes lack. Warn of those that are not fetched."""
+        """Set up the fetching of generated columns that the stream does not send. Warn of columns that are left out."""
         settings, context = self._settings, self._context
         needed = context.watch.generated(table.id) if table.row_key else ()
         if columns := [column for column in table.facts.unsent if column.name in needed]:
@@ -309,7 +317,9 @@ class ChangeDecoder:
         """Return the records for the rows of an incremental snapshot's chunk, and record which columns they have."""
         stored: StoredTable | None = self.chunks.stored if rows else self.chunks.described
         if stored is not None and stored.relation.table == table and self._context.watch.read(stored, self.place.lsn):
-            self.prepare_again(table)  # its next change may still have the earlier columns
+            # Check the columns again at the table's next change, which may be older than this chunk and have other
+            # columns.
+            self.prepare_again(table)
         self.chunks.described = None
         return self.chunks.records(list(rows))
 
@@ -336,7 +346,8 @@ class ChangeDecoder:
             partition, self._last_described = self._last_described or oid, 0
             self._prepare(oid, lsn, is_repeated=is_repeated, partition=partition)
         table = self._tables[oid]
-        # Transaction metadata counts the repeated changes too, and a deferrable key depends on them.
+        # A change that is already in the topics is still decoded if transaction metadata must count it, or if a
+        # deferrable key must be tracked.
         if table is None or (is_repeated and self._context.transactions is None and not table.has_deferrable_key):
             return []
         tuple_kind = data[TUPLE_KIND_AT]
@@ -434,7 +445,8 @@ class ChangeDecoder:
         """Schedule a snapshot of a table, because an update may have changed a key without logging the old key."""
         if table.logs_key_now:
             self._context.watch.doubt(table.id, _KEY_NOT_LOGGED)
-        # If the user skips deletes, copies are meant to keep the old key.
+        # No snapshot is needed if the user skips deletes, because copies are then meant to keep the row with the old
+        # key.
         elif "d" not in self._settings.kept_operations:
             self.hidden_keys.waiting.add(table.id)
 
@@ -451,7 +463,7 @@ class ChangeDecoder:
             "identity. Set REPLICA IDENTITY FULL on the table, which is then read again"
         )
         if self._settings.failure_mode == "fail":
-            raise ConfigError(f"{problem}; event.processing.failure.handling.mode=warn skips this one")
+            raise ConfigError(f"{problem}; event.processing.failure.handling.mode=warn skips this delete")
         self._settings.counts["skipped_changes"] += 1
         if self._settings.failure_mode == "warn":
             logger.warning("%s: %s", self._settings.name, problem)
@@ -468,13 +480,14 @@ class ChangeDecoder:
             self.incremental.changed(identities[0])
         merge: Callable[[RawRow], RawRow] | None = None
         if new is not None and (UNCHANGED in new or self._skips_unchanged or self._skipped & {"c", "u"}):
-            merge = partial(_merged, new)  # the change alone does not give readers the whole row
+            # Keep the row in the chunk and update it, because this change is incomplete or may produce no record.
+            merge = partial(_merged, new)
         self.incremental.changed(identities[-1], merge)
 
     def _signal(self, row: RawRow) -> None:
         """Parse a row that was inserted into the signal table, and queue its signal."""
         kind, data = [*row, None, None, None][1:3]
-        # Debezium writes its watermarks into the signal table.
+        # Ignore the watermark rows that Debezium writes into the signal table.
         if not isinstance(kind, bytes) or kind.startswith(b"snapshot-window-"):
             return
         if signal := parse_signal(self._settings, kind.decode(), data):
@@ -497,7 +510,8 @@ class ChangeDecoder:
             if self.snapshot and self.snapshot.will_read(table, None):
                 continue
             if is_repeated:
-                table.events.truncate(self._source(table.id, lsn))  # transaction metadata counts it
+                # Build the record and discard it, so that transaction metadata counts this event.
+                table.events.truncate(self._source(table.id, lsn))
             else:
                 records += self._settings.history.truncated(table.events, self._source(table.id, lsn))
         return records
@@ -529,7 +543,10 @@ class ChangeDecoder:
 
 
 def _complete(table: CapturedTable, old: RawRow | None, new: RawRow, is_partial: bool, xid: int) -> None:
-    """Fill in the missing values of an update's old and new row from each other, or else from the table."""
+    """Fill in the values that are missing in an update's old and new row.
+
+    A missing value is copied from the other row if possible. Otherwise it may be fetched from the table.
+    """
     if old is not None and is_partial and not table.has_logged_key:
         for at in table.key_places:
             old[at] = new[at] if old[at] is None else old[at]

@@ -34,13 +34,15 @@ class PostgresChunks:
         self._context = context
         self._connection = context.connection
         self._streamed = streamed
-        self.stored: StoredTable | None = None  # of the last chunk
+        self.stored: StoredTable | None = None  # the definition of the last chunk's table
         self.described: StoredTable | None = None
-        self.table: CapturedTable | None = None  # of the last chunk
+        self.table: CapturedTable | None = None  # the record builder for the last chunk
         self.identity: list[str] = []  # the columns whose text identifies a row of that chunk
-        self._limit = 1  # rises to the chunk size while the rows are small
+        # The row limit of the next chunk. It starts small in case the rows are huge, and grows up to the chunk size.
+        self._limit = 1
 
     def _read_table(self, table: TableId) -> StoredTable:
+        """Read a table's definition from the catalog. Raise CannotScan if the table does not exist."""
         publication, generated = self._context.settings.publication, self._context.watch.generated(table)
         if (stored := read_table(self._connection, table, publication, with_generated=generated)) is None:
             raise CannotScan("it does not exist")
@@ -73,6 +75,7 @@ class PostgresChunks:
         return self.table
 
     def describe(self, table: TableId) -> tuple[TableEvents, Source]:
+        """Return the record builder and the `source` block for a table's snapshot records."""
         settings = self._context.settings
         stored = self._read_table(table)
         self.described = stored
@@ -95,13 +98,14 @@ class PostgresChunks:
             return order.place(rows[0], range(len(rows[0]))) if rows else None
 
     def read_chunk(self, scan: TableScan, limit: int) -> Chunk | None:
-        """Read a scan's next rows in key order, fewer than `limit` if they are large.
+        """Read up to `limit` further rows of a scan in key order. Fewer rows are read if they are large.
 
-        Return None to ask for a retry.
+        Return None if the caller must try again later.
         """
         limit = min(limit, self._limit)
         with self._scanning(scan) as (stored, order):
-            # Lock before the transaction takes its snapshot, because a table that is rewritten afterwards looks empty.
+            # Lock the table before the transaction's first query. Otherwise a concurrent rewrite would make the table
+            # look empty.
             self._connection.execute(sql.SQL("LOCK {} IN ACCESS SHARE MODE").format(relation_sql(stored)))
             if self._hides_streamed() or read_facts(self._connection, stored.relation.oid) != stored.facts:
                 return None
@@ -138,6 +142,7 @@ class PostgresChunks:
         return parse_lsn(connection.execute(f"SELECT ({LOG_END})::text").fetchall()[0][0])
 
     def records(self, rows: list[RawRow]) -> list[SourceRecord]:
+        """Convert rows of the last chunk into snapshot records."""
         if self.table is None or not rows:
             return []
         self._context.settings.counts["snapshot_rows"] += len(rows)
@@ -145,4 +150,5 @@ class PostgresChunks:
 
 
 def _provenance() -> Provenance:
+    """Return the source metadata for incremental snapshot rows that are read now."""
     return Provenance(time.time_ns() // 1000, None, snapshot="incremental")

@@ -41,14 +41,14 @@ _TIME_LIMITS = {
     "idle_in_transaction_session_timeout": 0,
     "lock_timeout": 0,
 }
-# Raises a short wal_sender_timeout to 60 s, because a paused or blocked task reports only every few seconds. The
-# timeout still ends the session of a dead task.
+# This query increases a short wal_sender_timeout to 60 s, because a paused or blocked task sends its status only every
+# few seconds. The timeout is not turned off, so that the session of a dead task still ends.
 _SENDER_LIMIT = """
 SELECT set_config(name, '60s', false) FROM pg_settings
 WHERE name = 'wal_sender_timeout' AND setting::int BETWEEN 1 AND 60000
 """
-# Adds the schemas of extensions to the search path. Otherwise keys of a type such as citext would be compared in a
-# different order than they are sorted.
+# This query adds the schemas of extensions to the search path, so that their comparison operators are found. Otherwise
+# WHERE and ORDER BY would disagree on keys of a type such as citext.
 _FIND_OPERATORS = """
 SELECT set_config('search_path', concat_ws(',', nullif(current_setting('search_path'), ''),
     (SELECT string_agg(DISTINCT extnamespace::regnamespace::text, ',') FROM pg_extension
@@ -69,7 +69,7 @@ class Connections:
         self._settings = settings
         self.application_name = f"moldau {settings.name}"
         self._open: list[Connection] = []
-        self._lock = threading.Lock()  # the slot's monitor opens one too
+        self._lock = threading.Lock()  # needed because the slot monitor's thread also opens connections
 
     def open(self, *, replication: bool = False) -> Connection:
         """Open and configure a connection in autocommit mode. Raise ConfigError or ConnectionError if that fails."""
@@ -131,7 +131,7 @@ class Connections:
         if "unsupported startup parameter: replication" in why:
             return ConfigError(f"{problem}. This is a pooler; set database.port to PostgreSQL's own port")
         if "max_wal_senders" in why:
-            return ConfigError(f"{problem}. Raise it: {advice.server_setting('max_wal_senders', '...')}")
+            return ConfigError(f"{problem}. Raise the limit: {advice.server_setting('max_wal_senders', '...')}")
         if re.search("to start (walsender|WAL sender)", why):
             user = sql.Identifier(settings.user).as_string()
             return ConfigError(advice.instructions(settings, [advice.replication_right(user)]))

@@ -22,7 +22,10 @@ class DeferrableKeys:
         self.tables: dict[TableId, tuple[CapturedTable, SharedKeys]] = {}
 
     def follow(self, table: CapturedTable, old: RawRow | None, new: RawRow | None) -> bool:
-        """Note a change. Return False if readers must not delete the key of `old`, because another row has it."""
+        """Record a change, and return whether consumers may delete the old row's key.
+
+        The result is False if another row has taken that key in the meantime.
+        """
         earlier, keys = self.tables.get(table.id) or (table, SharedKeys(self._context.settings.deferrable_keys_max))
         self.tables[table.id] = table, keys
         if earlier is not table and earlier.relation != table.relation:
@@ -48,7 +51,8 @@ class DeferrableKeys:
         try:
             queries = table.lookups(sql.SQL(""), table.key_places, keys)
             return any(self._context.connection.execute(query).rowcount for query in queries)
-        except (psycopg.ProgrammingError, psycopg.DataError):  # it was altered since, or may not be read
+        # The table was altered meanwhile, or the user may not read it.
+        except (psycopg.ProgrammingError, psycopg.DataError):
             return True
 
 
@@ -60,13 +64,14 @@ class SharedKeys:
 
     def __init__(self, keys_max: int) -> None:
         self._keys_max = keys_max
-        self._rows: dict[Key, list[int]] = {}  # a copy of the table has the last row of each list
-        self._vacated: set[Key] = set()  # keys whose row from before the transaction has moved away
+        # The rows written under each key, in order. A sink's copy holds the last of them.
+        self._rows: dict[Key, list[int]] = {}
+        self._vacated: set[Key] = set()  # the keys whose original row was deleted or moved in this transaction
         self._is_complete = True
         self.is_wrong = False  # whether a copy may end up with a different row than the table
 
     def forget(self) -> None:
-        """Stop following the rows, because there are too many, or their columns have changed."""
+        """Stop tracking rows, because there are too many or their columns have changed."""
         self.is_wrong |= bool(self.passed_keys())
         self._is_complete = False
         self._rows.clear()
@@ -100,12 +105,13 @@ class SharedKeys:
         """Remove a row from a key's list. If it is not listed, record that the key's original row has left."""
         if row in rows:
             rows.remove(row)
-        elif len(self._vacated) < self._keys_max:  # the set may be incomplete, because it only saves lookups
+        # It is safe to cap this set, because a missing entry only costs an extra query.
+        elif len(self._vacated) < self._keys_max:
             self._vacated.add(key)
 
     def passed_keys(self) -> list[Key]:
-        """Return the keys that a row took and left again in this transaction.
+        """Return the keys that a row occupied only temporarily in this transaction.
 
-        Copies have deleted these keys, although an older row of the table may still have one of them.
+        Sinks have deleted these keys. That is wrong if another row had the same key all along.
         """
         return [key for key, rows in self._rows.items() if not rows and key not in self._vacated]

@@ -1,11 +1,11 @@
-"""Adds to changes the generated columns that a snapshot had, but that PostgreSQL's stream leaves out.
+"""Adds generated columns to change events, because snapshots have these columns but the stream does not.
 
 PostgreSQL sends stored generated columns only from version 18 on, and never sends virtual columns. Their values are
 therefore read from the current table, with one query for many changes.
 
-A generated column is a function of other columns in its row. If these inputs are still the same as in the change, the
-fetched value is correct for the change. If they differ, the change lacks the column, and a later change of the row
-follows.
+A generated column is computed from other columns of its row. If these inputs still have the values in the change event,
+the fetched value is correct for that event. Otherwise the row has changed again. The event is then sent without the
+generated column, and a later event provides it.
 """
 
 from __future__ import annotations
@@ -45,14 +45,16 @@ class GeneratedColumns:
         described = list(streamed.relation.columns)
         numbers = [facts.columns[name].number if name in facts.columns else 0 for name in streamed.names]
         self._places = []
-        for column in columns:  # in the table's order, so that the schema is that of the snapshot
+        # Insert each column at its position in the table, so that changes and snapshots have the same schema.
+        for column in columns:
             at = next((at for at, number in enumerate(numbers) if number > column.number), len(numbers))
             described.insert(at, RelationColumn(column.name, column.type_oid, column.modifier, False))
             numbers.insert(at, column.number)
             self._places.append(at)
         facts = facts._replace(columns={**facts.columns, **dict(zip(self._names, columns, strict=True))})
         self.table = CapturedTable(context, streamed.relation._replace(columns=tuple(described)), facts)
-        self._fetched: dict[Key, list[RawRow]] = {}  # the inputs, then the generated values
+        # By key; each row has the input columns, then the generated columns.
+        self._fetched: dict[Key, list[RawRow]] = {}
         self._may_read = True
 
     def fetch(self, messages: Sequence[bytes], xid: int) -> None:
@@ -70,7 +72,8 @@ class GeneratedColumns:
         except psycopg.errors.InsufficientPrivilege:
             self._may_read = False
             context.warn_of_generated(table.id, self._names, "Let the connector's user read all rows of the table")
-        except (psycopg.ProgrammingError, psycopg.DataError, psycopg.errors.LockNotAvailable):  # it is being altered
+        # These errors mean that the table is being altered.
+        except (psycopg.ProgrammingError, psycopg.DataError, psycopg.errors.LockNotAvailable):
             context.watch.doubt(table.id, _UNFETCHED)
 
     def forget(self) -> None:
@@ -108,7 +111,7 @@ class GeneratedColumns:
         return rows
 
     def values(self, row: RawRow) -> RawRow | None:
-        """Return the generated values of a changed row, or None if it has changed again."""
+        """Return the fetched generated values for a changed row, or None if the row has changed again since."""
         for present in self._fetched.get(tuple(row[at] for at in self._streamed.row_key), ()):
             if all(row[at] is UNCHANGED or row[at] == text for at, text in zip(self._inputs, present, strict=False)):
                 return present[len(self._inputs) :]

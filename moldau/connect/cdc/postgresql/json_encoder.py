@@ -31,7 +31,8 @@ DECLINED = (ValueError, TypeError, AttributeError, ArithmeticError, KeyError)
 
 _json = msgspec.json.encode
 
-# By `ColumnType.form`: statements that set {out} to the JSON of the text {v}. They are inlined to save the calls.
+# Code templates for each `ColumnType.form`. Each sets {out} to the JSON for the column text {v}. They are inlined to
+# avoid function calls.
 _STATEMENTS = {
     "": "{out} = write_{id}({v})",
     "integer": "{out} = {v}",
@@ -42,7 +43,7 @@ _STATEMENTS = {
         "n = int({v}.replace(b'.', b'')); "
         "{out} = b'\"%b\"' % base64(n.to_bytes((n + (n < 0)).bit_length() // 8 + 1, signed=True))[:-1]"
     ),
-    # The lookup fails for the infinities, and for years that are BC or have five digits.
+    # The lookup in `zoned` raises KeyError for infinity, years BC and five-digit years. They take the slow path.
     "zoned": "{out} = zoned[{v}[10:11], {v}[-1]] % ({v}[:10], {v}[11:19], {v}[20:-3].ljust({scale}, b'0'))",
 }
 _GLOBALS: dict[str, Any] = {
@@ -135,6 +136,7 @@ class _RowSource:
         self.parts = ", ".join([*parts, f"end_{label}"])
 
     def compiled(self) -> Callable[[RawRow], bytes]:
+        """Compile and return a function that encodes a row as a JSON object."""
         loads = [f"v{at} = row[{at}]" for at in self._places]
         lines = ["def encode(row):", *loads, *self.statements, f"return join(({self.parts},))"]
         return _compiled("\n ".join(lines), self.globals)  # type: ignore[no-any-return]
@@ -195,7 +197,8 @@ class TableEncoder:
         it cannot encode.
         """
         key, new = self._key, self._new
-        # Only values of variable length can be UNCHANGED, and their statements raise for it.
+        # UNCHANGED needs no check here. It occurs only in columns of variable length, whose encoding statements raise
+        # an exception for it.
         statements = [*tuple_statements(self._width), *new.statements, *(key.statements if key else ())]
         source = _RUN.format(
             statements="\n   ".join(statements), value=new.parts, key=f"join(({key.parts},))" if key else "None"
@@ -226,6 +229,7 @@ def _writer(field: Field, kind: ColumnType, converter: JsonConverter) -> Callabl
 
 
 def _without_nulls(elements: list[Any]) -> list[Any]:
+    """Return an array's elements unchanged, or raise ValueError if any element is NULL."""
     if None in elements:
         raise ValueError("the schema has to allow null elements first")
     return elements

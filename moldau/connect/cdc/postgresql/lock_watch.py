@@ -1,4 +1,4 @@
-"""Ends a snapshot's session when a migration waits for a table that it has locked.
+"""Ends a snapshot's session when its table lock blocks a migration.
 
 The snapshot keeps its locks until it has read all tables, and the application's statements queue behind the migration.
 """
@@ -33,6 +33,6 @@ class LockWatch:
         self._due_s = time.monotonic() + self._interval_s
         if before.isdisjoint(self._waiting):
             return False
-        # A server that is sorting would not notice that the connection was closed.
+        # Closing the connection is not enough, because the server would not notice that during a long sort.
         self._connection.execute("SELECT pg_terminate_backend(%s)", [self._reader])
         return True

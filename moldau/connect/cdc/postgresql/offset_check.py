@@ -1,16 +1,16 @@
 """Checks that the stored offset belongs to this server's log, and stores the evidence for that check in the offset.
 
-A different cluster or timeline is easy to detect. A restored disk snapshot is harder: it has the same timeline, and its
-slot is before the offset, exactly as after a crash. But the slot still has the log from there on. That part is read
-again, and must look like this:
+A different cluster or timeline is easy to detect. A server restored from a disk snapshot is harder to detect: it has
+the same timeline, and its slot is behind the offset, exactly as after a harmless crash. To tell these cases apart, the
+log between the slot and the offset is read again. It must look like this:
 
     slot ... last captured transaction ... (no transaction) ... offset
 
-Invariant: the connector confirms only what is in the topics. If the slot is past a transaction, the server's files must
-therefore be newer than that transaction.
+The connector confirms a position to the slot only after the records are in the topics. If the slot is past a captured
+transaction, the server cannot have been restored to a point before that transaction.
 
-The rows of a snapshot belong to no streamed transaction. The connector writes a logical message, the *mark*, before it
-reads them, and looks for that message in the same way.
+The rows of a snapshot belong to no streamed transaction. Before it reads them, the connector therefore writes a logical
+message, called the *mark*. The check then expects the mark in the log, just like the last transaction.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class History:
         evidence = self._stored_evidence(place, position, log)
         why, is_stored = _why_diverged(log, evidence, place), True
         if why is None and (lost := why_lost(slot, _reached(place), is_ours=place.is_ours)):
-            # Do not store this stop: a later start detects the problem again, and some failover tools restore the slot.
+            # Do not store this error, so that each start checks again. Some failover tools restore the slot later.
             why, is_stored = f"replication slot {settings.slot} {lost}", False
         if why is None and not has_publication:
             why = f"publication {settings.publication} does not exist, and a new one would not apply to earlier changes"
@@ -111,7 +111,7 @@ class History:
                 )
             why = self._why_rewritten(slot, evidence, place)
             if why is None:
-                place.lsn = max(place.lsn, slot.confirmed)  # Debezium's offset may have no commit
+                place.lsn = max(place.lsn, slot.confirmed)  # an offset of Debezium may lack the commit LSN
                 evidence.timeline = _current_timeline(log)
                 self._evidence = evidence
                 return True
@@ -133,7 +133,8 @@ class History:
         stored = unpack(position[_FIELD], Evidence)
         if stored.offset != place.lsn:  # a user has altered the offset, for example to skip a change
             fresh.system = stored.system
-        elif stored.publication != fresh.publication:  # this stream has other transactions
+        # Another publication streams other transactions, so the stored last transaction no longer applies.
+        elif stored.publication != fresh.publication:
             fresh.system, fresh.timeline, fresh.mark = stored.system, stored.timeline, stored.mark
         else:
             return stored
@@ -183,6 +184,7 @@ class History:
                         yield data
 
     def _identify(self) -> ServerLog:
+        """Query the server's system id, timelines and log end over a temporary replication connection."""
         with closing(self._connections.open(replication=True)) as replication:
             return identify(replication)
 
@@ -216,8 +218,8 @@ class History:
         if evidence is None or self._connection.info.server_version < MESSAGES_SINCE:
             return
         content = uuid.uuid4().hex[:16]
-        # The statement's commit flushes the message. If it cannot be written, as on a standby, the check relies on the
-        # transactions alone.
+        # Ignore errors if the message cannot be written, for example on a standby. The restore check then relies on
+        # transactions alone. On success, the statement's commit flushes the message to disk.
         with suppress(psycopg.errors.ObjectNotInPrerequisiteState, psycopg.ProgrammingError, psycopg.InternalError):
             [(start, end, *_)] = self._connection.execute(_MARK, [WATERMARK, content]).fetchall()
             evidence.mark = Mark(parse_lsn(start), parse_lsn(end), content)
@@ -259,6 +261,7 @@ def _reached(place: StreamPlace) -> int:
 
 
 def _current_timeline(log: ServerLog) -> Timeline | None:
+    """Return the current timeline of a primary server, or None for a standby."""
     return log.timelines[-1] if log.timelines and not log.is_standby else None
 
 
@@ -270,7 +273,7 @@ def _why_diverged(log: ServerLog, evidence: Evidence, place: StreamPlace) -> str
     """
     if log.system != evidence.system:
         return (
-            f"the stored offset is of the database cluster {evidence.system}, but this is {log.system}: "
+            f"the stored offset belongs to database cluster {evidence.system}, but this is {log.system}: "
             "it was upgraded with pg_upgrade or loaded from a dump, or it is another server"
         )
     needed = max(_reached(place), evidence.relied_on)

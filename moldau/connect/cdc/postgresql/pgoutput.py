@@ -1,10 +1,12 @@
-"""Parses the messages of logical replication with pgoutput, protocol version 1. It does no I/O.
+"""Parses the messages of logical replication with pgoutput, protocol version 1.
+
+It does no I/O. The server sends two kinds of packet, shown here with their field sizes in bytes:
 
     keepalive  k  end of the decoded log (8)  time (8)  reply requested (1)
     data       w  the change's LSN (8)  end of the log (8)  time (8)  message
 
-A message's first byte is its kind. A tuple is a column count (2), then per column `n` (NULL), `u` (an unchanged value
-that is stored out of line), or `t`, a length (4) and text.
+A message's first byte is its kind. A tuple (row) begins with a 2-byte column count. Each column is then one of: `n` for
+NULL, `u` for an unchanged TOAST value, or `t` followed by a 4-byte length and the text.
 """
 
 from __future__ import annotations
@@ -20,15 +22,15 @@ DATA = ord("w")
 BEGIN, COMMIT, ORIGIN, RELATION, INSERT, UPDATE, DELETE, TRUNCATE, MESSAGE = b"BCORIUDTM"
 NEW_ROW, OLD_KEY = b"NK"
 KIND_AT = 25
-TUPLE_KIND_AT = 30  # in an insert, update or delete
+TUPLE_KIND_AT = 30  # the offset of the first tuple in an insert, update or delete
 
 EPOCH_US = 946_684_800_000_000  # PostgreSQL counts from the year 2000
 UNCHANGED: Any = object()
 
-read_keepalive = struct.Struct(">xQ8x?").unpack_from  # LSN, whether a reply is requested
-read_change = struct.Struct(">xQ17xI").unpack_from  # LSN, relation
-read_begin = struct.Struct(">xQ17xQqI").unpack_from  # LSN, the LSN of the commit, its time, xid
-read_commit = struct.Struct(">35xQ").unpack_from  # the LSN after the commit
+read_keepalive = struct.Struct(">xQ8x?").unpack_from  # returns the LSN, and whether a reply is requested
+read_change = struct.Struct(">xQ17xI").unpack_from  # returns the LSN and the table's oid
+read_begin = struct.Struct(">xQ17xQqI").unpack_from  # returns the LSN, commit LSN, commit time and xid
+read_commit = struct.Struct(">35xQ").unpack_from  # returns the LSN after the commit
 TUPLE_GLOBALS: dict[str, Any] = {"length": struct.Struct(">xI").unpack_from, "UNCHANGED": UNCHANGED}
 _STATUS = struct.Struct(">cQQQq?")
 
@@ -125,6 +127,7 @@ def tuple_reader(width: int) -> Callable[[bytes, int], tuple[list[Any], int]]:
 
 
 def status_update(confirmed: int, now_us: int, *, wants_reply: bool) -> bytes:
+    """Encode a standby status update, which tells the server that the log up to `confirmed` is processed."""
     return _STATUS.pack(b"r", confirmed, confirmed, confirmed, now_us - EPOCH_US, wants_reply)
 
 

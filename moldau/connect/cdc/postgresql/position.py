@@ -25,7 +25,7 @@ from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position, Scalar
 from moldau.core.base.errors import ConfigError
 
-Transaction = tuple[int, int, int]  # the LSN of its commit, its id, and the time of its commit
+Transaction = tuple[int, int, int]  # commit LSN, transaction id and commit time
 
 
 class Cursor(msgspec.Struct):
@@ -44,7 +44,9 @@ class PendingTable(msgspec.Struct, omit_defaults=True):
     """A table that a snapshot has not finished."""
 
     table: TableId
-    is_new: bool = True  # no reader has its rows yet, so the stream skips changes of rows that the snapshot will read
+    # Consumers have no rows of this table yet. The stream can therefore skip changes of rows that the snapshot will
+    # still read.
+    is_new: bool = True
     condition: str | None = None
     cursor: Cursor | None = None
 
@@ -54,12 +56,13 @@ class StreamPlace:
     """How far the stream is read."""
 
     lsn: int
-    commit: int = 0  # of the open transaction; 0 between transactions
+    commit: int = 0  # the commit LSN of the open transaction, or 0 between transactions
     changes: int = 0
     change_lsn: int = 0
     xid: int | None = None
     time_us: int = 0
-    is_ours: bool = True  # false for an offset of Debezium, which is inside transaction `xid` at `change_lsn`
+    # False if Debezium wrote the offset. Such an offset points to `change_lsn` inside the transaction `xid`.
+    is_ours: bool = True
     last: Transaction | None = None  # the last transaction that this run has begun to read
 
 

@@ -15,10 +15,11 @@ from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.connector import StoredStop
 from moldau.core.base.errors import ConfigError
 
-BATCH_BYTES = 1 << 20  # of input; a batch ends with the row that exceeds it
+BATCH_BYTES = 1 << 20  # a batch ends once it has received this many bytes
 MESSAGES_SINCE = 140000  # the first version whose pgoutput sends logical messages
 
-_RELEASE_WAIT_S = 5.0  # the server needs a moment to notice that the slot's previous reader is gone
+# How long to retry if the slot is in use. The server needs a moment to notice that the previous reader is gone.
+_RELEASE_WAIT_S = 5.0
 
 
 class ReplicationStream:
@@ -34,7 +35,7 @@ class ReplicationStream:
         self._lock = threading.Lock()
         self._lacks_publication = False
         connection.add_notice_handler(self._notice)
-        self.confirmed = 0  # the server may discard the log before it
+        self.confirmed = 0  # the server may discard its log before this LSN
         names = sql.Identifier(settings.publication).as_string(connection).replace("'", "''")
         messages = ", messages 'true'" if connection.info.server_version >= MESSAGES_SINCE else ""
         command = (
@@ -140,6 +141,7 @@ def read_copy_data(connection: Connection, most: int) -> list[bytes] | None:
 
 
 def _finish_copy(connection: Connection) -> None:
+    """Read the final results of a COPY, and raise an exception if it has failed."""
     while (result := connection.pgconn.get_result()) is not None:
         if result.status == pq.ExecStatus.FATAL_ERROR:
             raise psycopg.errors.error_from_result(result)

@@ -12,7 +12,7 @@ from moldau.connect.cdc.postgresql.connections import Connection, RawRow
 from moldau.connect.cdc.postgresql.position import Cursor
 from moldau.connect.cdc.postgresql.tables import identifiers
 
-_ARGUMENTS_MAX = 100  # of an SQL function
+_ARGUMENTS_MAX = 100  # the maximum number of arguments of a PostgreSQL function
 _INTEGERS = frozenset({"smallint", "integer", "bigint"})
 
 
@@ -29,7 +29,9 @@ class RowOrder:
 
     @classmethod
     def of(cls, table: StoredTable, available: Sequence[str]) -> RowOrder:
-        """Return the order by the table's key if its columns are `available`, and else the order by hash."""
+        """Return the order in which to read a table: by key if all key columns are `available`, and otherwise
+        by hash.
+        """
         key = table.facts.row_key
         has_key = bool(key) and {*key} <= {*available}
         return cls(table, key if has_key else available, is_hashed=not has_key)
@@ -62,6 +64,7 @@ class RowOrder:
         return [row[index].decode() for index in at]
 
     def cursor(self, place: list[str]) -> Cursor:
+        """Return a cursor that can be stored in the offset, to resume after the sort key `place`."""
         return Cursor(self.columns, [column.type_oid for column in self._facts], self.is_hashed, place)
 
     def is_after(self, connection: Connection, place: list[str], other: list[str]) -> bool:
@@ -70,7 +73,7 @@ class RowOrder:
             return place > other
         if all(column.sql_type in _INTEGERS for column in self._facts):
             return list(map(int, place)) > list(map(int, other))
-        # Only the server knows its collations.
+        # Let the server compare other types, because their order may depend on a collation.
         query = sql.SQL("SELECT ({}) > ({})").format(self._typed(place), self._typed(other))
         return bool(connection.execute(query).fetchall()[0][0])
 

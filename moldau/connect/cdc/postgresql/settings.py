@@ -17,7 +17,7 @@ _IdentityRule = tuple[Patterns, str, str | None]  # tables, kind, index
 
 
 class PostgresSettings(CaptureSource):
-    """The settings of the PostgreSQL connector. Its parts also share their counters and gauges through this object."""
+    """The settings of the PostgreSQL connector. This object also holds the connector's counters and gauges."""
 
     connector_name = "postgresql"
     renamed: ClassVar[Mapping[str, str]] = {
@@ -68,7 +68,7 @@ class PostgresSettings(CaptureSource):
         "database.initial.statements",
         str,
         None,
-        doc="Run in each SQL connection; separated by ; (;; is a literal one).",
+        doc="SQL statements to run on each new connection, separated by `;`. Write `;;` for a literal semicolon.",
     )
     plugin = Setting(
         "plugin.name",
@@ -93,10 +93,13 @@ class PostgresSettings(CaptureSource):
         str,
         "all_tables",
         allowed=["all_tables", "filtered", "no_tables", "disabled"],
-        doc="What a missing publication is created for.",
+        doc="Whether a missing publication is created, and for which tables.",
     )
     via_root = Setting(
-        "publish.via.partition.root", bool, False, doc="Whether a new publication names partitions by their root table."
+        "publish.via.partition.root",
+        bool,
+        False,
+        doc="Whether a new publication sends the changes of partitions under the name of their root table.",
     )
     identity_values = Setting(
         "replica.identity.autoset.values",
@@ -108,7 +111,7 @@ class PostgresSettings(CaptureSource):
         "moldau.replica.identity.full.enabled",
         bool,
         True,
-        doc="Whether a published table that would reject writes gets REPLICA IDENTITY FULL, or leaves the publication.",
+        doc="Whether a published table without a key gets REPLICA IDENTITY FULL. Otherwise it is unpublished.",
     )
     schema_include = Setting("schema.include.list", str, None, doc="Regular expressions of the schemas to capture.")
     schema_exclude = Setting("schema.exclude.list", str, None, doc="Regular expressions of the schemas to leave out.")
@@ -144,7 +147,7 @@ class PostgresSettings(CaptureSource):
         "moldau.generated.columns.fetch",
         bool,
         True,
-        doc="Whether the generated columns that a snapshot had are read from the table for each later change. With "
+        doc="Whether each change fetches the snapshot's generated columns from the table. With "
         "`false` they become outdated in a copy, as with Debezium.",
     )
     reread_interval_ms = Setting(
@@ -152,7 +155,7 @@ class PostgresSettings(CaptureSource):
         int,
         60_000,
         least=0,
-        doc="The pause between two reads of an updated table whose replica identity lacks its key.",
+        doc="A table whose replica identity lacks its key is read again after updates. This is the pause in between.",
     )
     includes_unknown = Setting(
         "include.unknown.datatypes",
@@ -176,23 +179,23 @@ class PostgresSettings(CaptureSource):
         int,
         50,
         least=1,
-        doc="How long the connector waits for a table lock that writers queue behind. It tries five times at each "
-        "poll of the catalog.",
+        doc="How long the connector waits for a table lock. Writers are blocked meanwhile. It tries five times "
+        "at each poll of the catalog.",
     )
     former_tables_max = Setting(
         "moldau.former.tables.max",
         int,
         1000,
         least=0,
-        doc="How many dropped tables the offset remembers. Beyond it, each new table is read.",
+        doc="How many dropped tables the offset remembers. If there are more, every new table gets a snapshot.",
     )
     states_bytes_max = Setting(
         "moldau.table.states.max.bytes",
         int,
         100_000,
         least=0,
-        doc="How much of the offset may describe the tables; one with 16 columns takes about 180 bytes. Beyond it, "
-        "any migration while the connector is stopped causes a read, and a column renamed meanwhile is reported "
+        doc="The maximum size of the table definitions in the offset; 16 columns take about 180 bytes. Above this "
+        "size, any migration while the connector is stopped causes a snapshot, and renamed columns are reported "
         "as new.",
     )
     deferrable_keys_max = Setting(
@@ -200,7 +203,7 @@ class PostgresSettings(CaptureSource):
         int,
         100_000,
         least=1,
-        doc="How many values of a deferrable key are followed in one transaction; beyond it the table is read again.",
+        doc="How many values of a deferrable key are tracked per transaction. With more, the table is read again.",
     )
 
     def _declared(self, given: Mapping[str, str]) -> dict[str, str]:

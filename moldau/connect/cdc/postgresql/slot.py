@@ -24,7 +24,7 @@ from moldau.core.base.errors import ConfigError
 logger = logging.getLogger("moldau.connect")
 
 LOG_END = "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END"
-WATERMARK = "moldau.watermark"  # the prefix of our own logical messages, which give no records
+WATERMARK = "moldau.watermark"  # the prefix of the connector's own logical messages, which produce no records
 
 _SLOT = f"""
 SELECT plugin, database, restart_lsn::text, confirmed_flush_lsn::text, ({LOG_END})::text,
@@ -32,7 +32,7 @@ SELECT plugin, database, restart_lsn::text, confirmed_flush_lsn::text, ({LOG_END
 FROM pg_replication_slots s WHERE slot_name = %s
 """
 _FAILOVER_SINCE = 170000
-_MONITOR_S = 5.0  # well below the server's wal_sender_timeout
+_MONITOR_S = 5.0  # The maximum time between status updates. It must be well below the server's wal_sender_timeout.
 
 
 class Slot(NamedTuple):
@@ -150,9 +150,11 @@ class SlotMonitor:
                 if (slot := find_slot(connection, settings)) and slot.restart:
                     settings.gauges["slot_lag_bytes"] = max(0, slot.log_end - (slot.confirmed or slot.restart))
                     settings.gauges["slot_retained_bytes"] = max(0, slot.log_end - slot.restart)
-            except (psycopg.Error, OSError, ConfigError) as error:  # the task meets and reports the same problem
+            # Log only at debug level, because the task will run into the same problem and report it.
+            except (psycopg.Error, OSError, ConfigError) as error:
                 logger.debug("%s cannot measure the lag of its slot: %s", settings.name, error)
-                # A shutdown waits until all that was sent is confirmed, which a paused task would never do.
+                # Close the stream so that the server can shut down. The server waits until everything it has sent is
+                # confirmed, and a paused task confirms nothing.
                 if isinstance(error, ServerShuttingDown) and (stream := self._stream()) is not None:
                     stream.close()
             if self._stopped.wait(min(_MONITOR_S, settings.status_ms / 1000)):

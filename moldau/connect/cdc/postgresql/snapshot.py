@@ -36,9 +36,9 @@ from moldau.connect.records import SourceRecord
 
 logger = logging.getLogger("moldau.connect")
 
-_SMALL_TABLE_BYTES = 256 << 10  # a table without a key up to this size is one batch, in its stored order
+_SMALL_TABLE_BYTES = 256 << 10  # Up to this size, a table without a key is read unsorted and sent as one batch.
 _WAIT_S = 0.1
-# TRUNCATE and some forms of ALTER TABLE make a table look empty to older snapshots.
+# This query detects a table that was truncated or rewritten after the snapshot began. Such a table would look empty.
 _IS_REWRITTEN = """
 SELECT bool_or(relfilenode <> pg_relation_filenode(oid)), pg_table_size(%(oid)s::oid) FROM pg_class
 WHERE oid = %(oid)s OR oid IN (SELECT relid FROM pg_partition_tree(%(oid)s::oid))
@@ -85,7 +85,8 @@ class Snapshot:
         [(xid,)] = connection.execute("SELECT txid_snapshot_xmax(txid_current_snapshot())").fetchall()
         self._provenance = Provenance(time.time_ns() // 1000, xid, snapshot="true")
         self._is_first = True
-        # Without a stream, only a single transaction gives consistent rows.
+        # If the connector does not stream, never give way to a migration. Only the stream could make the rows of two
+        # snapshot transactions consistent.
         timeout_ms = self._settings.yield_timeout_ms if context.watch.is_active else 0
         self._locks = LockWatch(context.connection, connection, timeout_ms)
         self._cursors = {entry.table: (entry, self._resumed_order(entry)) for entry in pending if entry.cursor}
@@ -96,12 +97,13 @@ class Snapshot:
     def note_pending(self) -> None:
         """Update the set of tables whose changes are skipped until their rows are read. Call this after adding tables.
 
-        Tables with a custom SELECT are left out, because it may not select the rows that change.
+        Tables with a custom SELECT are left out, because their snapshot may not include the changed rows.
         """
         select = self._settings.snapshot_select
         self._unread = {entry.table for entry in self._pending if entry.is_new and select(entry.table) is None}
 
     def _stored(self, table: TableId) -> StoredTable | None:
+        """Return a table's definition as this snapshot sees it, or None if the table does not exist."""
         settings = self._settings
         return read_table(self._connection, table, settings.publication, with_generated=settings.snapshots_generated)
 
@@ -153,8 +155,8 @@ class Snapshot:
     def _read_all(self) -> Generator[list[SourceRecord] | None]:
         """Yield the record batches of all pending tables, and None while no batch is ready."""
         if self._context.watch.is_active:
-            # Give up before the default deadlock_timeout, because a migration that holds the next table may go on to
-            # wait for a table that the snapshot holds.
+            # Time out before the server's default deadlock_timeout. A migration that has locked the next table may
+            # itself be waiting for a table that the snapshot has locked.
             self._connection.execute("SET LOCAL lock_timeout = '500ms'")
             unread = [pending.table for pending in self._pending if pending.is_new and pending.cursor is None]
             self._context.watch.adopt(unread, self._connection)
@@ -184,11 +186,12 @@ class Snapshot:
             self._context.warn_of_generated(table.id, stored.unsent, FETCH_GENERATED)
         selection = self._selection(pending, stored)
         is_overridden = self._settings.snapshot_select(pending.table) is not None
-        # This also locks the table against being rewritten.
+        # Get the result's columns. This query also takes a lock that keeps the table from being rewritten.
         try:
             described = self._connection.execute(sql.SQL("SELECT * {} LIMIT 0").format(selection)).description or []
         except psycopg.errors.UndefinedTable:
-            if is_overridden or pending.condition:  # it may be a table that the user's SQL names
+            # The missing table may be another table that the user's SQL refers to.
+            if is_overridden or pending.condition:
                 raise
             raise SnapshotOutdated from None
         [(is_rewritten, size)] = self._connection.execute(_IS_REWRITTEN, {"oid": stored.relation.oid}).fetchall()
@@ -233,7 +236,8 @@ class Snapshot:
     def _is_altered(self, table: TableId) -> bool:
         """Return whether a table was replaced, or a column renamed or dropped, since the snapshot began.
 
-        A query resolves names in the current catalog, whatever its snapshot is. Added columns do no harm.
+        This matters because a query always resolves names in the current catalog, even in an old snapshot. Added
+        columns are harmless and are ignored.
         """
         then = self._connection.execute(_COLUMNS, table).fetchall()
         return then != self._context.connection.execute(_COLUMNS, table).fetchall()[: len(then)]
@@ -249,8 +253,8 @@ class Snapshot:
             is_filtered = pending.condition is not None or settings.snapshot_select(table.id) is not None
             opening = settings.history.begin(table.events, source, is_new=is_new, is_filtered=is_filtered)
             records += self._context.finished(opening)
-            # These records empty the copies of a table without a key. After a restart, the changes of unread rows must
-            # therefore be skipped, as for a new table.
+            # If there are opening records, they empty the copies of this table, which has no key. From then on the
+            # table counts as new, so that a restart skips the changes of its unread rows.
             pending.is_new |= bool(records)
         return records
 
@@ -277,7 +281,8 @@ class Snapshot:
     ) -> list[SourceRecord]:
         """Return the snapshot records for some rows, with Debezium's markers on a table's first and last row.
 
-        `last` is the marker for the last row, or None if more rows follow. A table's only row gets the `last` marker.
+        `last` is the marker for the last row, or None if more rows follow. If a table has only one row, that row gets
+        the `last` marker.
         """
         if not rows:
             return []

@@ -35,6 +35,7 @@ class PostgresSource(PostgresSettings):
         self._capture.committed(positions.get(self.partition))
 
     def release_for_pause(self) -> None:
+        """End an open snapshot transaction, so that a paused task holds no table locks."""
         assert self._capture is not None
         self._capture.close_snapshot()
 

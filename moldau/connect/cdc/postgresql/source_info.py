@@ -32,6 +32,7 @@ class Provenance(NamedTuple):
 
 
 def source_info(settings: PostgresSettings, table: TableId, of: Provenance, lsn: int | None) -> dict[str, Any]:
+    """Return the `source` block of a change event."""
     previous, current = ("null" if number is None else f'"{number}"' for number in (of.previous_commit, lsn))
     origin, origin_lsn = of.origin or (None, None)
     return source_block(settings, settings.database, of.time_us, of.snapshot) | {

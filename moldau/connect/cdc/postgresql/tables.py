@@ -68,10 +68,16 @@ class TableContext:
         return self._built_in[oid, modifier]
 
     def new_batch(self) -> list[SourceRecord]:
+        """Return an empty batch.
+
+        If the fast JSON path is in use, its type tells the worker that it is already encoded.
+        """
         return [] if self.converters is None else EncodedRecords()
 
     def finished(self, records: list[SourceRecord]) -> list[SourceRecord]:
-        """Encode records with the converters if the fast JSON path is in use, because its batches hold only bytes."""
+        """Return records in the form that a batch needs: encoded if the fast JSON path is in use, and else
+        unchanged.
+        """
         if self.converters is None:
             return records
         keys, values = self.converters
@@ -89,12 +95,14 @@ class TableContext:
         ]
 
     def warn_of_generated(self, table: TableId, columns: Iterable[str], remedy: str) -> None:
-        """Warn of generated columns that become outdated in copies, because only snapshots have them."""
+        """Warn of generated columns that snapshots include but changes do not, so that they become outdated
+        in copies.
+        """
         for name in filter(self.settings.columns.match, (f"{table}.{column}" for column in columns)):
             self._outdated.add(name)
             self.settings.gauges["outdated_generated_columns"] = len(self._outdated)
             self.warn_once(
-                f"changes lack the generated column {name}, so it is outdated in a copy that has it. {remedy}, and "
+                f"changes lack the generated column {name}, so it is outdated in copies of the table. {remedy}, and "
                 "send a signal for a blocking snapshot. Or set snapshot.generated.columns=false, and drop the column "
                 "in the copy or generate it there"
             )
@@ -109,7 +117,7 @@ class TableContext:
             if self.settings.destinations.is_compacted(events.topic):
                 self.warn_once(
                     f"updates of {events.table} lack the large values that they do not change, and its topic is "
-                    "compacted, so a sink that is new or lags may miss them. Give the table REPLICA IDENTITY FULL, "
+                    "compacted, so a new or lagging sink may miss these values. Give the table REPLICA IDENTITY FULL, "
                     "and send a snapshot signal"
                 )
 
@@ -146,12 +154,13 @@ class CapturedTable:
         self.logs_key_now = facts.logs_whole_rows or {*key} <= {*facts.row_key}
         # If this is true, the log does not show that an update has changed the key.
         self.hides_old_keys = self._is_own_key and relation.identity == "i" and not self.has_logged_key
-        self.allows_runs = not (self.has_deferrable_key or self.hides_old_keys)  # see TableEncoder.run
+        # Whether consecutive changes may be encoded in bulk by `TableEncoder.run`.
+        self.allows_runs = not (self.has_deferrable_key or self.hides_old_keys)
 
     def _column(self, at: int, facts: TableFacts) -> Column:
         """Register the parser of the column at index `at`, and return the column with its field schema."""
         name, type_oid, modifier, in_identity = self.relation.columns[at]
-        # A type that was dropped since is most often an enum; its text loses nothing.
+        # If the column's type has been dropped meanwhile, treat its values as text. Such a type is usually an enum.
         stored = self._context.read_type(type_oid, modifier) or Type("text", -1)
         kind = self._context.types.of(stored)
         if kind is None:
@@ -214,8 +223,9 @@ class CapturedTable:
     def values(self, raw: RawRow, *, is_partial: bool = False) -> Row:
         """Parse a row's texts into Debezium's values.
 
-        If a required field gets a null, the field becomes optional, and `self.events` is replaced. With `is_partial`, a
-        NULL does not have this effect, because an old row has NULL in all columns outside the replica identity.
+        If a required field gets a null, the field becomes optional, and `self.events` is replaced. Pass `is_partial`
+        for the old row of a change. Its NULLs leave the schema unchanged, because they may only mean that a column is
+        not in the replica identity.
         """
         row: list[Any] = [None] * len(raw)
         texts: dict[int, str] = {}
@@ -234,13 +244,15 @@ class CapturedTable:
             schema = self._columns[at].schema
             assert schema is not None
             if row[at] is None and not schema.optional and not (is_partial and text is None):
-                # The column became NOT NULL after this change, or its value cannot be converted. A zero would be wrong.
+                # Make the field optional, because a zero in place of null would be wrong. Either the column became NOT
+                # NULL after this change, or its value cannot be converted.
                 self._widen(at, optional(schema))
             elif schema.items and not schema.items.optional and None in (row[at] or ()):
                 self._widen(at, structs.replace(schema, items=optional(schema.items)))
         return InexactRow(row, texts) if texts else row
 
     def _widen(self, at: int, schema: Schema) -> None:
+        """Give a column a more permissive schema, and rebuild the record builder."""
         self._columns[at] = self._columns[at]._replace(schema=schema)
         self._build()
 
@@ -269,8 +281,9 @@ class CapturedTable:
     def fetch_unchanged(self, row: RawRow, xid: int, *, moves: bool) -> None:
         """Read a row's unchanged large values from the table, in cases where a placeholder would lose them.
 
-        There are two cases: the row `moves` to a new key, under which no reader has the values, or the column's type
-        has no placeholder. The query first waits for the change's transaction, `xid`, to become visible.
+        There are two such cases. If the row `moves` to a new key, consumers have no earlier record with the values
+        under that key. And some column types have no placeholder. The query first waits for the change's transaction,
+        `xid`, to become visible.
         """
         placeholder = self._context.types.placeholder
         lacking = [at for at in self._used if row[at] is UNCHANGED and (moves or placeholder(self._types[at]) is None)]
@@ -284,7 +297,8 @@ class CapturedTable:
             for fetched in list(raw_rows(self._context.connection, query)):
                 for at, text in zip(lacking, fetched, strict=True):
                     row[at] = text
-        except (psycopg.ProgrammingError, psycopg.DataError):  # it was altered since, or may not be read
+        # The table was altered meanwhile, or the user may not read it.
+        except (psycopg.ProgrammingError, psycopg.DataError):
             self._context.watch.doubt(self.id, _UNFETCHED)
 
     def lookups(self, columns: sql.Composable, places: Sequence[int], keys: Sequence[Key]) -> Iterator[sql.Composed]:

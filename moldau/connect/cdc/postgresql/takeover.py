@@ -21,7 +21,7 @@ from moldau.connect.records import Position
 logger = logging.getLogger("moldau.connect")
 
 _FIELD = "moldau_owner"
-_NAME_CHARACTERS = 40  # the server keeps 63 bytes of an application_name
+_NAME_CHARACTERS = 40  # the connector's name is shortened, because an application_name has at most 63 bytes
 _END_OTHERS = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE application_name = %s AND datname = current_database() AND pid <> pg_backend_pid()
@@ -35,7 +35,7 @@ def take_over(
 
     Return the connection, and the offset entry by which the next task finds this task's sessions.
     """
-    if settings.previewing:  # the connector may be running
+    if settings.previewing:  # a preview must not terminate the sessions of the running connector
         return connections.open(), {}
     owner = str((position or {}).get(_FIELD) or uuid.uuid4().hex[:16])
     # Include the connector's name, because offsets may be copied to another connector.
@@ -43,7 +43,8 @@ def take_over(
     printable = "".join(letter if " " <= letter <= "~" else "?" for letter in settings.name[:_NAME_CHARACTERS])
     connections.application_name = f"moldau {printable} {digest}"
     connection = connections.open()
-    # Another user's session; the error about the busy slot will name it.
+    # A session of another user cannot be terminated. Ignore that here, because the later error about the busy slot
+    # names the session.
     with suppress(psycopg.errors.InsufficientPrivilege):
         if ended := connection.execute(_END_OTHERS, [connections.application_name]).rowcount:
             logger.info("%s has ended %d database sessions of its previous task", settings.name, ended)

@@ -21,10 +21,13 @@ class ServerLog(NamedTuple):
     system: str
     end: int
     is_standby: bool
-    timelines: list[Timeline]  # the oldest first; empty if the server does not tell them
+    timelines: list[Timeline]  # oldest first; empty if the history is not available
 
     def left_at(self, timeline: Timeline) -> int | None:
-        """Return the LSN at which this log left `timeline`. Return None if it is still on it, and 0 if it never was."""
+        """Return the LSN at which the server switched away from `timeline`.
+
+        Return None if the server is still on that timeline, and 0 if its history does not include the timeline.
+        """
         if not self.timelines or timeline == self.timelines[-1]:
             return None
         return self.timelines[self.timelines.index(timeline) + 1].start if timeline in self.timelines else 0
@@ -42,7 +45,7 @@ def _timelines(replication: Connection, current: int) -> list[Timeline]:
     timelines, start = [], 0
     if current > 1:
         result = replication.pgconn.exec_(b"TIMELINE_HISTORY %d" % current)
-        if result.status != pq.ExecStatus.TUPLES_OK:  # the file was removed, or a managed service hides it
+        if result.status != pq.ExecStatus.TUPLES_OK:  # the history file was removed, or a managed service hides it
             return []
         for fields in map(bytes.split, (result.get_value(0, 1) or b"").splitlines()):
             if fields and fields[0].isdigit():

@@ -20,10 +20,10 @@ class Backlog:
     """The queue of files that have unread lines, or that wait until older rotated files are read."""
 
     def __init__(self, context: FollowContext, reader: LineReader) -> None:
-        self.bytes_read = 0  # since `fill`
+        self.bytes_read = 0  # the bytes read since the last call of `fill`
         self._context = context
         self._reader = reader
-        self._queue: list[tuple[str, TrackedFile]] = []  # in reading order, each with its rotation group
+        self._queue: list[tuple[str, TrackedFile]] = []  # (log path, file) pairs in reading order
 
     def __bool__(self) -> bool:
         return bool(self._queue)
@@ -42,7 +42,8 @@ class Backlog:
     def read(self) -> list[LineBlock]:
         """Read one block of lines from each queued file, up to about POLL_BYTES in total.
 
-        A file waits while an older file of the same log has unread lines, or may still be found.
+        A file must wait while an older file of the same log has unread lines, or while a search for such a file is
+        pending.
         """
         trackers, searches, now_ms = self._context.trackers, self._context.searches, self._context.clock.now_ms
         blocks: list[LineBlock] = []
@@ -72,7 +73,8 @@ class Backlog:
         times = {member.path: member.stat.modified_ns for member in members if member.path != group}
         paths = oldest_first(times, trust_times=group in self._context.generations.by_key)
         ranks = {path: rank for rank, path in enumerate(paths)}
-        # A file that gzip has deleted keeps its old name while the others are renumbered, so sort by time in that case.
+        # If one of the files is deleted but still open, sort by modification time. Its name is out of date, because the
+        # other files may have been renumbered since.
         by_time = any(map(self._context.trackers.is_deleted, members))
 
         def age(tracker: TrackedFile) -> tuple[bool, bool, int, int]:

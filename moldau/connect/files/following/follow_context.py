@@ -14,8 +14,9 @@ from moldau.connect.files.rotations.search_schedule import SearchSchedule
 IDLE_MS = 60_000
 MAX_LINE_BYTES = 1 << 22
 MAX_OPEN_FILES = 500
-# The positions of deleted files are forgotten after this time, or per-container and per-day file names would accumulate
-# forever. A directory that reappears sooner, such as a network mount, is not read again.
+# The positions of deleted files are forgotten after this time. Otherwise they would accumulate forever with
+# per-container or per-day file names. If a directory reappears sooner, as a network mount may, its files are not read
+# again.
 FORGET_MS = 7 * 24 * 3_600_000
 # If two polls are further apart than this, files may have been written and moved without being seen.
 _WATCHED_MS = 10_000
@@ -29,12 +30,13 @@ class FollowOptions:
     """
 
     once: bool = False  # read only what exists at the first poll
-    encoding: str = "utf-8"  # of files without a byte order mark
+    encoding: str = "utf-8"  # the encoding of files that have no byte order mark
     reads_headers: bool = False  # whether blocks carry their file's first lines
     line_max_bytes: int = MAX_LINE_BYTES  # a longer line is returned in pieces
     open_files_max: int = MAX_OPEN_FILES
-    last_line_wait_ms: int | None = None  # the wait for a missing newline; by default IDLE_MS, or 0 with `once`
-    copy_wait_ms: int = COPY_WAIT_MS  # the wait for a copy that replaces a followed file
+    # How long to wait for the newline of a file's last line. The default is IDLE_MS, or 0 with `once`.
+    last_line_wait_ms: int | None = None
+    copy_wait_ms: int = COPY_WAIT_MS  # how long to wait for a copy that replaces a followed file
     forget_ms: int = FORGET_MS  # how long the positions of a deleted file are kept
     skips_content: Callable[[FileStat, bool], bool] | None = None
 
@@ -43,9 +45,10 @@ class FollowOptions:
 class PollClock:
     """The times of a follower's polls. Only the follower sets them."""
 
-    running_since_ms: int | None  # when an earlier follower is known to have run, or else the first poll
+    # The last time at which an earlier run is known to have followed the files, or else the time of the first poll.
+    running_since_ms: int | None
     now_ms: int = 0
-    polled_ms: int | None = None  # the last poll that has seen all changes
+    polled_ms: int | None = None  # the time of the last poll that saw all changes
 
     @property
     def is_first_scan(self) -> bool:
@@ -53,7 +56,7 @@ class PollClock:
 
     @property
     def was_watching(self) -> bool:
-        """Whether the previous poll was so recent that no file is likely to have come and gone unseen."""
+        """Whether the previous poll was recent, so that it is unlikely that a short-lived file was missed."""
         return self.polled_ms is not None and self.now_ms - self.polled_ms <= _WATCHED_MS
 
 
@@ -61,10 +64,12 @@ class PollClock:
 class Notices:
     """The events to warn the user about. The follower adds entries, and its caller removes reported ones."""
 
-    left_out: dict[str, str] = field(default_factory=dict)  # what is not read, and why
-    split_lines: dict[str, bool] = field(default_factory=dict)  # by file: True if a line was split, False if it may be
+    left_out: dict[str, str] = field(default_factory=dict)  # the paths that are not read, each with the reason
+    # By path: True if a line was sent in two parts, and False if a line was sent that may still continue.
+    split_lines: dict[str, bool] = field(default_factory=dict)
     long_lines: list[str] = field(default_factory=list)  # the file of each line that is returned in pieces
-    reread: list[str] = field(default_factory=list)  # files that begin like their predecessor but are read whole
+    # Files that are read from their start, although they begin like the file that they replaced.
+    reread: list[str] = field(default_factory=list)
     copied: dict[str, str] = field(default_factory=dict)  # files that are read again, and their earlier paths
     doubtful_copies: list[str] = field(default_factory=list)  # rotated files skipped as copies, maybe wrongly
 
@@ -77,7 +82,7 @@ class FollowContext:
     clock: PollClock
     notices: Notices
     plain_files: LogFiles
-    files: LogFiles  # with gzip files uncompressed
+    files: LogFiles  # a view of `plain_files` in which gzip files appear uncompressed
     generations: FileGenerations
     trackers: TrackedFiles
     searches: SearchSchedule

@@ -3,9 +3,11 @@
 Each line comes with its generation (one file's content from its first byte on) and its byte range [start, end). A
 caller that stores the position of the last line can tell a new follower where to resume.
 
-After a crash only those positions remain. A new follower finds each generation again, and trusts a file only if the
-head and the last line are still where they were. A running follower uses the same search, so an idle file needs no open
-descriptor. A file's rotations share its key.
+After a crash only those positions remain. A new follower searches for the file of each generation. It accepts a file
+only if the first bytes and the last line read are still at their offsets. A running follower uses the same search, so
+it need not keep idle files open. Rotated files are identified by the path of their log, which is called the key.
+
+The follower consists of these components:
 
     FileFinder   which paths match               LineReader  the bytes of one file, as blocks of lines
     FileScanner  what has changed or rotated     Backlog     which file is read next
@@ -29,10 +31,11 @@ from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder, File
 from moldau.connect.files.watching.watched_files import Changes, WatchedFiles
 
 MAX_GENERATIONS = 200  # the number of generations that are remembered for one log
-_SETTLED_MS = 1_000  # a last line that is unchanged for this long is saved if its file is deleted or overwritten
+# After this idle time, an unterminated last line is kept in memory, in case its file is deleted or overwritten.
+_SETTLED_MS = 1_000
 
-# While there is a backlog, scan again after reading this many bytes per followed file. Checking one file costs about as
-# much as reading these bytes, and there may be thousands of files.
+# While there is a backlog, the files are scanned again only after this many bytes per followed file were read. This
+# keeps the cost of scanning thousands of files below the cost of reading them.
 _BYTES_PER_SCAN = 1 << 13
 _BYTES_PER_PARTIAL_SCAN = 1 << 22
 
@@ -103,7 +106,7 @@ class FileFollower:
 
     @property
     def is_scan_unproductive(self) -> bool:
-        """Whether there is no backlog, and the last scan was expensive and cost more than reading the new data."""
+        """Whether the last scan checked many files but found little new data, and no backlog remains."""
         files = len(self._context.trackers.by_id)
         return files >= MANY_FILES and not self._backlog and self._backlog.bytes_read < _BYTES_PER_SCAN * files
 
@@ -130,7 +133,7 @@ class FileFollower:
         """Scan all selected files and return their new lines."""
         clock, searches, once = self._context.clock, self._context.searches, self._context.options.once
         self.has_scanned_all = True
-        for _ in range(3):  # files can move between the scan and the read
+        for _ in range(3):  # retry, because files can move between the scan and the read
             if not once or clock.is_first_scan or searches.has_moved:
                 self._scanner.scan()
             clock.polled_ms, clock.running_since_ms = clock.now_ms, clock.running_since_ms or clock.now_ms
@@ -179,7 +182,8 @@ class FileFollower:
                 continue
             may_be_replaced = not (once or tracker.was_copy_sought) and tracker.key in self._finder.matched
             if may_be_replaced and trackers.is_deleted(tracker):
-                # rsync delivers the new log first. The rotated file with this file's last lines follows.
+                # Search once more before giving up this deleted file. rsync delivers the new log first, and only later
+                # the rotated file that has this file's last lines.
                 tracker.was_copy_sought = True
                 self._context.searches.note_move(tracker.key, now_ms)
             elif has_last_line and size < POLL_BYTES and (block := self._reader.last_line(tracker)):

@@ -2,9 +2,9 @@
 
 Lines end with LF or CR LF. In a file without any LF, they end with CR.
 
-A last line without a line end is returned only on request. If it continues later, the rest becomes a separate line. A
-line longer than `line_max_bytes` is returned in marked pieces. In both cases, a newline that follows directly does not
-count as an empty line.
+A last line without a line end is returned only on request. If the writer continues it later, the rest becomes a
+separate line. A line longer than `line_max_bytes` is returned in marked pieces. If such a partial line or piece is
+followed by just a newline, that newline is skipped and does not become an empty line.
 """
 
 from __future__ import annotations
@@ -20,9 +20,11 @@ from moldau.connect.files.oversized import boundary_before
 from moldau.connect.files.positions import LineBlock, last_line_end, whole_characters
 from moldau.connect.files.rotations.losses import Losses
 
-_READ_BYTES = 1 << 17  # bytes per read, unless a line is longer: data that fits the CPU cache splits twice as fast
-_LONG_READ_BYTES = 1 << 19  # without a line feed in this many bytes, lines may end with CR
-_HEADER_LINES = 32  # enough for the title lines above a CSV header, and some rows to compare the header with
+# The normal size of a read. It is kept small, because data that fits the CPU cache is split twice as fast.
+_READ_BYTES = 1 << 17
+_LONG_READ_BYTES = 1 << 19  # if this many bytes have no line feed, check whether lines end with CR
+# How many of a file's first lines are kept to find a CSV header. They must cover any title lines and a few rows.
+_HEADER_LINES = 32
 _EDGE_BYTES = 1 << 16  # how far from a file's start or end to look for its first or last line
 
 
@@ -37,9 +39,10 @@ class LineReader:
         self._context = context
         self._files = context.files
         self._losses = losses
-        self._not_text: dict[FileId, tuple[str, int]] = {}  # with their path and size
+        self._not_text: dict[FileId, tuple[str, int]] = {}  # the path and size of each file that is not text
 
     def next_lines(self, tracker: TrackedFile) -> LineBlock | None:
+        """Return a block with the file's next whole lines, or None if there are none."""
         return self._guarded(tracker, self._read)
 
     def last_line(self, tracker: TrackedFile) -> LineBlock | None:
@@ -95,7 +98,8 @@ class LineReader:
 
     def _is_intact(self, tracker: TrackedFile, handle: int) -> bool:
         """Return whether a file still has the content seen earlier, so it was not truncated or overwritten."""
-        if tracker.path.endswith(GZIP):  # it does not change, and reading backwards in it is slow
+        # Skip the check for gzip files, because they do not change, and seeking backwards in them is slow.
+        if tracker.path.endswith(GZIP):
             return True
         held = tracker.held_line
         is_final = held is not None and not self._losses.may_be_completed(held)
@@ -153,7 +157,8 @@ class LineReader:
     def _begins(self, tracker: TrackedFile, handle: int) -> bool:
         """Prepare the first read of a file, and return whether the file can be read now.
 
-        A complete copy of the replaced file resumes at that file's position. An unfinished copy must wait.
+        If the file is a complete copy of the file that it replaced, reading resumes at the old position. If it looks
+        like an unfinished copy, it is not read yet.
         """
         if (generation := self._losses.completed_copy(tracker, handle)) is not None:
             for holder in self._context.trackers.holders(tracker.key, generation):
@@ -161,7 +166,8 @@ class LineReader:
             self.resume(tracker, handle, generation)
         elif self._losses.is_incomplete_copy(tracker, handle):
             return False
-        elif not (tracker.stat.size and self._starts_as_text(tracker, handle)):  # a scan must see its first bytes
+        # A file that was empty at the last scan is not read until a scan has seen its first bytes.
+        elif not (tracker.stat.size and self._starts_as_text(tracker, handle)):
             tracker.skip_to = 0
             return False
         return True
@@ -232,7 +238,7 @@ class LineReader:
         If the previous line was returned without a line end and that line end has now arrived, skip it.
         """
         if not tracker.line_ended:
-            # The last piece may have been a whole line whose end was not written yet.
+            # The last line was returned without a line end. Check whether that line end has arrived by now.
             crlf = "\r\n".encode(tracker.encoding)
             width = len(crlf) // 2
             after = self._files.pread(handle, 2 * width, tracker.offset)
@@ -240,7 +246,8 @@ class LineReader:
                 return b""
             skipped = 2 * width if after == crlf else width if after[:width] == crlf[width:] else 0
             is_after_cr = self._files.pread(handle, width, max(0, tracker.offset - width)) == crlf[:width]
-            # After a restart, only the last block's length shows whether it was a piece of an overlong line.
+            # Warn if a normal line was split, but not for a piece of an overlong line. After a restart, only the length
+            # of the last block tells these cases apart.
             is_short = tracker.position is not None and tracker.offset - tracker.position.start < _READ_BYTES
             if is_short and not (skipped or is_after_cr) and tracker.long_line is None:
                 self._context.notices.split_lines[tracker.path] = True
@@ -254,7 +261,7 @@ class LineReader:
         data = self._unread(tracker, handle, self._context.options.line_max_bytes)
         if not data or last_line_end(data, "\n".encode(tracker.encoding)):
             return None
-        # Its writer may have stopped within a character.
+        # Leave out an incomplete last character, because the writer may have paused in the middle of it.
         size = len(data) if self._context.options.once else whole_characters(data, tracker.encoding)
         return self._block_at(tracker, handle, data[:size])
 
@@ -270,14 +277,15 @@ class LineReader:
     def _block_at(self, tracker: TrackedFile, handle: int, data: bytes, newline: str = "\n") -> LineBlock:
         """Return a block for `data`, which was just read at the tracker's offset.
 
-        In a file's first block, the generation is still empty. Raise FileNotFoundError if the file was truncated
+        For a file's first block, `generation` is an empty string. Raise FileNotFoundError if the file was truncated
         meanwhile.
         """
         if (tracker.position is not None or tracker.searched_head) and not self._is_intact(tracker, handle):
             raise FileNotFoundError(tracker.path)  # `data` may have been written after the truncation
         if self._context.options.reads_headers and (tracker.header is None or tracker.offset < _EDGE_BYTES):
             start = LineBlock("", "", self._files.pread(handle, _EDGE_BYTES, 0), 0, tracker.encoding, newline)
-            tracker.header = start.cut(_HEADER_LINES)[0].data  # refreshed while the first lines may still grow
+            # The header lines are read again with each early block, because they may not have been complete before.
+            tracker.header = start.cut(_HEADER_LINES)[0].data
         place = (tracker.key, tracker.generation or "", data, tracker.offset)
         return LineBlock(*place, tracker.encoding, newline, tracker.header, long_line=tracker.long_line)
 
@@ -301,4 +309,5 @@ class LineReader:
         return block
 
     def _encoding_of(self, head: bytes) -> str:
+        """Return the encoding that a UTF-16 byte order mark indicates, or else the configured encoding."""
         return next((name for mark, name in UTF_16.items() if head.startswith(mark)), self._context.options.encoding)

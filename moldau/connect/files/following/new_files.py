@@ -26,7 +26,7 @@ from moldau.connect.files.rotations.rotation_names import is_usual_rotation, wit
 from moldau.connect.files.rotations.search_state import SearchContext
 from moldau.connect.files.watching.discovery import FileFinder
 
-_MAX_NAMESAKES = 200  # logs of the same name with which a rotation is compared
+_MAX_NAMESAKES = 200  # the maximum number of same-named logs that a file is compared with
 
 
 class NewFiles:
@@ -43,7 +43,7 @@ class NewFiles:
         self._context = context
         self._finder = finder
         self._reader = reader
-        self._copies: dict[FileId, int] = {}  # files that equal a followed one, and since when
+        self._copies: dict[FileId, int] = {}  # for each copy of a followed file: when it was first seen
 
     def continue_in_inode(self, path: str) -> None:
         """Resume reading a file if a stored position has its inode, and the file's content still matches."""
@@ -90,8 +90,8 @@ class NewFiles:
             generation = self._moved_generation(path, key, handle)
         tracker = TrackedFile(path, stat, key, None, None, now_ms, stat.size if context.options.once else None)
         for original in context.trackers.unread_originals(key, handle) if generation is None else ():
-            # Keep the deleted original until it is idle. Its few bytes may match by chance, and its real copy may
-            # arrive later.
+            # The new file takes over from a deleted file that was never read. Keep tracking the deleted file until it
+            # is idle, because a short file may match by chance, and its real copy may arrive later.
             tracker.skip_to, tracker.replaces_unread = max(tracker.skip_to, original.skip_to), True
             original.offset, original.skip_to, original.exhausted = original.stat.size, 0, True
         context.trackers.add(tracker, handle)
@@ -102,10 +102,11 @@ class NewFiles:
         tracker.exhausted = stat.size == tracker.offset
 
     def note_olddir(self, key: str, listings: DirectoryListings) -> None:
-        """Detect whether the folder of the missing file `key` is where a log in another folder is rotated to.
+        """Detect whether a folder receives the rotated files of a log in another folder (logrotate's `olddir`).
 
-        This is assumed if a log with the same name begins with the content of the folder's newest rotated file.
-        Contents are compared because copytruncate makes its copy before the log shows any sign of a rotation.
+        `key` is a path in that folder that has rotated files, but does not exist itself. The folder is assigned to a
+        log of the same name if that log begins with the content of the newest rotated file. The contents must be
+        compared, because copytruncate makes its copy before the log shows any sign of a rotation.
         """
         context, (folder, name) = self._context, os.path.split(key)
         files, matched, now_ms = listings.of(folder).files, self._finder.matched, context.clock.now_ms
@@ -117,7 +118,7 @@ class NewFiles:
         if is_fresh or key not in context.generations.by_key:
             for log in islice((log for log in matched if log.endswith(f"/{name}")), _MAX_NAMESAKES):
                 is_known = log in context.generations.by_key or matched[log].modified_ns <= files[newest].modified_ns
-                with suppress(OSError):  # a search reports it
+                with suppress(OSError):  # an unreadable file is reported later, by the rotation search
                     if is_known and not listings.has_rotations(log) and prefix_size(context.files, newest, log):
                         self._finder.olddirs[key] = log
 
@@ -135,10 +136,12 @@ class NewFiles:
             namesakes = earlier.get(os.path.basename(tracker.path))
             if not namesakes or tracker.generation or tracker.skip_to or tracker.key in generations.by_key:
                 continue
-            with suppress(OSError), open_file(context.files, tracker.path) as handle:  # the first read reports it
+            # Ignore errors here, because the first read of the file reports them.
+            with suppress(OSError), open_file(context.files, tracker.path) as handle:
                 held = generations.held_by(namesakes[-_MAX_NAMESAKES:], handle)
                 for position in map(generations.positions.__getitem__, held):
-                    # A short file that was deleted may have had only a header, which its successors repeat.
+                    # Ignore a match with a short file that no longer exists. It may have had only a header that all
+                    # such files share.
                     if position.end >= SHORTEST_HEAD or context.plain_files.stat(position.key).size:
                         context.notices.copied[tracker.path] = position.key
 
@@ -160,7 +163,8 @@ class NewFiles:
             live.append(trackers.by_id[matched[key].id])
         if key == path and not live:
             return False
-        if not stat.size or (opened := self._open(path, key)) is None:  # too early to tell
+        # An empty or unreadable file cannot be compared yet, so skip it for now.
+        if not stat.size or (opened := self._open(path, key)) is None:
             return True
         try:
             is_copy = any(trackers.is_copy(opened[0], opened[1].size, original) for original in live)
@@ -185,14 +189,14 @@ class NewFiles:
         with suppress(OSError):
             gzip = self._context.plain_files.stat(path + GZIP)
             in_gzip = [name for name, stat in self.search_context.finished_gzips.items() if stat.id == gzip.id]
-        with suppress(OSError):  # the first read reports it
+        with suppress(OSError):  # an unreadable file is reported later, by its first read
             head = self._context.files.pread(handle, HEAD_BYTES, 0)
             for name in list(reversed(generations.by_key.get(key, {}))):
                 may_have_moved = name in in_gzip or trackers.holders(key, name)
                 if not (may_have_moved and has_head(name, head) and generations.is_in(name, handle)):
                     continue
                 for holder in trackers.holders(key, name):
-                    if holder.path == path + GZIP:  # gzip has yet to remove this file
+                    if holder.path == path + GZIP:  # Prefer the uncompressed file, which gzip has not removed yet.
                         trackers.remove(holder)
                     else:
                         self._reader.verify(holder)
@@ -204,7 +208,7 @@ class NewFiles:
         """Return a file's descriptor and stat. On failure, schedule a retry or note the error, and return None."""
         try:
             return open_with_stat(self._context.files, path)
-        except FileNotFoundError:  # renamed since its name was read
+        except FileNotFoundError:  # the file was renamed after the folder was listed
             self._context.searches.retry_at(key, self._context.clock.now_ms)
         except OSError as error:
             self._context.notices.left_out[path] = error.strerror or "unreadable"

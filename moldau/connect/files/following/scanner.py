@@ -2,7 +2,7 @@
 
 - A renamed file keeps its inode, and reading continues in it. A new file at the old path is read from its start.
 - If a file was copied and truncated, the copy is found by its content, and the remaining lines are read from it.
-- If a file was replaced by a copy, reading continues in the copy. An unfinished copy must be completed soon.
+- If a file was replaced by a copy, reading continues in the copy. An unfinished copy is awaited for a short time.
 - Any other file that became shorter or has different content is read from its start.
 """
 
@@ -33,8 +33,8 @@ class FileScanner:
     """Keeps the set of tracked files up to date with the file system."""
 
     def __init__(self, context: FollowContext, finder: FileFinder, reader: LineReader, losses: Losses) -> None:
-        # The rotated or deleted files that were last checked through their descriptor. Their changes may not be
-        # reported, and another file can get the inode once the descriptor is closed.
+        # The rotated or deleted files that were last checked through their open descriptor. Every scan checks them,
+        # because inotify may not report their changes, and their inode can be reused once they are closed.
         self.detached: set[FileId] = set()
         self._context = context
         self._finder = finder
@@ -42,8 +42,8 @@ class FileScanner:
         self._losses = losses
         self._new_files = NewFiles(context, finder, reader)
         self._orphans = OrphanedRotations(context, finder)
-        self._searched: dict[str, RotationSearch] = {}  # in this scan, by key
-        self._gone: dict[str, int] = {}  # keys without a file, and since when
+        self._searched: dict[str, RotationSearch] = {}  # the searches of the current scan, by key
+        self._gone: dict[str, int] = {}  # for each log that has no file any more: when that was first noticed
         self._look_for_gone_ms = 0
 
     @property
@@ -78,7 +78,8 @@ class FileScanner:
                 self._new_files.track(tracker.path, tracker.id, tracker.key, None)
                 changed.add(tracker.key)
         changed |= self._keys_with_history(new, listings)
-        in_order = sorted(changed, key=lambda key: (key not in matched, key.count("/"), key))  # a log before its olddir
+        # Search each log before the folder into which it is rotated.
+        in_order = sorted(changed, key=lambda key: (key not in matched, key.count("/"), key))
         doubtful = [key for key in in_order if not self._search(key, listings, retry=key in retries)]
         listings = self._listings() if doubtful else listings
         for key in doubtful:
@@ -86,7 +87,8 @@ class FileScanner:
         if context.clock.is_first_scan:
             untracked = [path for path in new if matched[path].id not in tracked]
             claim_copies(self._new_files.search_context, untracked, matched)
-        for path in sorted(new, key=lambda path: original_path(path) != path):  # a log before its copies
+        # Follow each log before its rotated files, so that copies of it can be recognized.
+        for path in sorted(new, key=lambda path: original_path(path) != path):
             self._new_files.follow(path)
         if context.clock.is_first_scan:
             self._new_files.note_copied_files()
@@ -111,6 +113,7 @@ class FileScanner:
             self._context.generations.set_closed(tracker.generation, closed=is_complete)
 
     def _listings(self) -> DirectoryListings:
+        """Return a new, empty cache of folder listings."""
         finder = self._finder
         selected = chain(finder.matched, finder.compressed())
         return DirectoryListings(self._context.plain_files, finder.selection.excluded_folders, selected)
@@ -123,7 +126,8 @@ class FileScanner:
         trackers = {file_id: file for file_id, file in tracked.items() if file.path in paths or file_id in places}
         detached = (tracked[file_id] for file_id in self.detached if file_id in tracked)
         trackers |= {file.id: file for file in detached if not file.matched}
-        # A rotation's last lines precede those of the new file, even if they are not reported yet.
+        # Also check the rotated files of each changed log. Their last lines must be read first, even if no change was
+        # reported for them yet.
         for key in paths | {file.key for file in trackers.values()}:
             trackers |= {file.id: file for file in self._context.trackers.of(key) if not file.matched}
         return list(trackers.values())
@@ -131,14 +135,15 @@ class FileScanner:
     def _keys_with_history(self, new_paths: list[str], listings: DirectoryListings) -> set[str]:
         """Return the keys of the logs that may have been rotated unnoticed, and therefore need a search."""
         finder, clock, known = self._finder, self._context.clock, self._context.generations.by_key
-        if clock.is_first_scan:  # positions also remain of files that are no longer configured
+        # Stored positions may belong to files that are no longer selected, so leave these files out.
+        if clock.is_first_scan:
             present = {*finder.matched, *map(finder.key_of, finder.matched), *self._context.trackers.by_key}
             keys = {key for key in known if key in present or finder.awaits(key)}
         else:
             keys = {key for path in new_paths for key in (path, finder.key_of(path)) if key in known}
         if clock.running_since_ms is None:
             return keys
-        new_keys = set(map(finder.key_of, new_paths))  # a file that is new to us may have been rotated already
+        new_keys = set(map(finder.key_of, new_paths))  # A newly discovered log may already have been rotated.
         return keys | (set(filter(listings.has_rotations, new_keys)) if clock.was_watching else new_keys)
 
     def _has_changed(self, tracker: TrackedFile, place: str | None, touched: list[TrackedFile]) -> bool:
@@ -154,7 +159,7 @@ class FileScanner:
         if is_unverified and context.generations.birth_of(place or tracker.path) not in (None, tracker.birth_us):
             stat = None  # a newer file has reused the inode
         if stat is None or (moved and tracker.position is None and tracker.id not in context.trackers.handles):
-            # The inode may have been reused.
+            # Stop tracking the file: it is gone, or a different file may have reused its inode.
             if stat is None and tracker.stat.size > tracker.offset and tracker.position is None:
                 context.notices.left_out.setdefault(tracker.path, "it was moved or removed before it was read")
             if stat is None and self._was_complete(tracker) and tracker.generation is not None:
@@ -162,8 +167,9 @@ class FileScanner:
             context.trackers.remove(tracker)
             return True
         tracker.path, tracker.matched = place or tracker.path, place is not None
-        # A job's log that was idle may have been truncated, and rewritten with the same lines and more. The search for
-        # its copy is expensive, so it is done only if there are few files.
+        # A log that changes after a long pause may have been copied, truncated, and rewritten with the same first
+        # lines, as by a daily job. Searching for such a copy is expensive, so it is done only if few files are
+        # followed.
         has_woken = len(context.trackers.by_id) < MANY_FILES and (
             context.clock.now_ms - tracker.active_ms >= IDLE_MS or not context.clock.was_watching
         )
@@ -232,8 +238,8 @@ class FileScanner:
     def _confirm_searches(self) -> None:
         """Check each search of this scan against fresh directory listings.
 
-        If a log's files moved during its search, an older file may have been missed. The log's unread files then wait,
-        to keep the order.
+        If a log's files moved during its search, an older file may have been missed. The log's unread files must then
+        wait for another search, so that lines stay in order.
         """
         context, listings = self._context, self._listings()
         searched, self._searched = self._searched, {}

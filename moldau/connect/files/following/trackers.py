@@ -13,7 +13,7 @@ from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition, LineBlo
 class TrackedFile:
     """The read state of one file."""
 
-    path: str  # where it was last seen
+    path: str  # the path at which the file was last seen
     stat: FileStat  # as last seen; for a compressed file, the size is the uncompressed size
     key: str
     generation: str | None  # None until its first line is read
@@ -22,17 +22,17 @@ class TrackedFile:
     limit: int | None
     encoding: str = "utf-8"
     offset: int = 0
-    line_ended: bool = True  # False: `offset` is after a piece of a line
+    line_ended: bool = True  # false if `offset` is in the middle of a line
     matched: bool = False  # whether `path` is one of the configured paths
     skip_to: int = 0  # the lines before this byte are not wanted
     header: bytes | None = None
-    exhausted: bool = False  # whether it has no whole line left, as long as `stat` stays the same
-    replaces_unread: bool = False  # whether it is a copy of a deleted file of which no line was read
-    was_copy_sought: bool = False  # whether the final search for a copy was requested after its deletion
+    exhausted: bool = False  # whether all whole lines were read; reset when `stat` changes
+    replaces_unread: bool = False  # whether this file is a copy of a deleted file that was never read
+    was_copy_sought: bool = False  # whether a last search for a copy was started after the file's deletion
     birth_us: int | None = None
-    began_ms: int = 0  # since when the file is known to hold its generation
+    began_ms: int = 0  # the earliest time at which the file is known to have had its current generation
     moved_ms: int = 0  # when it was last renamed or deleted
-    long_line: int | None = None  # the start of a line that is too long, while further pieces of it may follow
+    long_line: int | None = None  # the start offset of an overlong line that is being returned in pieces
     searched_head: bytes = b""  # its first bytes at the last rotation search; cleared by the first read
     held_line: LineBlock | None = None  # a copy of the last line, while it waits for a newline
 
@@ -96,11 +96,15 @@ class TrackedFiles:
         return handle
 
     def release(self, tracker: TrackedFile) -> None:
+        """Close a file's descriptor, but keep tracking the file."""
         if tracker.id in self.handles:
             self._files.close(self.handles.pop(tracker.id))
 
     def is_copy(self, handle: int, size: int, original: TrackedFile) -> bool:
-        """Return whether an open file equals `original` in its first `size` bytes, comparing only both ends."""
+        """Return whether an open file and `original` have the same first `size` bytes.
+
+        Only the start and the end of that range are compared.
+        """
         try:
             other = self.handle(original)
         except OSError:
@@ -111,14 +115,14 @@ class TrackedFiles:
         """Return whether a tracked file has been deleted, but is still open."""
         files, handle = self._plain_files, self.handles.get(tracker.id)
         if not tracker.matched and handle is not None and isinstance(files, OsLogFiles):
-            with suppress(OSError):  # such as a stale NFS handle, which the next read reports
+            with suppress(OSError):  # the next read reports errors, such as a stale NFS handle
                 return files.is_deleted(handle)
         return False
 
     def unread_originals(self, key: str, handle: int) -> list[TrackedFile]:
-        """Return the log's deleted, never-read files of which the open file is a copy."""
+        """Return the log's files that were deleted before any line was read, and that the open file is a copy of."""
         unread = (tracker for tracker in self.of(key) if tracker.generation is None and self.is_deleted(tracker))
-        with suppress(OSError):  # it is reported when that file is read
+        with suppress(OSError):  # an unreadable file is reported when it is read
             return [tracker for tracker in unread if self.is_copy(handle, tracker.stat.size, tracker)]
         return []
 
@@ -130,7 +134,8 @@ class TrackedFiles:
         """Store a file's descriptor, and close another file if too many are open."""
         self.handles[file_id] = handle
         if len(self.handles) > self._most_open:
-            # A file that was rotated away may have no name by which to open it again.
+            # Prefer to close a file that is fully read or still has its path. A rotated file may be impossible to
+            # reopen.
             others = (self.by_id[open_id] for open_id in self.handles if open_id != file_id)
             oldest = self.by_id[next(iter(self.handles))]
             self.release(next((file for file in others if file.matched or file.exhausted), oldest))

@@ -23,19 +23,21 @@ import msgspec
 from moldau.connect.parsing.json_repair import repaired
 from moldau.core.base.documents import load_struct
 
-# The text, whether it continues, the stream, the time in ms, and Docker's attributes.
+# A parsed log line: its text, whether it continues in the next line, its stream, its time in ms, and Docker's
+# attributes.
 Fragment = tuple[bytes, bool, str | None, int | None, Mapping[str, str] | None]
-Unwrap = Callable[[bytes], Fragment | None]  # None: the line has another format
+Unwrap = Callable[[bytes], Fragment | None]  # parses a line, or returns None if it has another format
 
 _CRI = re.compile(rb"\0*+(\d{4}-\S{15,40}) std(out|err) ([PF])(?::\S*)?(?: |\Z)")
 _STREAMS = {b"out": "stdout", b"err": "stderr"}
 _EPOCH, _MS = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
 
-# Kubernetes' names have no underscores. The folders above these may be mounted anywhere.
+# Underscores can separate the parts, because Kubernetes does not allow them in names. Only the end of a path is
+# matched, because the log folder may be mounted anywhere.
 _POD_LOG = re.compile(r"/(?P<namespace>[^/_]+)_(?P<pod>[^/_]+)_(?P<pod_uid>[^/_]+)/(?P<container>[^/]+)/\d+\.log[^/]*$")
 _LINK = re.compile(r"/(?P<pod>[^/_]+)_(?P<namespace>[^/_]+)_(?P<container>[^/]+)-(?P<container_id>[0-9a-f]{64})\.log$")
 _DOCKER_LOG = re.compile(r"/(?P<container_id>[0-9a-f]{64})-json\.log[^/]*$")
-_DOCKER_DEPTH = 2  # the envelope and its attrs
+_DOCKER_DEPTH = 2  # the JSON nesting depth of a Docker log line: the envelope and its `attrs`
 _DOCKER_CONFIG_BYTES = 1 << 20
 _LABELS = {"namespace": "pod.namespace", "pod": "pod.name", "pod_uid": "pod.uid", "container": "container.name"}
 
@@ -96,7 +98,7 @@ FORMATS: dict[str, Unwrap] = {"auto": _either, "cri": _cri, "docker": _docker}
 def _time_ms(text: str) -> int | None:
     try:
         return (datetime.fromisoformat(text) - _EPOCH) // _MS
-    except (ValueError, TypeError):  # TypeError: it has no zone
+    except (ValueError, TypeError):  # a time without a time zone raises TypeError
         return None
 
 

@@ -1,10 +1,10 @@
 """Keeps track of which header applies to each part of a followed CSV file.
 
-A further header within a file changes the columns from that line on. A file that begins again without a header, as
-after `copytruncate`, keeps its earlier columns.
+A file may have another header in the middle, which changes the columns from that line on. If a file is truncated and
+continues without a header, as after `copytruncate`, it keeps its earlier columns.
 
-Headers are stored with the offsets, because the file that had the header may be gone at the next start. A further
-header is stored with its byte position, so that reading can resume at any position with the right columns.
+Headers are stored with the offsets, because the file that had the header may be gone at the next start. A header in the
+middle of a file is stored with its byte position, so that reading can resume anywhere with the right columns.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _CACHED_HEADERS = 256
-_STORED_CHARACTERS_MAX = 8192  # a header is written with each offset
+_STORED_CHARACTERS_MAX = 8192  # the size of a stored header is limited, because every offset includes it
 _ADVICE = "If the file has no header, set parser.csv.columns and no parser.csv.header"
 
 
@@ -41,7 +41,7 @@ class CsvHeaders:
 
     def __init__(self, parser: CsvValueParser, stored: StoredOffsets) -> None:
         positions = stored.known
-        # Each header is kept as the text of a CSV file without rows. It is "" if no later generation can reuse it.
+        # Each header is kept as CSV text. The text is empty if the header is too long or looks like data.
         self.by_generation = {generation: stored.headers.get(generation, "") for generation in positions}
         self._later = {generation: [header] for generation, header in stored.later_headers.items()}
         oldest_first = sorted(positions, key=lambda generation: positions[generation].seen_ms)

@@ -1,6 +1,6 @@
 """Splits blocks of a CSV file into rows, which span several lines if a quoted cell has line breaks.
 
-A row whose quote is still open at the end of the file is held back, like the last event of `multiline.start`.
+If a quote is still open at the end of the file, the row is held back for a while, because more lines may follow.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from moldau.connect.parsing.csv_lines import CsvTable
 
 @dataclass(eq=False, kw_only=True)
 class CsvRowAssembler(Assembler):
-    """Assembles the rows of all followed files. `table_of` gives the table of a block's file."""
+    """Joins lines into CSV rows for all followed files. `table_of` returns the columns and dialect for a block."""
 
     table_of: Callable[[LineBlock], CsvTable]
 
@@ -36,6 +36,7 @@ class CsvRowAssembler(Assembler):
         return [*complete, block]
 
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
+        """Split a block into pieces of at most `most` CSV rows, and yield each piece with its rows."""
         if not self._has_quotes(block):
             return lines_of(block, most)
         lines = block.texts()

@@ -29,7 +29,8 @@ from moldau.connect.files.records.stack_traces import MultilineRule
 
 logger = logging.getLogger("moldau.connect")
 
-_HELD_RECORDS = 8  # a file holds back at most this many times the largest record, or twice the longest line
+# One file may hold back this many times the maximum record size, or twice the maximum line size if that is more.
+_HELD_RECORDS = 8
 _HELD_FILES = 8  # all files together hold back at most this many times the limit of one file
 
 
@@ -48,16 +49,16 @@ class Joined:
     first: int
     last: int
     stream: str | None
-    time_ms: int | None  # the runtime's time of the first line
+    time_ms: int | None  # the container runtime's timestamp of the first line
     attributes: Mapping[str, str] | None
     read_ms: int  # when its last line was read
-    last_ms: int | None  # the runtime's time of its last line
+    last_ms: int | None  # the container runtime's timestamp of the last line
     size: int = 0
-    fragments: list[bytes] = field(default_factory=list)  # of a line that continues
-    lines: list[str] = field(default_factory=list)  # empty once it has become part of an earlier record
+    fragments: list[bytes] = field(default_factory=list)  # the parts of a line that is not complete yet
+    lines: list[str] = field(default_factory=list)  # empty if this line was appended to an earlier record
     state: str = ""
     is_open: bool = True
-    long_line: object = None  # the same object for the pieces of one line that is too long
+    long_line: object = None  # an id that all pieces of one overlong line share
 
 
 class Released(NamedTuple):
@@ -76,14 +77,15 @@ class _File:
     """The lines and unfinished records that are held back for one log."""
 
     key: str
-    blocks: deque[tuple[LineBlock, int, int]] = field(default_factory=deque)  # with their line count and read time
+    # The held blocks, each with its number of lines and the time at which it was read.
+    blocks: deque[tuple[LineBlock, int, int]] = field(default_factory=deque)
     records: deque[Joined] = field(default_factory=deque)
-    partial: dict[str | None, Joined] = field(default_factory=dict)  # by stream
+    partial: dict[str | None, Joined] = field(default_factory=dict)  # the unfinished line of each stream
     multiline: dict[str | None, Joined] = field(default_factory=dict)
     cut: int = 0  # the number of the first line in `blocks`
     end: int = 0  # the number of the next line
-    size: int = 0  # of `blocks`
-    time_ms: int | None = None  # the runtime's time of the last line
+    size: int = 0  # the total size of `blocks` in bytes
+    time_ms: int | None = None  # the container runtime's timestamp of the last line
     unfinished: Fragment | None = None  # the last line, if it was so long that only a piece of it has been read
 
 
@@ -109,7 +111,7 @@ class RecordJoiner:
 
     @property
     def generations(self) -> set[str]:
-        """The generations of which lines are held back."""
+        """The file generations that have lines held back."""
         return {block.generation for file in self._files.values() for block, _, _ in file.blocks}
 
     def add(self, block: LineBlock, now_ms: int) -> Iterator[Released]:
@@ -126,7 +128,8 @@ class RecordJoiner:
         file.end += count
         file.size += len(block.data)
         self._size += len(block.data)
-        # While catching up on old lines, use their timestamps to detect that a quiet stream's record has ended.
+        # End a multiline record if the log's own timestamps show that its stream has been quiet for long enough. The
+        # wall clock cannot show this while old lines are being read quickly.
         for record in list(file.multiline.values()):
             quiet_ms = file.time_ms - record.last_ms if file.time_ms and record.last_ms else 0
             if quiet_ms > self.limits.multiline_wait_ms and record.stream not in file.partial:
@@ -178,7 +181,9 @@ class RecordJoiner:
             elif start == cut_off and not text.startswith(b"{"):
                 file.unfinished, fragment = fragment, (fragment[0], True, *fragment[2:])
             elif fragment[1] and end - start - len(text) == 2 and not text.startswith(b"{"):
-                fragment = (fragment[0] + b"\r", *fragment[1:])  # within a line, CR is text
+                # Restore the CR that was removed with the line end. In the middle of a split line, it is part of the
+                # text.
+                fragment = (fragment[0] + b"\r", *fragment[1:])
             yield fragment
 
     def _take(self, file: _File, fragment: Fragment, number: int, now_ms: int) -> None:

@@ -45,7 +45,8 @@ _CONTINUATIONS: dict[str, Sequence[tuple[Sequence[str], str, str]]] = {
     "python": [
         ((TEXT, "python_chain"), _TRACEBACK, "python"),
         ((TEXT, "python_chain"), _GROUP, "python_end"),
-        ((TEXT,), r"(?:future|task|handle|protocol|transport|socket): <", TEXT),  # asyncio's context
+        # These are the context lines that asyncio logs before a traceback.
+        ((TEXT,), r"(?:future|task|handle|protocol|transport|socket): <", TEXT),
         ((TEXT,), r"[\w.]++(?<=RemoteTraceback): $", "python_chain"),
         (("python",), r'\s|$|> File "|[│╰]', "python"),
         (("python", "python_chain"), _LONG_MESSAGE, "python_message"),
@@ -109,7 +110,10 @@ class StartPattern:
 
 
 class StackTraces:
-    """A multiline rule that joins a stack trace to the line before it. A crash begins its own record."""
+    """A multiline rule that joins a stack trace to the log line before it.
+
+    A crash report, such as a Go panic, starts a new record instead.
+    """
 
     def __init__(self, languages: Sequence[str]) -> None:
         by_state: dict[str, list[tuple[str, str]]] = {TEXT: []}
@@ -147,7 +151,8 @@ class _Choice:
     """Maps a line to the state of the first matching pattern, using one combined regular expression."""
 
     def __init__(self, choices: Sequence[tuple[str, str]]) -> None:
-        # The group comes last, so that the search can skip a pattern by its first character.
+        # An empty group after each pattern shows which pattern matched. Placing it last lets the regex engine reject a
+        # pattern by its first character.
         self._match = re.compile("|".join(f"(?:{pattern})()" for pattern, _ in choices)).match
         self._states = [state for _, state in choices]
 

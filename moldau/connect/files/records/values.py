@@ -28,7 +28,7 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _CACHED_FILES = 16_384
-_GROWTH = 1024  # no value is this many times its line's length, even if nested JSON is flattened
+_GROWTH = 1024  # an upper bound for a value's size divided by its line's length
 _encode = msgspec.json.Encoder().encode
 
 
@@ -49,6 +49,7 @@ class FileValues:
     headers: CsvHeaders | None
 
     def __post_init__(self) -> None:
+        """Decide whether values are returned as encoded JSON, and prepare the fields that the source adds to them."""
         self.are_encoded = self.as_json and self.parser is not None and not self.as_data
         self._node_field = {} if self.node is None else {"node": self.node}
         self._warnings = LogLimiter(logger)
@@ -73,7 +74,9 @@ class FileValues:
                 self.counts["title_lines"] += titles
                 logger.info("The header of %s is in line %d; the lines above it are skipped", file, len(header_starts))
             if (name := _repeated_name(parser.table.header.cells)) and header_starts[0] >= block.start:
-                logger.warning("%s has the column %r twice; a transform must name each, such as %s_*", file, name, name)
+                logger.warning(
+                    "%s has the column %r twice; a transform must match both, for example with %s_*", file, name, name
+                )
         return self._parsed(parser, file, texts, most, now_ms)
 
     def of_lines(self, file: str, texts: Sequence[str], size: int, most: int, now_ms: int) -> Sequence[Any]:
@@ -160,8 +163,8 @@ class FileValues:
     ) -> list[dict[str, Any]]:
         """Return the values, with each value above `most` bytes replaced by pieces of its line.
 
-        A piece keeps only the common log fields and the source's fields, `own`. The values of short lines are measured
-        only with `measure_all`.
+        A piece keeps only the common log fields and the fields in `own`, which the source adds. To save time, the
+        values of short lines are assumed to fit. `measure_all` turns this shortcut off.
         """
         fitting, is_split = [], False
         short = -1 if measure_all else most // _GROWTH
@@ -191,6 +194,7 @@ class FileValues:
         return _split_values(fitting, texts, list(map(msgspec.json.decode, encoded)), own, most)
 
     def _text_pieces(self, file: str, text: str, most: int) -> list[str]:
+        """Split a line into pieces of at most `most` bytes, and report it if a split was needed."""
         parts = list(oversized.pieces(text, most))
         if len(parts) > 1:
             self.too_large(file)
@@ -198,6 +202,7 @@ class FileValues:
 
 
 def _repeated_name(cells: Sequence[str]) -> str | None:
+    """Return a column name that occurs more than once in a CSV header, or None."""
     return next((name for name, count in Counter(map(str.strip, cells)).items() if name and count > 1), None)
 
 

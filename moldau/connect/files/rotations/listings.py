@@ -73,6 +73,7 @@ class DirectoryListings:
         return any(is_usual_rotation(os.path.join(folder, other), (path,)) for other in alike)
 
     def of(self, folder: str) -> DirectoryListing:
+        """Return the listing of a folder, and cache it."""
         if folder not in self._listed:
             self._listed[folder] = self._list(folder)
         return self._listed[folder]
@@ -80,7 +81,8 @@ class DirectoryListings:
     def around(self, path: str, *, wide: bool) -> list[DirectoryListing]:
         """Return the listings of a file's folder and its subfolders.
 
-        `wide` adds the parent folder, the sibling folders, and the folders in `archives` for this file name.
+        With `wide`, also include the parent folder, the sibling folders, and other folders that have selected rotations
+        of this file name.
         """
         folder, name = os.path.split(path)
         folders = [folder, *self.of(folder).folders[:_MAX_FOLDERS]]
@@ -107,7 +109,10 @@ class DirectoryListings:
 
     @cached_property
     def archives(self) -> dict[str, list[str]]:
-        """A map from a log's file name to the folders that have its selected rotations, but not the log itself."""
+        """The archive folders for each log file name.
+
+        An archive folder has selected files such as `app.log.1`, but no selected `app.log`.
+        """
         selected = set(self._selected)
         archives: dict[str, list[str]] = {}
         for folder, name in map(os.path.split, sorted(set(map(original_path, selected)) - selected)):

@@ -18,7 +18,7 @@ from moldau.connect.files.rotations.listings import DirectoryListing
 from moldau.connect.files.rotations.repeats import find_repeats
 from moldau.connect.files.rotations.search_state import SHORTEST_PROOF, ExaminedFiles, SearchContext, SearchedLog
 
-_MAX_UNRELATED_FILES = 1000  # files with unrelated names that are compared
+_MAX_UNRELATED_FILES = 1000  # the maximum number of files with unrelated names that are compared by content
 
 
 class GenerationLocator:
@@ -26,9 +26,10 @@ class GenerationLocator:
 
     def __init__(self, log: SearchedLog, files: ExaminedFiles) -> None:
         self._context, self._log, self._files = log.context, log, files
-        self.paths: dict[str, str | None] = {}  # by generation; None if only an open descriptor is left
+        # The path of each located generation. It is None if the file is deleted but still open.
+        self.paths: dict[str, str | None] = {}
         self.missing: str | None = None  # the last generation, if no file holds it
-        self._folders: list[DirectoryListing] = []  # the folders of the latest pass
+        self._folders: list[DirectoryListing] = []  # the folders that were searched last
         self._outdated: set[str] = set()  # files that have a generation's content, but are older than the generation
         self._ambiguous: set[str] = set()  # files with the same head and length as another file
 
@@ -53,7 +54,10 @@ class GenerationLocator:
         return {path for path in self.paths.values() if path is not None and not self._files.is_current(path)}
 
     def claim(self, path: str, names: list[str], *, quiet: bool = False) -> None:
-        """Continue reading in a file if it holds one of the named generations that has no path yet."""
+        """Check whether a file holds one of the generations in `names`, and if so, resume reading it there.
+
+        Generations that were already located are skipped.
+        """
         context, stat = self._context, self._files.stats[path]
         wanted = [name for name in reversed(names) if self.paths.get(name) is None]
         wanted = [name for name in wanted if not context.generations.was_truncated(name, path, stat.id, surely=True)]
@@ -101,7 +105,7 @@ class GenerationLocator:
         generations, trackers = self._context.generations, self._context.trackers.of(self._log.key)
         for tracker in trackers:
             if not tracker.matched and (listing := self._folder_with(tracker.id)):
-                tracker.path = listing.by_id[tracker.id]  # so that a renamed file can be opened again
+                tracker.path = listing.by_id[tracker.id]  # update the path, so that a renamed file can be reopened
         held = {tracker.generation: tracker.id for tracker in trackers}
         for name in self._log.generations:
             file_id = held.get(name) or inode_of(name)
@@ -117,12 +121,14 @@ class GenerationLocator:
                 self.claim(path, [] if name in self.paths else [name])
 
     def _folder_with(self, file_id: FileId | None) -> DirectoryListing | None:
+        """Return the listing of the searched folder that contains this file, or None."""
         return next((listing for listing in self._folders if file_id in listing.by_id), None)
 
     def _claim_by_time(self, oldest_first: Iterable[str]) -> None:
-        """Match each rotation to the last generation that had begun when the rotation was written.
+        """Use modification times to match rotated files to generations.
 
-        Content alone cannot decide this, because several generations may have equal lines.
+        Each file is compared with the newest generation that began before the file was written. Content alone is not
+        enough, because several generations may have the same lines.
         """
         times = self._context.generations.modified_ms
         is_wanted = any(self.paths.get(name) is None for name in self._log.generations if name in times)
@@ -133,7 +139,10 @@ class GenerationLocator:
                 self.claim(path, [max(reversed(begun), key=times.__getitem__)] if begun else [])
 
     def _note_repeats(self) -> None:
-        """Among files with equal content, record which were written anew and which holds the last generation."""
+        """Classify the log's files that have equal content.
+
+        Record the files in which the same lines were written again, and find the file that holds the last generation.
+        """
         context, log = self._context, self._log
         stats = {path: stat for path, stat in self._files.stats.items() if path == log.key or log.may_be_rotation(path)}
         may_be_equal = len({stat.size for stat in stats.values()}) < len(stats) or any(GZIP in path for path in stats)
@@ -200,7 +209,7 @@ class GenerationLocator:
 
 
 def claim_copies(context: SearchContext, paths: list[str], keys: Iterable[str]) -> None:
-    """Resume reading in each of `paths` that is an archived copy of content read from a log in `keys`.
+    """Find the files in `paths` that are archived copies of the logs in `keys`, and resume at their stored positions.
 
     This finds copies of older generations, which the rotation searches did not look for.
     """
@@ -212,7 +221,8 @@ def claim_copies(context: SearchContext, paths: list[str], keys: Iterable[str]) 
                 length, check = head_of(name)
                 heads.setdefault(length, {}).setdefault(check, []).append(name)
     for path in paths if heads else ():
-        with suppress(OSError), open_file(context.files, path) as handle:  # The first read reports an error.
+        # Ignore errors here, because the first read of the file reports them.
+        with suppress(OSError), open_file(context.files, path) as handle:
             head = context.files.pread(handle, HEAD_BYTES, 0)
             for names in (by_check.get(zlib.crc32(head[:length]), []) for length, by_check in heads.items()):
                 for name in names:

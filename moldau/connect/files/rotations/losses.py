@@ -20,7 +20,7 @@ from moldau.connect.files.rotations.repeats import Copy
 from moldau.connect.files.rotations.replacements import Replacements
 from moldau.connect.files.rotations.search import RotationSearch
 
-_COMPRESSION_MS = 1_000  # compressing a copy may change its time by this much
+_COMPRESSION_MS = 1_000  # the time of a copy may shift by up to this much when it is compressed
 
 
 class Losses:
@@ -34,7 +34,8 @@ class Losses:
         self._wait_ms = 0 if context.options.once else context.options.copy_wait_ms
         self._replacements = Replacements(context.files, context.generations, self._wait_ms)
         self._unreported: dict[str, str] = {}  # by key: a missing generation whose copy may still arrive
-        self._last_lines: dict[str, LineBlock] = {}  # by key: an overwritten file's last line, while a copy is sought
+        # By key: the last line of an overwritten file, kept while the search for a copy continues.
+        self._last_lines: dict[str, LineBlock] = {}
         self._rescued: list[LineBlock] = []
         self._doubted: dict[str, tuple[int, int]] = {}  # by key: the size and the time of the last reported copy
 
@@ -94,7 +95,8 @@ class Losses:
         context, now_ms = self._context, self._context.clock.now_ms
         for copy in sorted(copies, key=lambda copy: copy.made_ms):
             size, made_ms = self._doubted.get(key, (0, 0))
-            # logrotate may be about to truncate the file. It compresses the copy after that.
+            # Check a new, uncompressed copy again later, because logrotate may be about to truncate the log. A
+            # compressed copy needs no wait, because compression comes after the truncation.
             if abs(now_ms - copy.made_ms) < self._wait_ms and not copy.path.endswith(GZIP):
                 context.searches.retry_at(key, copy.made_ms + self._wait_ms)
             elif copy.is_continued and copy.made_ms > made_ms + (copy.size == size) * _COMPRESSION_MS:
@@ -127,7 +129,8 @@ class Losses:
     def note_new_generation(self, tracker: TrackedFile, handle: int) -> None:
         """Stop waiting for a copy of a replaced file, because a new file is now read from its start.
 
-        Report the postponed loss, and note if the new file seems to repeat lines.
+        Report any loss that was postponed during the wait. Also add a notice if the new file seems to repeat lines that
+        were already read.
         """
         generations = self._context.generations
         if tracker.path == tracker.key:

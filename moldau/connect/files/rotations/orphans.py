@@ -24,8 +24,9 @@ from moldau.connect.files.rotations.rotation_names import (
 from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder
 from moldau.connect.files.watching.globs import matches
 
-_PAUSE_MS, _MANY_FILES_PAUSE_MS = 1_000, 10_000  # between searches, which cost as much as a scan
-_ROTATION_SUFFIX = "[.-][0-9o]*"  # a number, a date or "old"
+# The pause between two searches. It is longer with many files, because a search costs as much as a full scan.
+_PAUSE_MS, _MANY_FILES_PAUSE_MS = 1_000, 10_000
+_ROTATION_SUFFIX = "[.-][0-9o]*"  # a glob for suffixes that are a number, a date or "old"
 
 
 class OrphanedRotations:

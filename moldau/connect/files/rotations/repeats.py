@@ -1,10 +1,12 @@
 """Distinguishes a mere copy of a log from a file in which the same content was written again.
 
 A daily job may write the same lines every day. Such a repeat must be read, but a copy must not. Only modification times
-tell them apart: if a log was only appended to and is newer than its copy, it must also be longer.
+tell them apart. Appending makes a file longer, so a newer file with exactly the same content must have been written
+again.
 
-One case cannot be decided. After `copytruncate`, the log may get all its former lines and more before the next poll.
-This looks the same as a log that was only copied. Only the additional lines are then read, with a warning.
+One case is ambiguous. After `copytruncate`, the log may be refilled with all its former lines, plus new ones, before
+the next poll. This looks the same as a log that was copied but not truncated. Only the new lines are then read, and a
+warning is logged.
 """
 
 from __future__ import annotations
@@ -24,10 +26,10 @@ from moldau.connect.files.rotations.rotation_names import uncompressed
 class Repeats(NamedTuple):
     """The classification of a log's files that have equal content."""
 
-    paths: list[str]  # written after the last read, so they must be read
-    outdated: list[str]  # older than the files that were read
-    original: str | None  # holds the last generation
-    lookalikes: list[str]  # have the same first bytes and length as another file
+    paths: list[str]  # the files that were written after the last read, and so must be read
+    outdated: list[str]  # the files that are older than the files already read
+    original: str | None  # the file that holds the most recently read generation
+    lookalikes: list[str]  # the files with the same first bytes and length as another file
 
 
 class Copy(NamedTuple):
@@ -47,7 +49,7 @@ def prefix_size(files: LogFiles, path: str, later: str) -> tuple[int, bool] | No
     """
     with open_file(files, path) as handle, open_file(files, later) as other:
         if not files.pread(other, HEAD_BYTES, 0).startswith(files.pread(handle, HEAD_BYTES, 0)):
-            return None  # without uncompressing all of a gzip file
+            return None  # this early check avoids decompressing a whole gzip file
         size = files.fstat(handle).size
         return (size, bool(files.pread(other, 1, size))) if size and same_start(files, handle, other, size) else None
 
@@ -81,7 +83,9 @@ def find_repeats(
     """
     names = list(generations.by_key.get(key, ()))
     repeats, outdated, original = list[str](), list[str](), None
-    if holder is not None:  # a follower that was killed while it caught up has left later files unread
+    # Compare with the time of the file that was read last. If the task was killed while catching up, newer files are
+    # still unread, even if they were written before the last read.
+    if holder is not None:
         since_ns = stats[holder].modified_ns
     by_age = sorted(stats, key=lambda path: stats[path].modified_ns)
     lookalikes = [path for paths in _groups(files, by_age, stats, is_whole=False) for path in paths]
@@ -89,10 +93,10 @@ def find_repeats(
         equal = {path: stats[path] for path in paths}
         if len({stat.modified_ns for stat in equal.values()}) < len(paths):
             continue
-        with suppress(OSError):  # the search reports it
+        with suppress(OSError):  # the rotation search reports unreadable files
             newest = next(path for path in reversed(paths) if path != key)
             length, held, starts_current = _examine(generations, key, newest, has_current=key in stats)
-            if key in stats and files.stat(key).size < stats[key].size:  # truncated meanwhile
+            if key in stats and files.stat(key).size < stats[key].size:  # the log was truncated meanwhile
                 continue
             was_only_copied = starts_current and paths[-1] != key
             recent = [path for path in paths if stats[path].modified_ns > since_ns and not was_only_copied]
@@ -114,7 +118,7 @@ def _groups(files: LogFiles, paths: list[str], stats: Mapping[str, FileStat], *,
     for path in paths:
         is_unusable = path.endswith(COMPRESSED_NAMES) and (not path.endswith(GZIP) or uncompressed(path) in stats)
         if stats[path].size and not is_unusable:
-            with suppress(OSError):  # the search reports it
+            with suppress(OSError):  # the rotation search reports unreadable files
                 groups.setdefault(_summary(files, path, stats[path], is_whole=is_whole), []).append(path)
     return [group for group in groups.values() if len(group) > 1]
 
@@ -127,7 +131,7 @@ def _summary(files: LogFiles, path: str, stat: FileStat, *, is_whole: bool) -> t
         with open_file(files, path) as handle:
             head, length = files.pread(handle, HEAD_BYTES, 0), stat.size % LENGTH_MODULUS
             crc = crc_up_to(files, handle, Checksum(0, 0), stat.size) if is_whole else 0
-    if files.stat(path) != stat:  # the content may be another file's
+    if files.stat(path) != stat:  # the file changed or was replaced while it was read
         raise FileNotFoundError(path)
     return head[:HEAD_BYTES], length, crc if is_whole else 0
 
@@ -165,12 +169,13 @@ def _original(
     *earlier, last = generations.by_key[key]
     if renamed := [path for path, stat in equal.items() if path != key and _began_in(generations, last, path, stat)]:
         return renamed[0]
-    if current is not None and _began_in(generations, last, key, current):  # the first copy after the last read
+    # The log was truncated in place, so the generation is in the first copy that was made after the last read.
+    if current is not None and _began_in(generations, last, key, current):
         # If compression is delayed, a gzip header may have the time of the compression, not of the copy.
         is_delayed = not all(path == key or path.endswith(GZIP) for path in equal)
         times = {path: stat.modified_ns if is_delayed else copied_ns(files, path, stat) for path, stat in equal.items()}
         return next(path for path in equal if times[path] > since_ns)
-    # gzip keeps the time of a renamed file.
+    # Otherwise the file was renamed and compressed. gzip keeps its modification time, so choose by that time.
     may_have_grown = length != generations.positions[last].end
     previous_ns = generations.positions[earlier[-1]].seen_ms * 1_000_000 if earlier and may_have_grown else 0
     if compressed := [path for path, stat in equal.items() if previous_ns < stat.modified_ns <= since_ns]:

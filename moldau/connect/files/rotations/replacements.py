@@ -66,6 +66,6 @@ class Replacements:
         return last == self.awaited(key) or self._generations.is_in(last, handle)
 
     def _begins_like(self, generation: str, handle: int) -> bool:
-        """Return whether an open file has a generation's first bytes, and these are long enough to be evidence."""
+        """Return whether an open file begins with a generation's first bytes. Very short beginnings never match."""
         is_telling = head_of(generation)[0] >= SHORTEST_HEAD
         return is_telling and has_head(generation, self._files.pread(handle, HEAD_BYTES, 0))

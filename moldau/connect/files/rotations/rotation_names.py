@@ -17,8 +17,8 @@ _MONTH = re.compile(r"(?<!\d)20\d\d[-_.]?[01]\d")
 _NUMBERS = re.compile(r"[-_.]?\d+(?:[-_.:T]\d+)*Z?")
 _CALENDAR = "jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec|mon|tue|wed|thu|fri|sat|sun"
 _WORD = re.compile(r"([A-Za-z0-9]+)")
-# rsync appends six random characters. Six digits are more likely a date. Six lowercase letters are more likely an
-# extension, except after ".log".
+# Matches rsync's temporary files, whose names end in six random characters. Six digits are taken for a date instead.
+# Six lowercase letters are taken for an extension, except after ".log".
 _TEMPORARY_COPY = re.compile(r"\.(?:.+\.(?![0-9]{6}|[a-z]{6})|.+\.log\.(?![0-9]{6}))[A-Za-z0-9]{6}|\.~tmp~")
 _CLEAR_GAP_NS = 2_000_000_000
 
@@ -77,7 +77,10 @@ def is_usual_rotation(path: str, originals: Collection[str]) -> bool:
 
 
 def looks_archived(path: str, original: str) -> bool:
-    """Return whether a name suggests an archived log: it has another extension, a date, or extends the original."""
+    """Return whether a file's name suggests that it is an archived copy of the log `original`.
+
+    Such a name has another extension, has a date, or contains the log's name.
+    """
     name, log_name = os.path.basename(path), os.path.basename(original)
     other_extension = os.path.splitext(name)[1] != os.path.splitext(log_name)[1]
     return name != log_name and (other_extension or is_dated(name) or around_stem(name, log_name) is not None)
@@ -111,7 +114,8 @@ def scheme_of(rotated: str, original: str) -> re.Pattern[str]:
 def oldest_first(modified_ns: Mapping[str, int], *, trust_times: bool) -> list[str]:
     """Return the paths of a log's rotated files, oldest first, judging by names and modification times.
 
-    With `trust_times`, even small differences in time decide in which direction the files are numbered.
+    The times show whether higher numbers mean older or newer files. Differences of up to two seconds count only with
+    `trust_times`.
     """
     by_name = sorted(modified_ns, key=lambda path: [int(run) for run in re.findall(r"\d+", os.path.basename(path))])
     if all(map(is_dated, by_name)):
@@ -140,7 +144,7 @@ def _varied(text: str) -> str:
             return "[0-9a-fA-F]+"
         if re.fullmatch(_CALENDAR, word, re.IGNORECASE):
             return f"(?i:{_CALENDAR})"
-        if re.fullmatch("a[a-z]", word):  # counted as `split` does: aa, ab, ac
+        if re.fullmatch("a[a-z]", word):  # a counter in the style of the `split` command: aa, ab, ac
             return "a[a-z]"
         return re.sub(r"\d+", r"\\d+", word)
 

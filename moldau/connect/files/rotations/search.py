@@ -4,8 +4,8 @@
 2. That file's new name shows the naming scheme. Newer files with such names were never read.
 
 The search covers the log's folder, the folder of its symlink target, and their subfolders. If the file that was read
-last is not there, the search extends to sibling folders, and to all folders with selected rotations of the same name.
-If the file is still missing, a possible loss is reported.
+last is not there, the search extends to sibling folders. It then also includes any folder in which the settings select
+rotated files of a log with the same name. If the file is still missing, a possible loss is reported.
 """
 
 from __future__ import annotations
@@ -29,13 +29,14 @@ from moldau.connect.files.rotations.search_state import ExaminedFiles, SearchCon
 from moldau.connect.files.rotations.unread import UnreadRotations
 from moldau.connect.files.watching.discovery import MANY_FILES
 
-_CLOSING_NS = 60 * 10**9  # a rotation may be written or compressed a little after its successor was created
+# How much newer than the current log a rotated file may be, because of late writes or compression.
+_CLOSING_NS = 60 * 10**9
 
 
 class RotationSearch:
     """One search for the rotated files of the log at `key`. Call `run` first; the other methods give its results.
 
-    `since_ms` is the time up to which the log's files were watched. It counts only if it is after the last read.
+    Files that were modified after `since_ms`, and after the log was last read, may have unread lines.
     """
 
     def __init__(self, context: SearchContext, listings: DirectoryListings, key: str, since_ms: int) -> None:
@@ -69,12 +70,12 @@ class RotationSearch:
 
     @property
     def replaced(self) -> str | None:
-        """The log's last generation, if other content has taken its path and no rotation holds it."""
+        """The log's last generation, if its file was replaced and no rotated file has its content. Otherwise None."""
         is_gone = self._locator.last_path() in (None, self.log.target + BACKUP_SUFFIX)
         return self.log.generations[-1] if self.log.generations and self.log.exists and is_gone else None
 
     def olddir_paths(self) -> set[str]:
-        """Return the path that the log would have in each other folder to which it is rotated."""
+        """Return the log's file name joined to each other folder that has its rotated files, such as `old/app.log`."""
         paths = (path for path in self._locator.known_rotations() if self.log.listings.is_named_for(path, self.log.key))
         return {self.log.path_beside(path) for path in paths} - {self.log.key}
 
@@ -92,15 +93,17 @@ class RotationSearch:
         return True
 
     def copies(self, since_ms: int) -> Iterator[Copy]:
-        """Yield the rotations made after `since_ms` that are not read, because a later file begins with their lines.
+        """Yield the rotated files made after `since_ms` that were skipped as mere copies.
 
-        The log may instead have been truncated and given the same lines again. The two cases look the same.
+        A file counts as a copy if a newer file begins with the same lines. That may be wrong: the log may have been
+        truncated and then given the same lines again.
         """
         context, stats, known = self._context, self.files.stats, self._locator.known_rotations()
         current = [file for file in context.trackers.of(self.log.key) if file.path == self.log.key and file.matched]
         for path in filter(self.log.may_be_rotation, sorted(stats)):
             stat = stats[path]
-            if path in known:  # it may have been assigned to an earlier generation with the same lines
+            # A file that was matched to an earlier generation may really be a newer file with the same lines.
+            if path in known:
                 later, after_ms = [self.log.key], current[0].began_ms if current else math.inf
             elif stat.id not in context.trackers.by_id and stat.size and not self.files.is_being_compressed(path):
                 newer = (other for other in sorted(known) if stats[other].modified_ns >= stat.modified_ns)
@@ -109,19 +112,22 @@ class RotationSearch:
                 continue
             made_ms = copied_ns(context.plain_files, path, stat) // 1_000_000
             for other in later if made_ms > after_ms else ():
-                with suppress(OSError):  # the search reports it
+                with suppress(OSError):  # the search has already reported unreadable files
                     if size := prefix_size(context.files, path, other):
                         yield Copy(path, made_ms, *size)
 
     def note_possible_rotations(self, watched_ms: int) -> None:
         """Add to `skipped` the files that may have been rotated while the log was not watched.
 
-        Nothing in a file that was never read proves where it came from, so these files are only reported.
+        These files are only reported and not read, because there is no proof that they belong to this log.
         """
         self.skipped += [*self._possible_in_other_folders(), *self._possible_with_unusual_names(watched_ms)]
 
     def _possible_in_other_folders(self) -> Iterator[str]:
-        """Yield recent files with rotation names in other folders, if too little was read to compare contents."""
+        """Yield the recent files in other folders that are named like rotations of this log.
+
+        This applies only if too little of the log was read to recognize its rotations by their content.
+        """
         log, listings = self.log, self.log.listings
         if log.has_little_content() and log.exists and not listings.is_rotated_nearby(log.key):
             for path, stat in listings.rotations_around(log.key, wide=True):
@@ -130,7 +136,10 @@ class RotationSearch:
                     yield path
 
     def _possible_with_unusual_names(self, watched_ms: int) -> Iterator[str]:
-        """Yield the recent files near the last known rotation, if its name does not show how later ones are named."""
+        """Yield the recent files near the last known rotated file, if that file has an unusual name.
+
+        The names of later rotations cannot be derived from such a name, so any recent file may be a rotation.
+        """
         log, stats, last = self.log, self.files.stats, self._locator.last_path()
         if last is None or log.current is None or self.files.is_current(last):
             return
@@ -170,7 +179,7 @@ class RotationSearch:
     def _may_be_rotated(self, *, retry: bool) -> bool:
         """Return whether a rotation is likely enough to justify searching further folders.
 
-        Only a rotation shows that a file with the same lines as before is a new file.
+        The search matters if the log was rewritten with the same lines, because only its rotated copy reveals that.
         """
         has_changed = retry or (self.log.current is not None and self.log.current.modified_ns > self.log.since_ns)
         is_cheap = len(self._context.generations.by_key) < MANY_FILES
@@ -183,8 +192,8 @@ def was_copied_and_rewritten(
 ) -> bool:
     """Return whether a file was copied, truncated and given the same content again, as a daily job's log may be.
 
-    A log that was only appended to is longer than an older copy. A log that is newer than its copy was therefore
-    rewritten if it equals the copy, or if it lacks the copy's last lines.
+    If a log was only appended to since it was copied, it contains the whole copy and is longer. So a log that was
+    modified after the copy must have been rewritten if it equals the copy, or if it lacks the copy's last lines.
     """
     stat, position = tracker.stat, tracker.position
     if position is None or tracker.path != tracker.key or stat.modified_ns <= position.seen_ms * 1_000_000:
@@ -194,21 +203,23 @@ def was_copied_and_rewritten(
         return False
     if not _is_unchanged(context.files, tracker):
         return False
-    may_be_header = is_first_scan and position.end <= HEAD_BYTES  # with which the log begins after each truncation
+    # If little was read, it may be only a header, which the log repeats after each truncation.
+    may_be_header = is_first_scan and position.end <= HEAD_BYTES
     is_wide = (is_complete or may_be_header) and not listings.is_rotated_nearby(tracker.key)
     near, name = listings.around(tracker.key, wide=False), os.path.basename(tracker.key)
     for listing in listings.around(tracker.key, wide=is_wide):
         for path in listing.named_after(name):
             other_log = os.path.join(os.path.dirname(path), name)
             if not is_complete and other_log in context.generations.by_key and listing not in near:
-                continue  # another followed log may have the same header
+                continue  # skip the rotations of another followed log, which may have the same header
             if listing.files[path].modified_ns >= stat.modified_ns or not listings.is_named_for(path, tracker.key):
                 continue
             if copied_ns(context.plain_files, path, listing.files[path]) > seen_ns:
                 with suppress(OSError), open_file(context.files, path) as handle:
                     if context.trackers.is_copy(handle, size := context.files.fstat(handle).size, tracker):
                         is_rewritten = size == stat.size
-                    else:  # Both files may continue the same lines in different ways.
+                    # The copy differs from the log. If it still has the lines that were read, the log was rewritten.
+                    else:
                         is_rewritten = context.generations.is_in(tracker.generation or "", handle)
                     if is_rewritten:
                         return _is_unchanged(context.files, tracker)

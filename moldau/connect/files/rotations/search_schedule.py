@@ -29,7 +29,8 @@ class SearchSchedule:
         self._retry_ms: dict[str, int] = {}
         self._layouts: dict[str, Layout] = {}  # search results that a second search has yet to confirm
         self._late_copies: dict[str, _LateCopy] = {}
-        self._unsettled: dict[str, int] = {}  # the keys whose last search saw files move, and until when they wait
+        # For each log whose files moved during its last search: the time until which its unread files wait.
+        self._unsettled: dict[str, int] = {}
 
     def note_settled(self, key: str) -> None:
         """Record that no files moved during a log's last search, so that its unread files need not wait."""

@@ -14,7 +14,7 @@ from moldau.connect.files.gzip_files import GZIP
 from moldau.connect.files.rotations import rotation_names
 from moldau.connect.files.rotations.listings import DirectoryListing, DirectoryListings
 
-SHORTEST_PROOF = 32  # bytes that must match to identify a file by its content alone
+SHORTEST_PROOF = 32  # the minimum number of equal bytes that identify a file by content alone
 
 
 @dataclass(slots=True)
@@ -22,15 +22,16 @@ class SearchContext:
     """The state that all searches of a follower share. `track(path, file_id, key, generation)` follows a file."""
 
     plain_files: LogFiles
-    files: LogFiles  # with gzip files uncompressed
+    files: LogFiles  # a view of `plain_files` in which gzip files appear uncompressed
     generations: FileGenerations
     trackers: TrackedFiles
     track: Callable[[str, FileId, str, str | None], None]
-    owner_of: Callable[[str], str | None]  # see `FileFinder.owner_of`
+    owner_of: Callable[[str], str | None]  # maps a path such as old/app.log to the log that is rotated there
     left_out: dict[str, str]
     finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # fully read gzip files, by generation
-    older_copies: dict[FileId, FileStat] = field(default_factory=dict)  # files with only lines that were read elsewhere
-    # Files that the last search found to be new despite equal content.
+    # The copies that need no read, because all their lines were read from another file.
+    older_copies: dict[FileId, FileStat] = field(default_factory=dict)
+    # The files that must be read although they equal an earlier file, because the same lines were written again.
     repeats: set[FileId] = field(default_factory=set)
 
     def forget_except(self, present: Container[FileStat]) -> None:
@@ -100,7 +101,7 @@ class SearchedLog:
         """
         if not self.may_be_rotation(path):
             return False
-        # Before a log's first line is read, no content can show where it is rotated to.
+        # If no line of the log was read yet, contents cannot be compared. Assume that a subfolder is its olddir.
         is_likely |= not self.generations and self._is_in_subfolder(path)
         is_unclaimed = is_likely and self.path_beside(path) not in self.context.generations.by_key
         if is_unclaimed and not self.listings.has_rotations(self.key):
@@ -108,7 +109,10 @@ class SearchedLog:
         return self.context.owner_of(self.path_beside(path)) == self.key
 
     def is_in_selected_archive(self, path: str) -> bool:
-        """Return whether a file's folder has selected rotations with this log's name, but no such log."""
+        """Return whether a file is in an archive folder for this log.
+
+        Such a folder has selected files like `app.log.1`, but no selected `app.log`.
+        """
         return os.path.dirname(path) in self.listings.archives.get(os.path.basename(self.key), ())
 
     def path_beside(self, path: str) -> str:

@@ -43,7 +43,7 @@ class UnreadRotations:
             if path in known or stat.id in context.trackers.by_id or not stat.size:
                 continue
             if not log.generations and rotation_names.uncompressed(path) in context.generations.by_key:
-                continue  # it was followed under its own name
+                continue  # this file was already read as a separate log
             is_recent = stat.modified_ns > log.since_ns
             if has_other_compression(path):
                 skipped += [path] if is_recent else []
@@ -71,8 +71,9 @@ class UnreadRotations:
         log, stats = self._log, self._files.stats
         candidates = {path for path in stats if log.has_usual_name(path) or log.is_in_olddir(path)}
         if not log.exists and not os.path.splitext(log.key)[1][1:].isalpha():
-            return set()  # worker.1 and worker.2 are not rotations of a file that does not exist
-        schemes: dict[tuple[str, str, re.Pattern[str]], int] = {}  # with the time of the oldest file that has it
+            return set()  # For example, worker.1 and worker.2 are separate logs if there is no file named worker.
+        # Each naming scheme, with the modification time of the oldest file that uses it.
+        schemes: dict[tuple[str, str, re.Pattern[str]], int] = {}
         for path in known:
             name = os.path.basename(path)
             original = next((stem for stem in log.file_names if rotation_names.around_stem(name, stem)), "\0")
@@ -105,7 +106,8 @@ class UnreadRotations:
         with self._files.open(path) as (handle, stat):
             if self._is_copy_of_current(handle, stat):
                 return False
-            # A copy that was made after a file's last write is not shorter than that file.
+            # A gzip file may be the compressed form of a tracked file. This is ruled out if it is both newer and
+            # shorter than that file.
             for other in self._context.trackers.of(self._log.key) if path.endswith(GZIP) else ():
                 may_be_original = other.stat.size <= stat.size or other.stat.modified_ns >= stat.modified_ns
                 if may_be_original and self._context.trackers.is_copy(handle, stat.size, other):
@@ -114,7 +116,8 @@ class UnreadRotations:
             if any(self._is_older_copy(name, handle, head, stat) for name in self._log.generations):
                 self._context.older_copies[stat.id] = stat
                 return False
-            # A file that seems not to have been rotated may have been truncated and given the same header again.
+            # Even if the log does not look rotated, it may have been truncated and given the same header again. This
+            # file then holds the last generation.
             return was_rotated or self._context.generations.is_in(self._log.generations[-1], handle)
 
     def _has_unread_original(self) -> bool:
@@ -122,7 +125,10 @@ class UnreadRotations:
         return any(file.generation is None and not file.matched for file in self._context.trackers.of(self._log.key))
 
     def _arrived_late(self, path: str, *, after_known: bool) -> bool:
-        """Return whether an unread rotation arrived after its successor, which rsync delivers first."""
+        """Return whether a rotated file is unread although it is old, because it arrived after the newer log.
+
+        This happens with rsync, which delivers the new log first.
+        """
         if not (after_known or self._has_unread_original()) or not self._is_unread(path, was_rotated=True):
             return False
         with self._files.open(path) as (handle, stat):
@@ -153,7 +159,8 @@ class UnreadRotations:
             return False
         if head_of(name)[0] < min(SHORTEST_HEAD, stat.size):
             return False
-        if original is not None:  # otherwise only a banner may be equal
+        # Compare with the original file if it exists, because equal first bytes may be just a common banner.
+        if original is not None:
             with self._files.open(original) as (other, _):
                 if not same_start(self._context.files, handle, other, stat.size):
                     return False

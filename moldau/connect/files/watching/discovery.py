@@ -13,8 +13,10 @@ from moldau.connect.files.rotations.rotation_names import is_temporary_copy, ori
 from moldau.connect.files.watching.globs import MAX_DEPTH, TOO_DEEP, matches, matches_path
 from moldau.connect.files.watching.watched_files import Changes, WatchedFiles
 
-_COMPRESSED = "compressed"  # a reason in `left_out`
-MANY_FILES = 50  # Scanning fewer files is cheap. A slow scan then has another cause, such as garbage collection.
+_COMPRESSED = "compressed"  # the reason that `left_out` gives for a compressed file
+# From this number of files on, scans count as expensive. With fewer files, a slow scan has another cause, such as
+# garbage collection.
+MANY_FILES = 50
 
 
 class FileSelection(NamedTuple):
@@ -42,7 +44,8 @@ class FileFinder:
 
     def __post_init__(self) -> None:
         self.files = self.watched or self.files
-        self.olddirs: dict[str, str] = {}  # old/app.log -> app.log, if a search has found that key's lines in old/
+        # Maps a path such as old/app.log to app.log, once a search has found rotated files of app.log in old/.
+        self.olddirs: dict[str, str] = {}
         self.matched: dict[str, FileStat] = {}
         self._is_excluded = self.selection.is_excluded or (lambda _path: False)
         self._is_first = True
@@ -102,7 +105,7 @@ class FileFinder:
 
     def find(self, is_wanted: Callable[[str], bool] | None = None) -> Iterator[tuple[str, FileStat]]:
         """Yield the path and stat of each selected file. `is_wanted` filters only the explicitly named files."""
-        # A file comes before its rotations: if two files hold the same content, the first one owns it.
+        # Yield a log before its rotated files, because content that two files share is assigned to the first of them.
         for path in filter(is_wanted, self.selection.named):
             yield from self._regular(path)
         walked = [path for folder in self.selection.folders for path in self._walk(folder, 0)]
@@ -178,6 +181,6 @@ class FileFinder:
         if stat.kind != "file":
             self.left_out[path] = "not a regular file"
         elif path.endswith(COMPRESSED_NAMES):
-            self.left_out[path] = _COMPRESSED  # read only as the rotation of a known generation
+            self.left_out[path] = _COMPRESSED  # a compressed file is read only if a rotation search finds it
         else:
             yield path, stat

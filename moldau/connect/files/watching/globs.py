@@ -145,7 +145,8 @@ class _GlobWalk:
             elif kind == "directory":
                 self._left_out[path] = TOO_DEEP
             elif kind == "other" and rest and is_folder(self._files, path):
-                yield from self.below(path, rest, depth)  # ** stops at a link, which may form a cycle
+                # Look inside a linked folder, but do not recurse into it, because links may form a cycle.
+                yield from self.below(path, rest, depth)
 
     def _names(self, folder: str, part: str) -> list[str]:
         """Return the names in a folder that match one pattern component. Hidden names need an explicit dot."""
@@ -158,6 +159,7 @@ class _GlobWalk:
         return [name for name in names if match(name) and (name[:1] != "." or part.startswith((".", "\\.")))]
 
     def _kind(self, path: str) -> str | None:
+        """Return "file", "directory" or "other" for a path, or None if it cannot be examined."""
         try:
             return self._files.stat(path).kind
         except OSError as error:
@@ -165,6 +167,7 @@ class _GlobWalk:
             return None
 
     def _report(self, path: str, error: OSError) -> None:
+        """Record why a path is unreadable. A path that does not exist is ignored."""
         if not isinstance(error, FileNotFoundError | NotADirectoryError):
             self._left_out[path] = error.strerror or "unreadable"
 

@@ -12,7 +12,7 @@ _MODIFY, _ATTRIB, _MOVED_FROM, _MOVED_TO, _CREATE, _DELETE = 0x2, 0x4, 0x40, 0x8
 _DELETE_SELF, _MOVE_SELF, _UNMOUNT, _OVERFLOW, _IGNORED, _ONLY_FOLDER = 0x400, 0x800, 0x2000, 0x4000, 0x8000, 1 << 24
 _MASK = _MODIFY | _ATTRIB | _MOVED_FROM | _MOVED_TO | _CREATE | _DELETE | _DELETE_SELF | _MOVE_SELF | _ONLY_FOLDER
 _READ_BYTES = 1 << 16
-_MAX_READS = 64  # per call of `read`, so that it returns even while writers are busy
+_MAX_READS = 64  # limits the system calls of one `read`, so that it returns even if events keep coming
 
 # The statfs(2) types of shared file systems. inotify accepts a watch on them, but misses writes by other machines.
 _SHARED = {
@@ -49,11 +49,13 @@ class Inotify:
         return _checked(self._libc.inotify_add_watch(self._handle, os.fsencode(folder), _MASK))
 
     def remove(self, watch: int) -> None:
-        self._libc.inotify_rm_watch(self._handle, watch)  # may fail, because deleting a folder removes its watch
+        # Errors are ignored, because deleting a folder has already removed its watch.
+        self._libc.inotify_rm_watch(self._handle, watch)
 
     def shared_file_system(self, folder: str) -> str | None:
         """Return the name of a folder's file system if it is a shared one such as NFS, and otherwise None."""
-        buffer = (ctypes.c_long * 32)()  # larger than any struct statfs, which begins with the type
+        # This buffer is large enough for any struct statfs. The first field is the file system type.
+        buffer = (ctypes.c_long * 32)()
         return None if self._libc.statfs(os.fsencode(folder), buffer) else _SHARED.get(buffer[0] & 0xFFFFFFFF)
 
     def read(self) -> set[tuple[int, bytes]] | None:

@@ -3,8 +3,8 @@
 `WatchedFiles` is a file system view that watches every folder that a scan visits. The watch is added before the folder
 is read, so each change is either seen by the scan or reported afterwards.
 
-In a partial scan, a folder lists only the names that lead to a changed path. The code of the full scan thus finds the
-changed files at little cost.
+In a partial scan, listing a folder returns only the names that lead to a changed path. The same code can therefore do
+both full scans and cheap partial scans.
 
 Where inotify does not work, as on macOS and on shared file systems, the source polls all files.
 """
@@ -25,7 +25,7 @@ MAX_WATCHES = 32_768
 
 
 class Changes(NamedTuple):
-    """The paths that have changed. `folders` repeats the folders among them, with a trailing slash."""
+    """The paths that have changed. `folders` lists the changed folders again, each with a trailing slash."""
 
     paths: set[str]
     folders: tuple[str, ...]
@@ -38,15 +38,15 @@ class WatchedFiles(OsLogFiles):
     """
 
     def __init__(self, most: int) -> None:
-        self.gap: str | None = None  # why some changes are not reported
+        self.gap: str | None = None  # the reason why inotify may miss changes, or None
         self._most = most
         self._inotify: Inotify | None = None
         self.is_active = False  # whether a full scan has placed the watches
         self._is_scanning = False
         self._watches: dict[str, int] = {}
-        self._folders: dict[int, set[str]] = {}  # a folder has several names if links lead to it
-        self._links: dict[str, set[str]] = {}  # by their target
-        self._visited: set[str] = set()  # by this scan
+        self._folders: dict[int, set[str]] = {}  # the paths of each watch; symbolic links can give a folder several
+        self._links: dict[str, set[str]] = {}  # the symbolic links that point to each target
+        self._visited: set[str] = set()  # the folders that the current scan has visited
         self._changes: Changes | None = None
         self._toward: dict[str, set[str]] = {}  # by folder: the names that lead to a change
 
@@ -73,7 +73,7 @@ class WatchedFiles(OsLogFiles):
 
     @contextmanager
     def scan(self, changes: Changes | None) -> Iterator[None]:
-        """Enclose one scan, during which visited folders are watched and listings are limited to `changes`.
+        """Return a context for one scan. Inside it, visited folders are watched, and listings are limited to `changes`.
 
         If `changes` is None, the scan is a full scan. Watches on folders that it did not visit are then removed.
         """
@@ -146,7 +146,8 @@ class WatchedFiles(OsLogFiles):
         except OSError as error:
             if error.errno == errno.ENOSPC:
                 self.gap = "fs.inotify.max_user_watches is reached"
-            elif os.access(folder, os.X_OK):  # otherwise its files cannot be read either
+            # An inaccessible folder needs no watch, because its files cannot be read anyway.
+            elif os.access(folder, os.X_OK):
                 self.gap = f"{folder} cannot be watched: {error.strerror}"
             return
         if self._watches.get(folder) != watch:

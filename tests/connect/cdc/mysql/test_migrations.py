@@ -227,7 +227,7 @@ def test_a_column_that_is_not_captured_causes_no_snapshot_until_it_is(rig: Rig) 
     rig.sql("ALTER TABLE items ADD hidden INT NOT NULL DEFAULT 4")
     assert rig.run() == []
     rig.sql("ALTER TABLE items RENAME COLUMN hidden TO shown")
-    with pytest.raises(ConfigError, match="To publish them, remove the old name"):
+    with pytest.raises(ConfigError, match="To publish the values, remove the old name"):
         rig.run()
     del rig.settings["column.exclude.list"]
     rig.run()

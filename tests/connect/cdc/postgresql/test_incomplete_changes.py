@@ -169,7 +169,7 @@ def test_an_offset_without_the_states_of_tables_gets_one_warning(database, caplo
     assert caplog.text.count("an offset of Debezium or of an earlier release") == 1
     database.run("ALTER TABLE t ADD c int")
     run.catch_up()
-    assert "public.t has the new column c. If one of that name was dropped" in caplog.text
+    assert "public.t has the new column c. If such a column was dropped" in caplog.text
 
 
 def test_an_unchanged_large_array_is_a_placeholder(database):

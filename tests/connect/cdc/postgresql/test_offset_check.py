@@ -202,7 +202,7 @@ def test_a_stored_history_is_read(source: Database) -> None:
         '"timeline":[2,50],"last":[95,740,1798373814000000],"mark":[96,99,"5f0c2a"]}'
     )
     run.positions.set(partition, {"lsn": 100, "lsn_commit": 100, "moldau_lists": 1, "moldau_log": history})
-    with pytest.raises(StoredStop, match="of the database cluster 7723956713107258681"), run:
+    with pytest.raises(StoredStop, match="belongs to database cluster 7723956713107258681"), run:
         pass
 
 

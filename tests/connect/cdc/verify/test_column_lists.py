@@ -154,7 +154,7 @@ def test_a_changed_mask_gets_a_warning_and_one_without_effect_stops_capture(capt
     connector.settings["column.mask.with.3.chars"] = ".*[.]t.phone"
     catch_up()
     catch_up()
-    assert caplog.text.count("other masks than at its last run") == 1
+    assert caplog.text.count("have changed since its last run") == 1
     sql("ALTER TABLE t DROP phone", "ALTER TABLE t ADD phone int DEFAULT 5")
     with pytest.raises(ConfigError, match="masks apply only to text"):
         catch_up()

@@ -1,1 +1,1 @@
-"""Reads the existing rows of tables, at once or in chunks."""
+"""Reads the existing rows of tables, either in one consistent snapshot or in chunks."""

@@ -19,8 +19,10 @@ from moldau.connect.cdc.mysql.snapshots.scans import KeyOrder, read_cells, selec
 from moldau.connect.cdc.mysql.tables import CapturedTable, source_block
 from moldau.connect.cdc.names import TableId
 
-_TRY_AGAIN = (1205, 1213, 1412)  # a lock wait, a deadlock, a changed definition
-_INVALID = (1054, 1064, 1146, 1305)  # an unknown column, a syntax error, an unknown table or function
+# The error codes after which a query is retried: lock wait timeout, deadlock, and changed table definition.
+_TRY_AGAIN = (1205, 1213, 1412)
+# The error codes of an invalid query: unknown column, syntax error, unknown table, and unknown function.
+_INVALID = (1054, 1064, 1146, 1305)
 _KEY_CHANGED = "its key has changed while it was read"
 
 
@@ -64,6 +66,7 @@ class Chunks:
         return self._table
 
     def describe(self, table: TableId) -> tuple[TableEvents, Source]:
+        """Return the record builder and the `source` block for a table's snapshot records."""
         source = source_block(self._settings, table, time.time_ns() // 1000, *self._streamed()[:2], "incremental")
         return self._current(table).events, source
 
@@ -138,7 +141,7 @@ class Chunks:
         assert scan.last is not None
         try:
             bounds = [order.up_to(scan.last), *([] if scan.after is None else [order.after(scan.after)])]
-        except (ValueError, TypeError, ArithmeticError):  # the cursor is of another type
+        except (ValueError, TypeError, ArithmeticError):  # the stored cursor no longer fits the key's types
             raise CannotScan(_KEY_CHANGED) from None
         try:
             if not self._begin_view():

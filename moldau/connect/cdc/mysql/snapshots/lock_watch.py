@@ -1,4 +1,4 @@
-"""Ends a snapshot's session when a migration waits for a table that it has locked.
+"""Ends a snapshot's session when its table lock blocks a migration.
 
 A snapshot holds a metadata lock on the table. ALTER TABLE waits for that lock, and all later statements on the table
 queue behind the ALTER TABLE. To detect this, the watch runs a SELECT on the table and sees whether it times out. That
@@ -47,6 +47,7 @@ class LockWatch:
         self._closed.set()
 
     def _run(self) -> None:
+        """Watch the locks until the watch is closed or has killed the session. Reconnect after an error."""
         warnings = LogLimiter(logger)
         while self.yielded is None and not self._closed.wait(_INTERVAL_S):
             try:

@@ -18,9 +18,11 @@ _NUMBERED = (*columns.INTEGERS, "year", "bit", "enum", "set")
 _CASTS = {"date": "DATE", "datetime": "DATETIME(6)", "timestamp": "DATETIME(6)", "time": "TIME(6)"}
 _INDEXED_MAX = 3072  # the maximum size of an index key in bytes
 _UNBOUNDED = (*columns.TEXTS[3:], *columns.BINARIES[3:])
-# In other character sets, a round trip through Unicode may give different bytes, which sort differently.
+# Text in these character sets keeps its bytes in a round trip through Unicode. In other character sets the bytes may
+# change, and then sort differently.
 _REVERSIBLE = (None, "latin1", "utf8", "utf8mb3", "utf8mb4", "ucs2", "utf16", "utf16le", "utf32")
-# Characters with one code in every character set; not "?", which also replaces unknown characters.
+# These characters have the same code in every character set. "?" is left out, because it may be the replacement for an
+# unknown character.
 _PORTABLE = re.compile(r"[ !#-9:;<=>A-Z_a-z]*")
 
 
@@ -37,14 +39,14 @@ class KeyOrder:
         self._terms = self._sortable(map(quoted, names))
         self._width = len(table.columns)
         self._by_bytes = [index for index, column in enumerate(self._columns) if _is_irreversible(column)]
-        # Append this to a `select_list`. It selects the raw key bytes that `cursor` needs.
+        # Callers append this text to their SELECT list. It selects the raw key bytes that `cursor` needs.
         self.selected_bytes = "".join(f", HEX({quoted(names[index])})" for index in self._by_bytes)
 
     def _sortable(self, terms: Iterable[str]) -> list[str]:
         """Shorten the long columns of a composite key to the length that an index can hold.
 
-        A sort compares only the start of a long value, and conditions must agree with it. The shortened keys are still
-        unique.
+        ORDER BY compares only the start of a long value, so WHERE conditions must compare the same part. The shortened
+        keys are still unique.
         """
         return [
             f"LEFT({term}, {_INDEXED_MAX})" if len(self.names) > 1 and _is_long(column) else term
@@ -75,14 +77,17 @@ class KeyOrder:
         exact = self._as_in_index(self._terms, ">", ">", literals)
         if plain == exact or any(map(_has_control_character, cursor)):
             return exact
-        return f"{plain} AND {exact}"  # only the first can use the index
+        return f"{plain} AND {exact}"  # `plain` is added because `exact` cannot use the index
 
     def up_to(self, cursor: Key) -> str:
         """Return a SQL condition for the rows whose key is less than or equal to the cursor."""
         return self._as_in_index(self._terms, "<", "<=", self._literals(cursor))
 
     def is_after(self, connection: Connection, key: Key, cursor: Key) -> bool:
-        """Return whether `key` sorts after `cursor`. The server compares all keys that are not integers."""
+        """Return whether `key` sorts after `cursor`.
+
+        Integer keys are compared locally, and other keys by the server.
+        """
         if all(column.type in _NUMBERED for column in self._columns):
             return key > cursor
         condition = self._as_in_index(self._literals(key), ">", ">", self._literals(cursor))
@@ -179,9 +184,10 @@ def select_list(table: Table, wanted: Collection[int]) -> str:
 
 def _selected(column: Column) -> str:
     """Return the SQL expression that selects a column's exact value."""
-    if column.type == "vector":  # the driver takes this type for text
+    if column.type == "vector":  # without the cast, the driver would decode a VECTOR as text
         return f"CAST({quoted(column.name)} AS BINARY)"
-    # The server prints only six digits of a FLOAT, and rounds a DOUBLE(M,D).
+    # Adding 0e0 gives the full precision. Otherwise the server prints only six digits of a FLOAT, and rounds a
+    # DOUBLE(M,D).
     return quoted(column.name) + {"float": " + 0e0", "double": " + 0e0", "bit": " + 0"}.get(column.type, "")
 
 

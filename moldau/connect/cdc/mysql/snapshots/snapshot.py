@@ -37,8 +37,9 @@ from moldau.connect.records import SourceRecord
 
 logger = logging.getLogger("moldau.connect")
 
-BATCH_BYTES = 4 << 20  # a batch of large rows ends early
-# The server ends the view of a paused connector after this time, because it must keep old rows for the view.
+BATCH_BYTES = 4 << 20  # a batch ends at this size, even if it has fewer than `max.batch.size` rows
+# If the connector is paused for this long, the server closes the snapshot's session. The time is limited because an
+# open snapshot makes the server keep old row versions.
 _IDLE_VIEW_S = 86400
 _NEWER_THAN_VIEW = 1412
 
@@ -49,11 +50,11 @@ class Progress(msgspec.Struct, omit_defaults=True):
     """How far a snapshot has come. It is stored in the offset."""
 
     done: list[TableId] = []
-    table: TableId | None = None  # partly read
+    table: TableId | None = None  # the table that is partly read
     key: tuple[str, ...] = ()
     key_types: str = ""
-    after: Key | None = None  # None: `table` must be read again from its start
-    is_repeated: bool = False  # an earlier snapshot or the binlog has written rows of the tables
+    after: Key | None = None  # the last key that was read, or None if `table` must be read from its start
+    is_repeated: bool = False  # whether the topics may already have rows of these tables
 
 
 class _Row(NamedTuple):
@@ -78,7 +79,8 @@ class Snapshot:
         self.place = Place("", 0)
         if not settings.previewing:
             self.place = begin_snapshot(settings, server, self._connection, catalog.captured)
-        # Listed after the view began: a table that is created in between is empty there, or the read fails.
+        # List the tables after opening the view, so that none is missed. A table created in between is either empty in
+        # the view, or its read fails and causes a new view.
         tables = [table for table in catalog.captured() if settings.snapshots(table) and table not in self._done]
         self._tables = sorted(tables, key=lambda table: table != progress.table)
         self._partial = catalog.describe(progress.table) if progress.table else None
@@ -110,7 +112,8 @@ class Snapshot:
         after = progress.after
         if after is None or self._partial is None or table.key != progress.key:
             return None
-        # The cells are in the order of the binlog's columns, and the collations are in the catalog.
+        # Two definitions are needed: the binlog's gives the positions of the key's cells, and the catalog's gives their
+        # collations.
         logged, current = KeyOrder(table, progress.key), KeyOrder(self._partial, progress.key)
 
         def is_read(cells: Sequence[Any]) -> bool:
@@ -205,7 +208,7 @@ class Snapshot:
 
     def _all_rows(self) -> Iterator[_Row]:
         """Yield the rows of all remaining tables. On MySQL, release each table's metadata lock after reading it."""
-        if self._settings.previewing:  # it has no view, and so no transaction yet
+        if self._settings.previewing:  # a preview has not opened a transaction yet, and a savepoint needs one
             self._connection.rows("START TRANSACTION")
         self._connection.rows("SAVEPOINT unlocked")
         for number, table_id in enumerate(self._tables):

@@ -28,8 +28,10 @@ logger = logging.getLogger("moldau.connect")
 
 _COMMIT_WAIT_S = 1.0
 _PAUSE_S = 2.0
-_TRY_AGAIN = (LOCK_WAIT_TIMEOUT, NO_SUCH_TABLE, 1213)  # the last is a deadlock
-_LONG_STATEMENTS = (  # the first needs the PROCESS privilege, and the second the performance schema
+_TRY_AGAIN = (LOCK_WAIT_TIMEOUT, NO_SUCH_TABLE, 1213)  # 1213 is the error code of a deadlock
+# Two queries that find long-running statements. The first needs the PROCESS privilege, and the second needs the
+# performance schema.
+_LONG_STATEMENTS = (
     "SELECT 1 FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query', 'Execute') AND TIME > 1",
     "SELECT 1 FROM performance_schema.threads WHERE PROCESSLIST_COMMAND IN ('Query', 'Execute')"
     " AND PROCESSLIST_TIME > 1 AND PROCESSLIST_INFO IS NOT NULL",
@@ -39,11 +41,12 @@ _LONG_STATEMENTS = (  # the first needs the PROCESS privilege, and the second th
 def begin_snapshot(
     settings: BinlogSettings, server: Server, connection: Connection, captured: Callable[[], list[TableId]]
 ) -> Place:
-    """Begin a transaction that sees exactly the changes of the captured tables before the returned place."""
+    """Begin a snapshot transaction, and return the binlog position that matches its view of the captured tables."""
     if server.is_mariadb and (view := server.begin_view(connection)):
         return server.place_at(view.file, view.pos)
     if settings.locking_mode == "none":
-        # A transaction is in the binlog shortly before it is visible, and before it is among the GTIDs.
+        # A transaction is written to the binlog shortly before it becomes visible. Without GTIDs, wait a moment so that
+        # the view includes everything before `place`. Executed GTIDs are always visible already.
         place = server.end_place()
         if not place.gtids:
             time.sleep(_COMMIT_WAIT_S)
@@ -55,14 +58,15 @@ def begin_snapshot(
     idle_s = max(2, math.ceil(settings.lock_timeout_ms / 1000))
     while True:
         with closing(server.connect()) as locker:
-            # The server ends the session, and so the lock, if this process freezes.
+            # If this process freezes, `wait_timeout` makes the server end the session and release the lock.
             locker.rows(f"SET lock_wait_timeout = 1, wait_timeout = {idle_s}")
             tables = captured()
             if _block_writers(locker, tables):
                 server.begin_view(connection)
                 place = server.end_place()
                 locker.rows("UNLOCK TABLES")  # raises if the lock was lost
-                if set(tables).issuperset(captured()):  # otherwise a new table was not locked, so try again
+                # If a table was created meanwhile, it was not locked, and the loop tries again.
+                if set(tables).issuperset(captured()):
                     return place
         if time.monotonic() >= deadline_s:
             raise ConfigError(
@@ -81,8 +85,8 @@ def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
         return True
     denial = None
     try:
-        # First try each table alone, which releases the previous table. A statement for all tables would block the
-        # tables that it already has while it waits for the others.
+        # First check that each table can be locked alone. Each LOCK TABLES releases the previous lock. Locking all
+        # tables straight away would block writers of some tables while it waits for a busy table.
         locks = [f"{quoted(*table)} READ" for table in tables]
         if all(_lock(locker, f"LOCK TABLES {listed}") for listed in dict.fromkeys([*locks, ", ".join(locks)])):
             return True
@@ -91,9 +95,9 @@ def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
             raise
         denial = error
     locker.rows("UNLOCK TABLES")
-    # Steady writers can starve a table lock, but not the global lock. However, the global lock flushes the tables. If a
-    # long statement uses a table, all other users of that table then wait for the statement to end, even after the lock
-    # attempt has timed out.
+    # Fall back to the global read lock, which constant writes cannot starve. Skip it while a long statement runs: the
+    # lock flushes all tables, which blocks every user of that statement's table until the statement ends, even if the
+    # lock attempt times out.
     try:
         return not _has_long_statement(locker) and _lock(locker, "FLUSH TABLES WITH READ LOCK")
     except pymysql.MySQLError as error:
@@ -105,6 +109,7 @@ def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
 
 
 def _lock(locker: Connection, statement: str) -> bool:
+    """Run a locking statement. Return False if it fails in a way that is worth a retry."""
     return locker.try_rows(statement, *_TRY_AGAIN) is not None
 
 

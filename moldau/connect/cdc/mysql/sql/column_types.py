@@ -67,10 +67,12 @@ def keeps_values(old: ColumnType, new: ColumnType) -> bool:
         return new.members[: len(old.members)] == old.members
     if old.name in ("decimal", "char"):
         return new.size >= old.size and new.scale == old.scale
-    # The binlog lacks their digits, so the digits in `old` may come from a later definition.
+    # The binlog does not have the declared digits of FLOAT and DOUBLE, so `old.size` is unreliable. Only a new type
+    # without a digit limit is certain to keep the values.
     if old.name in ("float", "double"):
         return not new.size
-    # More digits of a second can change the unit of the field, and a longer BINARY pads its values.
+    # Other types must keep their exact size. More fractional digits can change the time unit of a record's field, and a
+    # longer BINARY pads its values.
     return old.name in (*_SIZED, *_FIXED) and (old.size, old.scale) == (new.size, new.scale)
 
 
@@ -91,6 +93,7 @@ def retyped(old: Mapping[str, ColumnType], new: Mapping[str, ColumnType]) -> lis
 
 
 def _kind(column: ColumnType) -> str:
+    """Classify a column type as "binary", "time" or "other"."""
     if column.name in BINARIES or (column.name == "bit" and column.size > 1):
         return "binary"
     return "time" if column.name in ("date", *_FRACTIONS) else "other"

@@ -20,7 +20,8 @@ _NOT_COLUMNS = frozenset({
     "INDEX", "KEY", "UNIQUE", "FULLTEXT", "SPATIAL", "PRIMARY", "FOREIGN", "CONSTRAINT", "CHECK", "PARTITION", "LIKE",
 })  # fmt: skip
 _NOT_COLUMN_PAIRS = frozenset({("SYSTEM", "VERSIONING"), ("PERIOD", "FOR"), ("VECTOR", "INDEX"), ("VECTOR", "KEY")})
-_COMPUTING = frozenset({"AS", "AUTO_INCREMENT", "SERIAL", "PRIMARY", "KEY"})  # in the definition of a column
+# If a column's definition has one of these words, the server may compute values for the existing rows.
+_COMPUTING = frozenset({"AS", "AUTO_INCREMENT", "SERIAL", "PRIMARY", "KEY"})
 _HARMLESS = frozenset({
     "ALTER", "ALGORITHM", "LOCK", "FORCE", "ORDER", "ENABLE", "DISABLE", "WITH", "WITHOUT",
     "PARTITION", "REMOVE", "REORGANIZE", "COALESCE", "REBUILD", "OPTIMIZE", "ANALYZE", "CHECK", "UPGRADE",
@@ -30,7 +31,8 @@ _HARMLESS = frozenset({
     "ENCRYPTION_KEY_ID", "PAGE_COMPRESSED", "PAGE_COMPRESSION_LEVEL", "PAGE_CHECKSUM", "TRANSACTIONAL", "TABLESPACE",
     "AUTOEXTEND_SIZE", "SECONDARY_ENGINE", "SECONDARY_LOAD", "SECONDARY_UNLOAD",
 })  # fmt: skip
-_STORING_ENGINES = frozenset({"INNODB", "MYISAM", "ARIA", "ROCKSDB"})  # others may drop rows, or get them elsewhere
+# These engines store exactly the rows that are written. Other engines may discard rows or fetch them from elsewhere.
+_STORING_ENGINES = frozenset({"INNODB", "MYISAM", "ARIA", "ROCKSDB"})
 
 
 class ColumnEdit(NamedTuple):
@@ -39,7 +41,7 @@ class ColumnEdit(NamedTuple):
     old: str | None
     new: str | None
     type: ColumnType | None = None  # None if the type does not change
-    is_conditional: bool = False  # IF EXISTS, IF NOT EXISTS
+    is_conditional: bool = False  # whether the clause has IF EXISTS or IF NOT EXISTS
     sets_values: bool = False  # existing rows get a default or a computed value
 
 
@@ -53,7 +55,7 @@ class Created(NamedTuple):
 
 
 class Dropped(NamedTuple):
-    table: TableId  # without a name: all tables of the database
+    table: TableId  # an empty table name means all tables of the database
     is_conditional: bool = False
 
 
@@ -116,13 +118,15 @@ def altered(tokens: Tokens, *, ignores_errors: bool, is_strict: bool) -> list[Ef
     if ignores_errors or tokens.is_cut:
         alteration.cause = "ALTER IGNORE TABLE" if ignores_errors else "a very long ALTER TABLE"
     if "REORGANIZE" in (words := tokens.words()) and ("VALUES", "IN") in pairwise(words):
-        alteration.cause = "REORGANIZE PARTITION"  # the server drops the rows whose value is in no list any more
+        # Reorganizing LIST partitions deletes the rows that belong to none of the new partitions.
+        alteration.cause = "REORGANIZE PARTITION"
     if tokens.skip("WAIT"):
         tokens.take()
     tokens.skip("NOWAIT")
     is_list = False
     for clause in tokens.items():
-        if is_list and clause.peek(1) in ("", "INTO"):  # the next name of PARTITION a, b or ORDER BY a, b
+        # Skip an item that only continues a list of names, such as `b` in `PARTITION a, b` or `ORDER BY a, b`.
+        if is_list and clause.peek(1) in ("", "INTO"):
             continue
         is_list = "PARTITION" in (clause.peek(), clause.peek(1)) or clause.peek() == "ORDER"
         start = " ".join(filter(str.isidentifier, (clause.peek(), clause.peek(1))))
@@ -140,8 +144,8 @@ def _read_clause(clause: Tokens, alteration: Altered, effects: list[Effect], is_
     if verb in ("ADD", "DROP") and not (clause.skip("COLUMN") or _is_column(clause)):
         if verb == "ADD":
             return "PRIMARY" not in words and words[1] != "SYSTEM"
-        # A dropped foreign key may have cascaded earlier, and the catalog no longer shows it. DROP CONSTRAINT may also
-        # drop a foreign key.
+        # Note when a foreign key may be dropped. The catalog no longer shows such a key, so its earlier cascades may
+        # have been missed.
         alteration.drops_constraint |= words[1] in ("FOREIGN", "CONSTRAINT")
         return words[1] in ("INDEX", "KEY", "CHECK") and "`PRIMARY`" not in words
     if verb in ("ADD", "DROP", "CHANGE", "MODIFY") or (verb == "RENAME" and clause.peek() == "COLUMN"):
@@ -160,7 +164,8 @@ def _read_clause(clause: Tokens, alteration: Altered, effects: list[Effect], is_
         other = clause.table()
         effects.append(Dropped(other) if words[1] == "TABLE" else Altered(other, cause=f"{verb} PARTITION"))
         return False
-    if verb == "DISCARD":  # the table cannot be read until its IMPORT TABLESPACE
+    # DISCARD TABLESPACE makes the table unreadable. The later IMPORT TABLESPACE causes the snapshot.
+    if verb == "DISCARD":
         return True
     return verb in _HARMLESS and not _has_other_engine(words)
 
@@ -182,7 +187,8 @@ def _column_edit(verb: str, tokens: Tokens, is_strict: bool) -> ColumnEdit:
         kind = replace(kind, nullable=False)
     is_computed = is_serial or not _COMPUTING.isdisjoint(words)
     if verb != "ADD":
-        # The text is converted to the table's character set or a named one, which may lack some characters.
+        # Redefining a text column can change its character set. Without strict mode, the server then silently replaces
+        # characters that the new set lacks.
         is_text = kind.name.endswith(("char", "text"))
         is_recoded = "BINARY" in words or "BYTE" in words or (is_text and not is_strict)
         return ColumnEdit(name, new, kind, sets_values=is_computed or is_recoded)

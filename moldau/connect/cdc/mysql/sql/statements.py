@@ -16,7 +16,8 @@ _MODIFIERS = frozenset({
     "OR", "REPLACE", "ONLINE", "OFFLINE", "IGNORE", "UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR",
     "LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "QUICK", "INTO",
 })  # fmt: skip
-_STATUS_BYTES = {0: 4, 1: 8, 3: 4}  # of the status variables that may come before the character set
+# The sizes of the status variables that may precede the character set in a QUERY event, by their code.
+_STATUS_BYTES = {0: 4, 1: 8, 3: 4}
 _SQL_MODE, _CHARSET, _CATALOG = 1, 4, 6
 _STRICT = 3 << 21  # STRICT_TRANS_TABLES and STRICT_ALL_TABLES
 
@@ -88,13 +89,13 @@ def parse_statement(text: str, database: str, *, is_strict: bool = True, folds_n
         return Statement("DML", (tokens.table(),))
     if verb in ("UPDATE", "DELETE", "WITH"):
         return Statement("DML", _changed_tables(tokens))
-    if verb == "SELECT":  # how the server logs the call of a function that changes rows
+    if verb == "SELECT":  # the server logs a SELECT when a stored function changes rows
         return Statement("DML", (TableId(tokens.table().namespace, ""),))
     if verb == "TRUNCATE":
         tokens.skip("TABLE")
         table = tokens.table()
         return Statement(verb, (table,), effects=[ddl.Truncated(table)])
-    if verb == "REPAIR" and tokens.skip("TABLE", "TABLES"):  # it drops the rows that are damaged
+    if verb == "REPAIR" and tokens.skip("TABLE", "TABLES"):  # a repair may delete damaged rows
         return Statement(verb, effects=[ddl.Altered(item.table(), cause="REPAIR TABLE") for item in tokens.items()])
     if verb in ("CREATE", "ALTER", "DROP", "RENAME"):
         return _definition(tokens, verb, modifiers, is_strict)

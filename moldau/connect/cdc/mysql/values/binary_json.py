@@ -16,7 +16,7 @@ _DECIMAL, _DATE, _TIME, _DATETIMES = 246, 10, 11, (7, 12)  # the column types of
 
 
 def json_text(content: bytes) -> str:
-    """Convert a binary JSON value to text. An empty value, as in a NOT NULL column, gives "null" as on the server."""
+    """Convert a binary JSON value to text. Empty content gives "null", which is also how the server reads it."""
     return _value(content, content[0], 1) if content else "null"
 
 
@@ -95,4 +95,5 @@ def _opaque(column_type: int, content: bytes) -> str:
 
 
 def _clock(micros: int) -> str:
+    """Format microseconds as HH:MM:SS.ffffff, without trailing zeros in the fraction."""
     return clock_text(micros).rstrip("0").removesuffix(".")

@@ -16,7 +16,7 @@ from typing import Any
 
 Reader = Callable[[bytes, int], tuple[Any, int]]
 
-_DIGIT_BYTES = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)  # for a group of 0 to 9 decimal digits
+_DIGIT_BYTES = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)  # the number of bytes that store 0 to 9 decimal digits
 _FIXED = {1: "b", 2: "h", 4: "i", 8: "q"}
 
 
@@ -37,17 +37,20 @@ def fixed(code: str) -> Reader:
 
 
 def integer(size: int, *, unsigned: bool) -> Reader:
+    """Return a reader for a little-endian integer of `size` bytes."""
     if size in _FIXED:
         return fixed(_FIXED[size].upper() if unsigned else _FIXED[size])
     return lambda data, at: (int.from_bytes(data[at : at + size], "little", signed=not unsigned), at + size)
 
 
 def bits(length: int) -> Reader:
+    """Return a reader for a BIT column of `length` bits."""
     size = (length + 7) // 8
     return lambda data, at: (int.from_bytes(data[at : at + size]), at + size)
 
 
 def year(data: bytes, at: int) -> tuple[int, int]:
+    """Decode a YEAR cell, and return it with the offset after it."""
     return data[at] and 1900 + data[at], at + 1
 
 
@@ -73,6 +76,7 @@ def inflated(content: bytes) -> bytes:
 
 
 def enum(size: int, members: Sequence[str]) -> Reader:
+    """Return a reader that turns the stored number of an ENUM value into its member name."""
     names = ("", *members)
     return lambda data, at: (names[int.from_bytes(data[at : at + size], "little")], at + size)
 
@@ -116,6 +120,7 @@ def decimal(precision: int, scale: int) -> Reader:
 
 
 def date(data: bytes, at: int) -> tuple[Any, int]:
+    """Decode a DATE cell into (year, month, day, 0), and return it with the offset after it."""
     stored = int.from_bytes(data[at : at + 3], "little")
     return (stored >> 9, stored >> 5 & 15, stored & 31, 0), at + 3
 
@@ -151,14 +156,17 @@ def _with_fraction(whole_bytes: int, digits: int, biased: bool, make: Callable[[
 
 
 def time(digits: int) -> Reader:
+    """Return a reader that decodes a TIME with this many fractional digits into microseconds."""
     return _with_fraction(3, digits, True, lambda sign, whole, micros: sign * (clock_micros(whole) + micros))
 
 
 def datetime(digits: int) -> Reader:
+    """Return a reader for a DATETIME with this many fractional digits."""
     return _with_fraction(5, digits, True, lambda _, whole, micros: moment(whole, micros))
 
 
 def timestamp(digits: int) -> Reader:
+    """Return a reader that decodes a TIMESTAMP with this many fractional digits into microseconds since 1970."""
     return _with_fraction(4, digits, False, lambda _, whole, micros: whole * 1_000_000 + micros)
 
 

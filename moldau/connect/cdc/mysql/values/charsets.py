@@ -16,7 +16,8 @@ _UNICODE = {
     "utf16le": "utf-16-le",
     "utf32": "utf-32-be",
 }
-# These codecs are used only to split bytes into characters, because Python's tables differ from the server's.
+# These Python codecs only split the bytes into characters. The server converts each character, because Python maps some
+# characters differently.
 _MULTIBYTE = {
     "big5": "big5", "cp932": "cp932", "sjis": "cp932", "eucjpms": "euc_jp", "ujis": "euc_jp",
     "euckr": "cp949", "gb2312": "gbk", "gbk": "gbk", "gb18030": "gb18030",
@@ -25,10 +26,13 @@ _ASKED_AT_ONCE = 500
 
 
 class Charsets:
+    """Knows the server's character sets and collations, and provides a decoder for each character set."""
+
     def __init__(self, server: Server) -> None:
         self._server = server
         rows = server.control.rows("SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATIONS")
-        if any(number is None for number, _ in rows):  # MariaDB's collations that serve several sets
+        # In MariaDB, a collation that is shared by several character sets has no id in that table.
+        if any(number is None for number, _ in rows):
             rows = server.control.rows(
                 "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY"
             )

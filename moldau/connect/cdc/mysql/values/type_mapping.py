@@ -1,7 +1,8 @@
 r"""Maps each MySQL column type to Debezium's field schema, and to a function that converts its values.
 
-Some results differ from Debezium's on purpose. BOOLEAN and REAL have the same types after live DDL as after a snapshot.
-Snapshots have all digits of a FLOAT, the YEAR 0000 is 0, and a large BIGINT UNSIGNED never wraps around.
+Some results differ from Debezium's on purpose. BOOLEAN and REAL columns get the same field type whether their table was
+first seen in a snapshot or in a DDL statement. Snapshots keep all digits of a FLOAT. The YEAR 0000 becomes 0. A large
+BIGINT UNSIGNED never wraps around to a negative number.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ def cell_text(column: Column, cell: Any) -> str | None:
     """Return MySQL's text of a cell that could not be converted exactly, or None if its type has no such text."""
     if column.type == "time":
         return clock_text(cell)
-    if column.type == "timestamp":  # only its zero is inexact
+    if column.type == "timestamp":  # the zero date is the only TIMESTAMP that cannot be converted exactly
         return "0000-00-00 00:00:00"
     if column.type in ("date", "datetime"):
         year, month, day, micros = cell
@@ -128,6 +129,7 @@ def _is_boolean(settings: BinlogSettings, table: TableId, column: Column) -> boo
 
 
 def _integer(settings: BinlogSettings, column: Column) -> Mapped:
+    """Return the field schema and conversion function of an integer column."""
     if not column.unsigned or column.type != "bigint":
         return (_UNSIGNED if column.unsigned else _SIGNED).get(column.type, schemas.INT32), None
     if settings.unsigned_mode == "precise":
@@ -136,6 +138,7 @@ def _integer(settings: BinlogSettings, column: Column) -> Mapped:
 
 
 def _long(value: int) -> int:
+    """Return a BIGINT UNSIGNED value unchanged, or raise ValueError if it does not fit into int64."""
     if value >> 63:
         raise ValueError("it does not fit into int64; set bigint.unsigned.handling.mode=precise")
     return value
@@ -169,6 +172,7 @@ def _instant(micros: int, digits: int | None = None) -> str:
 
 
 def _of_day(micros: int) -> int:
+    """Return a TIME value unchanged, or raise ValueError if it is negative or at least 24 hours."""
     if not 0 <= micros < DAY_US:
         raise ValueError("it is not a time of day; set time.precision.mode=adaptive_time_microseconds")
     return micros
@@ -193,7 +197,7 @@ def _time(mode: str) -> Mapped:
     return (schemas.NANO_TIME, _nanoseconds) if mode == "nanoseconds" else (schemas.MICRO_TIME, None)
 
 
-# By time.precision.mode; the functions take microseconds since 1970.
+# The schema and conversion function for each time.precision.mode. The functions take microseconds since 1970.
 _DATES: dict[str, tuple[Schema, Convert]] = {
     "connect": (Schema("date"), lambda micros: date_of(micros // DAY_US)),
     "isostring": (schemas.ISO_DATE, lambda micros: f"{date_of(micros // DAY_US).isoformat()}Z"),

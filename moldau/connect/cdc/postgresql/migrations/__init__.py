@@ -1,1 +1,1 @@
-"""Notices migrations by comparing the catalog with the stored offset."""
+"""Detects migrations by comparing the catalog with the table states that are stored in the offset."""

@@ -17,7 +17,7 @@ from moldau.connect.cdc.postgresql.migrations.table_state import Observation, Sh
 REPLACED = "another table has taken its name"
 NEW_KEY = "its key has changed"
 
-_TEXT_TYPES = {25, 1043}  # text and varchar give the same records
+_TEXT_TYPES = {25, 1043}  # the oids of text and varchar; a change between them does not affect the records
 
 
 def as_created(observed: Observation, horizon: int) -> TableState:
@@ -57,8 +57,8 @@ def difference(
         old: The state that the records so far are derived from.
         observed: The table now.
         layout: The columns of its latest records.
-        is_empty: Tells whether the partition with an oid has no pages.
-        has_streamed_rows: Tells whether the stream explains all rows of a table or partition that has a new file.
+        is_empty: Tells whether the partition with a given oid has no data pages.
+        has_streamed_rows: Tells whether the topics are still complete for a table whose data file was replaced.
     """
     new = observed.state
     if new.oid != old.oid:
@@ -73,7 +73,7 @@ def difference(
 
 
 def has_new_expression(old: TableState, new: TableState) -> bool:
-    """Return whether a virtual generated column was given another expression, which rewrites no row."""
+    """Return whether the expression of a virtual generated column has changed."""
     return any(new.expressions.get(number, oid) != oid for number, oid in old.expressions.items())
 
 
@@ -88,7 +88,8 @@ def _column_difference(old: TableState, observed: Observation, layout: Layout | 
     before = {column.number: column for column in old.shape.columns if column.is_selected}
     in_records = {name: number for number, name in layout.columns} if layout and layout.oid == old.oid else {}
     filled = {name for leaf in observed.leaves.values() for name in leaf.filled}
-    # A rewrite stores a default in the rows, and leaves no trace of it in the catalog.
+    # After a table rewrite, the catalog no longer shows which new columns were filled with a default. Assume that all
+    # of them were.
     is_rewritten = any(_first_file(old, oid) != storage.file for oid, storage in observed.state.storage.items())
     for column in observed.state.shape.columns:
         was = before.get(column.number)
@@ -106,7 +107,10 @@ def _column_difference(old: TableState, observed: Observation, layout: Layout | 
 
 
 def _first_file(old: TableState, oid: int) -> int:
-    """Return the file number of a table or partition in `old`. A newer table started with its oid as that number."""
+    """Return the file number that a table or partition had in the state `old`.
+
+    If the table was created later, return its oid, because a new table's file number equals its oid.
+    """
     return old.storage[oid].file if oid in old.storage else oid
 
 

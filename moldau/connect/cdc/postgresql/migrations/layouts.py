@@ -17,16 +17,18 @@ from moldau.connect.cdc.names import in_sequence
 from moldau.connect.cdc.postgresql.migrations.table_state import ColumnState, Shape
 from moldau.connect.cdc.postgresql.pgoutput import RelationColumn
 
-UNKNOWN = 0  # in place of a column's number
+UNKNOWN = 0  # a placeholder for a column number that is not known
 # The kind of each type, by oid. A sink cannot keep a column's old values if its kind changes.
 _KINDS = {17: "bytes", 1082: "date", 1114: "date", 1184: "date", 1083: "time", 1266: "time", 1186: "interval"}
 _KINDS |= {114: "json", 3802: "json", 2950: "uuid", 1560: "bits", 1562: "bits"}
-_KINDS |= dict.fromkeys((1000, 1005, 1007, 1009, 1015, 1016, 1021, 1022, 1231, 2951), "array")  # the common ones
-# Sinks parse text as a decimal for such a column. So only a change away from this kind counts, not a change to it.
+# Only the common array types are listed.
+_KINDS |= dict.fromkeys((1000, 1005, 1007, 1009, 1015, 1016, 1021, 1022, 1231, 2951), "array")
+# The kind of floats and decimals. A change from text or integer to this kind is harmless, because sinks parse the old
+# values as decimals. Only a change away from this kind is reported.
 _FRACTION = "fraction"
 _KINDS |= dict.fromkeys((700, 701, 1700), _FRACTION)
 
-Rename = tuple[str, str | None]  # None: the column was dropped
+Rename = tuple[str, str | None]  # the old and the new name; the new name is None for a dropped column
 
 
 class Layout(msgspec.Struct, array_like=True, frozen=True):
@@ -36,7 +38,7 @@ class Layout(msgspec.Struct, array_like=True, frozen=True):
     columns: list[tuple[int, str]]  # number and name
     key: list[int]
     is_guessed: bool = False
-    kinds: dict[str, str] | None = None  # see `kinds_of`
+    kinds: dict[str, str] | None = None  # the kind of each column's type, by column name
 
     @classmethod
     def of(cls, oid: int, shape: Shape) -> Layout:
@@ -51,7 +53,10 @@ def kinds_of(columns: Iterable[ColumnState | RelationColumn]) -> dict[str, str]:
 
 
 def retyped(old: Layout, new: Layout, steps: Iterable[Rename]) -> list[str]:
-    """Return the columns of `new` whose type had another kind in `old`. `steps` are the renames and drops between."""
+    """Return the columns of `new` whose type had another kind in `old`.
+
+    `steps` are the renames and drops that lead from `old` to `new`.
+    """
     if old.kinds is None or new.kinds is None:
         return []
     before = {name: old.kinds.get(name) for _, name in old.columns}
@@ -73,7 +78,8 @@ def certain_numbers(count: int, earlier: Shape | None, layout: Layout | None, pr
     if layout is not None and not layout.is_guessed:
         numbers = {number for number, _ in layout.columns}
         last = max(numbers, default=0)
-        # A column was dropped if `earlier` or `layout` lacks it, although its number was already in use by then.
+        # Leave out dropped columns. If `earlier` or `layout` lacks a number that had already been assigned at its time,
+        # that column was dropped.
         known = {n for n in known | numbers if (n in known or n > width) and (n in numbers or n > last)}
         width = max(width, last)
     alive = {column.number for column in present.columns}

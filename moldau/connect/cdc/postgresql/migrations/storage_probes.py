@@ -19,6 +19,7 @@ _SAMPLE = "SELECT tableoid, xmin::text::bigint, cmin::text::bigint FROM ONLY {} 
 
 
 def _query(connection: Connection, query: sql.Composed) -> list[tuple[Any, ...]]:
+    """Run a query with a short lock timeout, and return its rows."""
     with connection.transaction():
         connection.execute("SET LOCAL lock_timeout = '200ms'")
         return connection.execute(query).fetchall()
@@ -30,19 +31,19 @@ def is_empty(connection: Connection, oid: int) -> bool:
 
 
 def has_streamed_rows(connection: Connection, oid: int, leaf: Leaf, horizon: int, truncates: Collection[int]) -> bool:
-    """Return whether the stream is certain to explain all rows of a table whose file was replaced.
+    """Return whether a table's data file was replaced without any change that the stream has missed.
 
-    VACUUM FULL and CLUSTER keep each row's transaction id, while ALTER TABLE writes all rows anew. One row older than
-    `horizon` therefore proves that the table was neither altered nor truncated.
+    There are two such cases. First, VACUUM FULL and CLUSTER keep each row's transaction id, while ALTER TABLE gives all
+    rows a new id. A row older than `horizon` therefore proves that the table was neither altered nor truncated.
 
-    A streamed TRUNCATE also explains the new file. `truncates` has the ids of such transactions. In that case, the
-    transaction must have written all its rows after it replaced the file.
+    Second, the file may come from a TRUNCATE that was streamed. `truncates` has the ids of these transactions. Any rows
+    of such a transaction must have been written after the file was replaced.
     """
     try:
         sample = _query(connection, sql.SQL(_SAMPLE).format(sql.Identifier(*leaf.table)))
     except psycopg.errors.InsufficientPrivilege:
         return leaf.xid in truncates
-    except psycopg.ProgrammingError:  # it was renamed or dropped since
+    except psycopg.ProgrammingError:  # the table was renamed or dropped meanwhile
         return False
     if sample and sample[0][0] != oid:
         return False

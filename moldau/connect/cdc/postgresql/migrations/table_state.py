@@ -17,7 +17,8 @@ from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 
 _SCHEMA_MEMBERS_SINCE = 150000
-# ATTACH and DETACH PARTITION update the catalog's row of each column, while nothing updates the one for `ctid`.
+# The last result column tells whether the table may be a detached partition. ATTACH and DETACH PARTITION update the
+# pg_attribute rows of all ordinary columns, but never the row of `ctid`.
 _TABLES = """
 SELECT c.oid, nspname, relname, created.xmin::text::bigint,
        NOT EXISTS (SELECT FROM pg_attribute a WHERE attrelid = c.oid AND attnum > 0 AND a.xmin = created.xmin)
@@ -48,8 +49,9 @@ SELECT root, c.oid, relfilenode, links, nspname, relname, was_attached, relpersi
        ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND atthasmissing)
 FROM tree JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace WHERE kind <> 'p'
 """
-# A membership gets a new oid if the table is removed and added again, or if its row filter or column list changes.
-# If the connector has replaced FOR ALL TABLES by a list, the listed tables also keep their earlier membership.
+# This query returns an identifier for each way in which a table belongs to the publication. The identifier changes if
+# the table is removed and added again, or if its row filter or column list changes. If the connector has replaced FOR
+# ALL TABLES by a list, the listed tables also keep their earlier identifier.
 _MEMBERSHIPS = """
 WITH RECURSIVE above(root, oid, links) AS (
     SELECT oid, oid, '' FROM pg_class WHERE oid = ANY(%(oids)s::oid[])
@@ -97,24 +99,24 @@ class ColumnState(msgspec.Struct, array_like=True, frozen=True):
     number: int
     name: str
     type_oid: int
-    is_selected: bool  # by the column lists, or as part of the key
+    is_selected: bool  # whether the column lists select the column, or it is part of the key
 
 
 class Shape(msgspec.Struct, array_like=True, frozen=True):
     """The columns of a table."""
 
-    width: int  # the highest number so far
+    width: int  # the highest column number that the table has ever used
     columns: list[ColumnState]
     unsent: list[int]  # the columns that exist, but are generated or not published
-    key: list[int]  # of the records
+    key: list[int]  # the numbers of the columns in the record key
     is_deferrable: bool = False
 
 
 class Storage(msgspec.Struct, array_like=True, frozen=True):
     """Where a table or partition has its rows."""
 
-    file: int  # changes with TRUNCATE and each rewrite; at first it is the oid
-    links: str  # the transactions that made it a partition of the captured table
+    file: int  # the file number; it starts as the oid, and changes with each TRUNCATE or rewrite
+    links: str  # the ids of the transactions that attached this partition to the captured table
 
 
 class TableState(msgspec.Struct, array_like=True, frozen=True):
@@ -126,8 +128,9 @@ class TableState(msgspec.Struct, array_like=True, frozen=True):
     oid: int
     shape: Shape
     storage: dict[int, Storage]  # by the oid of the table itself, or of each partition that has rows
-    memberships: list[str]  # each way in which the publication has the table
-    labels: dict[int, int]  # for each enum label of the selected columns: the transaction that named it
+    memberships: list[str]  # an identifier for each way in which the table belongs to the publication
+    # For each enum label that the selected columns use: the transaction that created or last renamed the label.
+    labels: dict[int, int]
     expressions: dict[int, int] = {}  # for each virtual generated column: the oid of its expression
 
 
@@ -135,7 +138,7 @@ class Leaf(NamedTuple):
     """Further catalog facts about a table or leaf partition. Unlike `Storage`, they are not stored."""
 
     table: TableId
-    was_attached: bool  # else it was created as a partition
+    was_attached: bool  # true for ATTACH PARTITION, and false for a table created as a partition
     is_logged: bool
     xid: int  # the transaction and command that last wrote its row in pg_class
     command: int
@@ -147,7 +150,7 @@ class Observation(NamedTuple):
 
     state: TableState
     leaves: dict[int, Leaf]
-    created: int  # the transaction that created it
+    created: int  # the id of the transaction that created the table
     may_be_detached: bool
 
 
@@ -179,7 +182,8 @@ def observe(
 ) -> dict[TableId, Observation]:
     """Read the catalog state of each of these tables that exists. Call this in a REPEATABLE READ transaction."""
     names = [[table.namespace for table in tables], [table.name for table in tables]]
-    connection.execute("SET LOCAL jit = off")  # the cost estimates of recursive queries would switch it on
+    # Recursive queries get high cost estimates, which would trigger slow JIT compilation.
+    connection.execute("SET LOCAL jit = off")
     rows = connection.execute(_TABLES, names).fetchall()
     by_oid = {oid: TableId(schema, name) for oid, schema, name, *_ in rows}
     shapes = read_shapes(connection, settings, by_oid)

@@ -9,8 +9,8 @@ A check takes three steps:
 
 A stored state is therefore never ahead of the stream, and the comparison knows of every earlier TRUNCATE.
 
-Some causes show only in the stream, such as a table that had another name for a time. Such a cause is stored as a
-*doubt* until the next comparison.
+Some reasons for a snapshot are visible only in the stream, for example that a table temporarily had another name. Such
+a reason is called a *doubt*, and is stored until the next comparison.
 """
 
 from __future__ import annotations
@@ -74,7 +74,8 @@ logger = logging.getLogger("moldau.connect")
 
 _TABLES = "moldau_table_states"
 _HORIZON = "moldau_table_horizon"
-_TRUNCATES_KEPT = 8  # if more happen before a comparison, the table is only read needlessly
+# How many TRUNCATEs of a table are remembered. A forgotten TRUNCATE only causes an unnecessary snapshot.
+_TRUNCATES_KEPT = 8
 _UNCLEAR_COLUMNS = "its columns were altered, and the log does not tell whether one was renamed"
 _NEW_GENERATED = "a generated column was added or renamed"
 _NAMESAKE = "an earlier table may have had its name"
@@ -86,19 +87,20 @@ class _Entry(msgspec.Struct, omit_defaults=True):
 
     table: TableId
     state: TableState | None = None
-    checksum: int | None = None  # of the state, if the position had no room for that
+    checksum: int | None = None  # stored in place of `state` if the position would be too large
     layout: Layout | None = None
     doubt: str | None = None
-    partitions: list[int] = []  # partitions that records have come from, although `state` lacks them
+    partitions: list[int] = []  # partitions that have produced records, but are not in `state` yet
     truncates: list[int] = []  # the transaction ids of streamed TRUNCATEs
-    generated: list[str] = []  # the columns that readers have from a snapshot, although the stream lacks them
-    is_covered: bool = False  # the existing rows need no further read, so the next look becomes the first `state`
-    is_gone: bool = False  # it is not captured any more, but copies may have its rows
+    generated: list[str] = []  # the generated columns that a snapshot has sent, but the stream does not send
+    # The existing rows need no further snapshot, so the next catalog reading is stored without a comparison.
+    is_covered: bool = False
+    is_gone: bool = False  # the table is no longer captured, but copies may still have its rows
 
 
 class _Stored(msgspec.Struct, omit_defaults=True):
     entries: list[_Entry] = []
-    has_forgotten: bool = False  # some tables that are gone have no entry
+    has_forgotten: bool = False  # whether entries of formerly captured tables were removed to save space
 
 
 class _Look(NamedTuple):
@@ -130,10 +132,11 @@ class TableWatch:
         self._is_look_whole = True
         self._is_abridged = False
         self._names: dict[int, TableId] | None = None
-        self._described: dict[int, int] = {}  # for each new partition, the last transaction that described it
+        # For each new partition: the last transaction in which the stream sent a RELATION message for it.
+        self._described: dict[int, int] = {}
         self._is_outdated = False
         self.is_active = settings.snapshot_mode != "initial_only" and not settings.previewing
-        self.has_states = _TABLES in position  # the offsets of Debezium and of earlier releases have none
+        self.has_states = _TABLES in position  # false for offsets of Debezium and of earlier releases
 
     @property
     def position(self) -> dict[str, Scalar]:
@@ -157,7 +160,7 @@ class TableWatch:
             self._is_abridged = True
             logger.warning(
                 "%s stores only a checksum of each table's columns, because they exceed moldau.table.states.max.bytes. "
-                "Any migration while it is stopped causes a read, and a column renamed then is reported as a new one",
+                "A migration while the connector is stopped causes a snapshot, and renamed columns are reported as new",
                 settings.name,
             )
         return pack(_Stored(list(map(_abridged, entries)), self._has_forgotten))
@@ -213,7 +216,7 @@ class TableWatch:
             self._announce_doubt(table)
 
     def _announce_doubt(self, table: TableId) -> None:
-        """Tell the connector's history if a table is marked to be read again."""
+        """If a table is marked to be read again, report that to the connector's table history."""
         if self.is_active and self._entries[table].doubt is not None:
             self._settings.history.doubts(table)
 
@@ -241,6 +244,7 @@ class TableWatch:
             entry.layout = entry.layout or Layout.of(state.oid, state.shape)
 
     def _observe(self, tables: Collection[TableId]) -> tuple[int, dict[TableId, Observation]]:
+        """Read the catalog state of these tables in a new read-only transaction."""
         with self._connection.transaction():
             self._connection.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY")
             return _observe(self._connection, self._settings, tables)
@@ -252,7 +256,7 @@ class TableWatch:
         """
         absent = [table for table, entry in self._entries.items() if not entry.is_gone and table not in captured]
         for table in absent:
-            # Its changes are skipped now, and the lists may include it again later.
+            # The table's changes are being skipped, so it needs a snapshot if the lists select it again later.
             if not self._settings.captures(table):
                 self.doubt(table, _RETURNED)
         if self._look is not None:
@@ -262,14 +266,14 @@ class TableWatch:
         tables: dict[TableId, Observation | None] = dict.fromkeys(absent)
         for table, observation in observed.items():
             entry = self._entries.get(table)
-            # Check now, while the stored states still show whether the table was a partition.
+            # Check the masks of a new table now, while the stored states still show whether it used to be a partition.
             if entry is None or entry.state is None:
                 self._require_hidden(table, Layout.of(observation.state.oid, observation.state.shape))
             if entry is not None and entry.checksum is not None:
                 self._restore(table, observation.state)
             if entry is not None and entry.state is not None and entry.state != observation.state:
-                # Record exclusions at once: records lack these columns from now on, even if the lists change back
-                # before the comparison.
+                # Record newly excluded columns immediately. Records lack them from now on, so a snapshot is needed even
+                # if the user includes them again before the comparison.
                 names = {column.number: column.name for column in entry.state.shape.columns}
                 columns = observation.state.shape.columns
                 excluded = [c.number for c in columns if not c.is_selected and names.get(c.number) == c.name]
@@ -283,7 +287,10 @@ class TableWatch:
             self._horizon = horizon
 
     def _restore(self, table: TableId, state: TableState) -> None:
-        """Restore a state of which only the checksum was stored. If `state` does not match it, request a snapshot."""
+        """Restore a table's state after a restart, if the offset had only its checksum.
+
+        The current `state` is used if it matches the checksum. Otherwise a snapshot is requested.
+        """
         entry = self._changing(table)
         if entry.checksum == _checksum(state):
             entry.state, entry.layout = state, entry.layout or Layout.of(state.oid, state.shape)
@@ -323,7 +330,8 @@ class TableWatch:
             for column in state.shape.columns:
                 if column.number > width and column.is_selected:
                     reason = reason or self._settings.history.added_column(table, column.name)
-            # Keep the TRUNCATEs after this reading, because they explain new files that only the next reading sees.
+            # Remember the TRUNCATEs that are newer than this catalog reading. The next comparison needs them to account
+            # for the table's new data file.
             later = [xid for xid in entry.truncates if not is_older(xid, look.horizon)]
             layout = entry.layout or Layout.of(state.oid, state.shape)
             self._entries[table] = _Entry(table, state, layout=layout, truncates=later, generated=entry.generated)
@@ -354,8 +362,8 @@ class TableWatch:
         self._settings.history.doubts(table)
         self._settings.counts["skipped_rereads"] += 1
         logger.warning(
-            "%s: %s has lost its key, so its copies become outdated. It is read again once it has a key. If it is to "
-            "stay without one, drop the primary key of each copy, restart its sink, and send a signal for a "
+            "%s: %s has lost its key, so its copies become outdated. It is read again once it has a key. If no key "
+            "is planned, drop the primary key of each copy, restart its sink, and send a signal for a "
             "blocking snapshot",
             *(self._settings.name, table),
         )
@@ -394,7 +402,7 @@ class TableWatch:
         """Mark a table as no longer captured, and forget the oldest such tables beyond `moldau.former.tables.max`."""
         entry = self._changing(table)
         self._uncaptured.report_gone(table, _oid(entry))
-        del self._entries[table]  # move it to the end, so that the oldest entries come first
+        del self._entries[table]  # reinsert the entry at the end, so that the oldest entries come first
         self._entries[table] = _Entry(
             table, layout=entry.layout, doubt=_RETURNED, generated=entry.generated, is_gone=True
         )
@@ -550,7 +558,8 @@ class TableWatch:
                 self.doubt(table, REPLACED)
             elif [n for n in basis.key if n in sent] != layout.key and UNKNOWN not in (*basis.key, *layout.key):
                 self.doubt(table, NEW_KEY)
-        self._announce_doubt(table)  # again, because a scan may have begun or finished since
+        # Report a pending snapshot again, because a scan may have begun or finished since the last report.
+        self._announce_doubt(table)
         if previous is not None:
             self._report_columns(table, previous, layout, lsn)
         self._changing(table).layout = layout
@@ -579,7 +588,9 @@ class TableWatch:
         new_key = {name for number, name in layout.columns if number in layout.key}
         require_no_hidden_key(settings, table, sorted(new_key - old_key))
         state = self._entries[table].state
-        if state is not None and state.oid == layout.oid:  # a column may be renamed out of the lists, and back
+        # Record the columns that are no longer selected. A rename can take a column out of the column lists, and a
+        # second rename can bring it back before the next comparison.
+        if state is not None and state.oid == layout.oid:
             narrowed = with_exclusions(state, [number for number, name in layout.columns if not is_selected(name)])
             if narrowed != state:
                 self._outdating(table).state = narrowed

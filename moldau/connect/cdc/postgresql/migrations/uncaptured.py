@@ -53,7 +53,7 @@ class UncapturedTables:
         settings = self._settings
         row = self._connection.execute(_TABLE, [oid, *table, *table]).fetchone()
         if not settings.captures(table) or (row is not None and row[:3] == (*table, True)):
-            return  # the user has excluded it, or is told that it is unlogged
+            return  # No warning is needed: the user has excluded the table, or `report_unlogged` warns about it.
         if row is None:
             event = "was dropped"
         elif (name := TableId(*row[:2])) != table:

@@ -21,14 +21,14 @@ def check_for_pooler(connections: Connections, settings: PostgresSettings, *, st
     Raise ConfigError if the connector `streams` and the pooler does not support replication.
     """
     with closing(connections.connect()) as connection:
-        # A pooler gives each client a process id of its own.
+        # Detect a pooler by the process id. It reports its own id to the client, which differs from the server's.
         if connection.execute("SELECT pg_backend_pid()").fetchall() == [(connection.info.backend_pid,)]:
             return
     if streams:
         connections.connect(replication=True).close()
     logger.warning(
-        "%s connects through a pooler. Unless that is in session mode, the connector loses its session settings, "
-        "and other clients get them; connect to PostgreSQL's own port instead",
+        "%s connects through a pooler. If the pooler is not in session mode, the connector's session settings "
+        "leak to other clients; connect to PostgreSQL's own port instead",
         settings.name,
     )
 
@@ -38,6 +38,6 @@ def synchronous_standby_warning(connection: Connection) -> str | None:
     if not connection.execute("SELECT WHERE current_setting('synchronous_standby_names') ~ '[*]'").rowcount:
         return None
     return (
-        "synchronous_standby_names has *, which also matches this connector. Commits may then wait for it, also "
-        "while it is paused, and not for a real standby. List the names of the standbys in that setting instead"
+        "synchronous_standby_names has *, which also matches this connector. Commits may then wait for the connector, "
+        "even while it is paused, and not for a real standby. List the names of the standbys in that setting instead"
     )

@@ -25,17 +25,22 @@ _REJECTED = (psycopg.errors.InvalidColumnReference, psycopg.errors.ObjectNotInPr
 class Identities:
     """Changes the replica identities of tables.
 
-    A change is kept only if the table still accepts writes afterwards, which depends on all its publications.
+    A change is rolled back if the table would reject writes afterwards. This is tested directly, because it depends on
+    all publications that include the table.
     """
 
     def __init__(self, connection: Connection, settings: PostgresSettings) -> None:
         self._connection = connection
         self._settings = settings
         self._runner = SetupRunner(connection, settings)
-        self._impossible: set[int] = set()  # another attempt would only lock these tables again
+        # The oids of the tables for which FULL has failed. They are not retried, because each attempt locks the table.
+        self._impossible: set[int] = set()
 
     def differs(self, table: Table, kind: str, index: str | None) -> bool:
-        """Return whether the table's identity is of another kind, or is not `index` although that index exists."""
+        """Return whether a table's replica identity differs from the wanted `kind` and `index`.
+
+        If the table already uses an index, a wanted index that does not exist is ignored.
+        """
         if kind[0].lower() != table.identity:
             return True
         return index is not None and bool(self._connection.execute(_UNUSED_INDEX, [table.oid, index]).rowcount)
@@ -48,7 +53,8 @@ class Identities:
         """
         identity = f"USING INDEX {sql.Identifier(index).as_string(self._connection)}" if index else kind
         statement = f"ALTER TABLE {table.quoted} REPLICA IDENTITY {identity};"
-        self._connection.execute("SET moldau.is_connector = on")  # or the event trigger would replace DEFAULT by FULL
+        # This flag keeps Moldau's event trigger from changing DEFAULT back to FULL.
+        self._connection.execute("SET moldau.is_connector = on")
         try:
             steps = self._runner.run_exclusive(statement, trial=self._trial(table))
         except _REJECTED as error:
@@ -59,16 +65,19 @@ class Identities:
         return [f"{statement}  -- or wait: the table is in use, and {IN_USE}"] if steps is None else steps
 
     def may_set_full(self, table: Table) -> bool:
-        """Return whether a table lacks an identity, and nothing is known to rule out FULL."""
+        """Return whether a table has no replica identity, and the connector may try to set it to FULL."""
         is_allowed = self._settings.sets_full_identity and self._settings.wanted_identity(table.id) is None
         return is_allowed and not (table.has_identity or VIRTUAL in table.generated or table.oid in self._impossible)
 
     def set_full(self, table: Table) -> None:
-        """Give a table REPLICA IDENTITY FULL. If it is in use, `may_set_full` stays true, for a later attempt."""
+        """Give a table REPLICA IDENTITY FULL.
+
+        If the table is locked, do nothing, so that a later call can try again.
+        """
         statement = f"ALTER TABLE {table.quoted} REPLICA IDENTITY FULL;"
         try:
             steps = self._runner.run_exclusive(statement, trial=self._trial(table))
-        except psycopg.errors.UndefinedTable:  # it was just dropped or renamed
+        except psycopg.errors.UndefinedTable:  # the table was just dropped or renamed
             return
         except _REJECTED:
             steps = [statement]

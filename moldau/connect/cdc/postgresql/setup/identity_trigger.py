@@ -22,8 +22,9 @@ logger = logging.getLogger("moldau.connect")
 
 _IS_ENABLED = "SELECT evtenabled <> 'D' FROM pg_event_trigger WHERE evtname = 'moldau_replica_identity'"
 _DROP = "DROP FUNCTION moldau_capture.set_identities() CASCADE; DROP SCHEMA moldau_capture;"
-# The function has only the rights of the statement's user. The schema must be new, so that nobody else owns it.
-# FULL could itself make a table reject writes if it has generated columns, or a column list in another publication.
+# For security, the function runs with the rights of the user who issued the DDL, and lives in a new schema that nobody
+# else owns. It skips tables that have generated columns or are listed in another publication, because FULL could make
+# them reject writes.
 _CREATE = f"""CREATE SCHEMA moldau_capture;
 CREATE FUNCTION moldau_capture.set_identities() RETURNS event_trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -61,7 +62,8 @@ def keep_tables_writable(connection: Connection, settings: PostgresSettings) -> 
     """
     existed = bool(connection.execute(_IS_ENABLED).rowcount)
     if existed != settings.sets_full_identity:
-        # Another connector may be doing the same, or an administrator has dropped only the trigger.
+        # Ignore errors, because the result is checked below. Another connector may be running the same statements, or
+        # the schema may be left over after an administrator dropped the trigger.
         with suppress(psycopg.ProgrammingError, psycopg.IntegrityError, psycopg.InternalError):
             SetupRunner(connection, settings).run(_CREATE if settings.sets_full_identity else _DROP)
     if connection.execute(_IS_ENABLED).fetchall() != [(True,)]:

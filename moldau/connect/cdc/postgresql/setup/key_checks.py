@@ -42,7 +42,7 @@ class KeyChecks:
     def steps(
         self, captured: Sequence[Table], published: Mapping[TableId, Sequence[str] | None], *, is_resumed: bool
     ) -> tuple[list[str], list[str]]:
-        """Return the statements that make the tables' keys complete in the stream: the required and the advised.
+        """Return two lists of statements that make the stream send complete keys: required, and merely advised.
 
         Args:
             captured: The tables to check.
@@ -72,9 +72,9 @@ class KeyChecks:
             elif unsent and (self._has_updates or len(unsent) < len(key)):
                 required.append(self._listing(table, [*sent, *unsent], unsent))
             elif has_old_keys and (fix := _unlogged_key_fix(table, facts, key)):
-                # The fix is only advised for a key that the user has chosen, because such a key often never changes,
-                # and its table has no deletes. It is also only advised for an empty table, because there is still time.
-                # In any case, the stream stops at a delete.
+                # In two cases the fix is advised but not required. A key from message.key.columns often belongs to a
+                # table without deletes or key changes. And for an empty table, there is still time to apply the fix. If
+                # a delete without its key does arrive, the task stops then.
                 is_required = key == facts.key and settings.failure_mode == "fail" and not is_resumed
                 (required if is_required and self._has_pages(table) else advised).append(fix)
         return required, advised
@@ -89,12 +89,12 @@ class KeyChecks:
         alter = f"ALTER PUBLICATION {self._name}"
         return (
             f"BEGIN; {alter} DROP TABLE {listed([table])}; {alter} ADD TABLE {listed([table])} ({names}); COMMIT;"
-            f"  -- with its row filter, if it has one: its column list lacks the key column {', '.join(unsent)}"
+            f"  -- repeat any row filter here. The table's column list lacks the key column {', '.join(unsent)}"
         )
 
 
 def _unsent_key_fix(table: Table, facts: TableFacts, key: Sequence[str], sent: Collection[str]) -> str | None:
-    """Return the fix for a key that has a generated column which the stream lacks, or None if it has none.
+    """Return the fix for a key with a generated column that the stream does not send. Return None for other keys.
 
     The fix puts the inputs of the generated column into the key instead, because they also distinguish the rows.
     """

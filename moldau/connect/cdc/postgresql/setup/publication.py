@@ -62,7 +62,8 @@ FROM pg_publication p WHERE pubname = %s
 _RESTORES = "SELECT FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'pg_restore'"
 _PUBLISHED = "SELECT schemaname, tablename, to_jsonb(p) -> 'attnames' FROM pg_publication_tables p WHERE pubname = %s"
 
-_Published = Mapping[TableId, Sequence[str] | None]  # with their columns, from PostgreSQL 15 on
+# The published columns of each table. They are None before PostgreSQL 15.
+_Published = Mapping[TableId, Sequence[str] | None]
 
 
 class _Existing(NamedTuple):
@@ -80,7 +81,10 @@ class _Existing(NamedTuple):
 
     @property
     def replaces_all(self) -> bool:
-        """Whether this publication replaced one FOR ALL TABLES, so that it should have every selected table."""
+        """Whether this publication is the replacement of a publication FOR ALL TABLES.
+
+        If so, it should include every selected table.
+        """
         return REPLACES_ALL in (self.comment or "")
 
 
@@ -106,13 +110,14 @@ class Publication:
         return self._existing() is not None
 
     def _existing(self) -> _Existing | None:
+        """Read the publication's options from the catalog, or return None if it does not exist."""
         row = self._connection.execute(_PUBLICATION, [self._settings.publication]).fetchone()
         return None if row is None else _Existing(*row)
 
     def _wanted(self, tables: Sequence[Table], via_root: bool) -> list[Table]:
         """Return the tables to publish: the captured tables and the signal table.
 
-        For a partitioned table, the root counts if `via_root` is true. Otherwise its partitions count.
+        A partitioned table is represented by its root if `via_root` is true, and by its partitions otherwise.
         """
         settings = self._settings
         return [
@@ -179,7 +184,8 @@ class Publication:
         else:
             missing = []
         if settings.snapshot_mode not in ("no_data", "never"):
-            # Also for the tables that the steps will publish, so that the administrator is asked only once.
+            # Also check the rights for tables that are not published yet, so that the administrator gets all statements
+            # at once.
             asked = {table.id for table in missing if settings.publication_mode != "no_tables"} | {*published}
             rights = self._read_rights([table for table in wanted if table.id in asked])
             (warnings if is_resumed and not steps else steps).extend(rights)
@@ -227,7 +233,7 @@ class Publication:
     def _give_identities(
         self, existing: _Existing, wanted: Sequence[Table], tables: Sequence[Table], published: _Published
     ) -> bool:
-        """Give REPLICA IDENTITY FULL to captured tables without a key, and return whether there were any."""
+        """Give REPLICA IDENTITY FULL to captured tables without a key. Return whether there were any such tables."""
         if not existing.is_created_by_connector or not existing.needs_identity:
             return False
         members = [table for table in wanted if table.id in published or existing.replaces_all]
@@ -238,7 +244,7 @@ class Publication:
         return bool(keyless)
 
     def _prepare_for_full(self, table: Table, existing: _Existing) -> list[str]:
-        """Publish generated columns if a table needs that for REPLICA IDENTITY FULL, which includes these columns.
+        """Add generated columns to the publication if the table would need them under REPLICA IDENTITY FULL.
 
         Return the statements that are left to the administrator.
         """
@@ -247,7 +253,7 @@ class Publication:
         return self._runner.run(adding_generated(self._name)) if is_needed else []
 
     def _repair(self, wanted: Sequence[Table], tables: Sequence[Table], published: _Published) -> list[str]:
-        """Remove the tables that reject writes from the publication, if a connector has created it.
+        """Remove tables from the publication if they reject writes. Only do so if a connector created the publication.
 
         Return the statements that are left to the administrator.
         """
@@ -273,7 +279,7 @@ class Publication:
             logger.warning(
                 "%s has taken %s out of publication %s, in which UPDATE and DELETE were rejected%s",
                 *(settings.name, ", ".join(str(table.id) for table in unwritable), settings.publication),
-                ". The publication now lists its tables, instead of having all" * existing.has_all_tables,
+                ". The publication now lists its tables, and is no longer FOR ALL TABLES" * existing.has_all_tables,
             )
         return steps
 
@@ -286,7 +292,8 @@ class Publication:
             return []
         lost = [table for table in missing if table.oid in earlier or existing.replaces_all]
         leaves = _with_partitions(lost, tables)
-        if existing.replaces_all:  # leave out the tables that were only in use; the next poll tries them again
+        # Leave out the tables that could not be altered only because they were locked. The next poll tries them again.
+        if existing.replaces_all:
             leaves = [table for table in leaves if not self._identities.may_set_full(table)]
         return self._identity_fixes(leaves)
 
@@ -294,18 +301,19 @@ class Publication:
         """Replace the publication FOR ALL TABLES by one that lists `members`. If that fails, return the SQL for it."""
         statement = " ".join(repairs.replacement(self._connection, self._settings, self._name, members))
         lock = repairs.writers_lock(members)
-        # If a table was just dropped, the next refresh tries again. Locking thousands of tables may exceed the server's
-        # lock table.
+        # After these errors, leave the work to the next refresh or the administrator. UndefinedTable means that a table
+        # was just dropped. OutOfMemory means that the server cannot lock so many tables.
         with suppress(psycopg.errors.UndefinedTable, psycopg.errors.OutOfMemory):
             if self._runner.run_exclusive(lock, before=statement) == []:
                 return []
         return [f"BEGIN; {statement} {lock} COMMIT;  -- instead of the statements for tables without a key; {IN_USE}"]
 
     def _report_late(self, tables: Sequence[TableId]) -> None:
+        """Warn that these tables were published late, so that their earlier changes have no events."""
         for table in tables:
             logger.warning(
                 "%s: %s is published only from now on. Its earlier changes give no events: its rows arrive only as a "
-                "snapshot, which lacks those that were deleted meanwhile",
+                "snapshot, which lacks any rows that were deleted meanwhile",
                 *(self._settings.name, table),
             )
 
@@ -327,6 +335,7 @@ class Publication:
                 )
 
     def _published(self) -> _Published:
+        """Return the tables in the publication, each with its published columns."""
         rows = self._connection.execute(_PUBLISHED, [self._settings.publication])
         return {TableId(schema, name): columns for schema, name, columns in rows}
 
@@ -341,6 +350,7 @@ class Publication:
         return steps
 
     def _read_rights(self, tables: Sequence[Table]) -> list[str]:
+        """Return the statements that grant the missing rights for snapshots of these tables."""
         settings = self._settings
         read = [table for table in tables if settings.captures(table.id) and settings.snapshots(table.id)]
         return read_rights(read, settings, self._user)
@@ -358,7 +368,8 @@ class Publication:
         Return the statements left to the administrator.
         """
         settings, mode = self._settings, self._settings.publication_mode
-        if self._connection.execute(_RESTORES).rowcount:  # pg_restore drops the publication first, and creates it last
+        # Wait for a running pg_restore. It drops the publication at its start, and creates it again at its end.
+        if self._connection.execute(_RESTORES).rowcount:
             raise ConnectionError(f"pg_restore is running in {settings.database}; the task continues when it has ended")
         fixes = self._identity_fixes(_with_partitions(members, tables))
         wants_generated = self._version >= GENERATED_SINCE and settings.snapshots_generated

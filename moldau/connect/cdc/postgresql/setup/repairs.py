@@ -1,4 +1,4 @@
-"""Builds the statements that remove tables from a publication which makes them reject UPDATE and DELETE.
+"""Builds the statements that remove tables from a publication, if being published makes them reject writes.
 
 This happens to a published table that is created without a key, or loses its key. No table can be removed from a
 publication FOR ALL TABLES, so such a publication is replaced by one with a list. No change is lost by that.
@@ -44,8 +44,9 @@ def replacement(
 ) -> list[str]:
     """Return the statements that replace a publication FOR ALL TABLES by a list of `members`, with the same options.
 
-    They must be one transaction, so that the stream finds a publication of this name at each change. The comment
-    tells `table_state` that the members were published without a gap.
+    The statements must run in one transaction, so that a publication of this name exists at every point in the log. The
+    publication's comment records the replaced version, from which the connector later sees that its tables were
+    published without a gap.
     """
     [(version, via_root, has_generated, operations)] = connection.execute(_DEFINITION, [settings.publication])
     options = [f"publish = '{operations}'"]
@@ -60,7 +61,7 @@ def replacement(
 
 
 def writers_lock(members: Sequence[Table]) -> str:
-    """Return the LOCK statement that keeps writing transactions from spanning the replacement of a publication.
+    """Return a LOCK statement which ensures that no writing transaction is open while a publication is replaced.
 
     The server would skip the earlier changes of such a transaction, because the new publication had no tables when they
     were made.

@@ -12,9 +12,11 @@ from moldau.connect.cdc.postgresql.settings import PostgresSettings
 
 logger = logging.getLogger("moldau.connect")
 
-IN_USE = "the connector waits only moldau.table.lock.timeout.ms for a table, because others queue behind it"
+IN_USE = "the connector waits only moldau.table.lock.timeout.ms for a lock, because waiting blocks other sessions"
 
-_PUBLISH_WAIT_MS = 2000  # reads and writes do not queue behind this lock; long enough for autovacuum to give way
+# The timeout for locks that do not block reads and writes. It is long enough for the server to cancel an autovacuum
+# that holds the lock.
+_PUBLISH_WAIT_MS = 2000
 _EXCLUSIVE_ATTEMPTS = 5
 _EXCLUSIVE_PAUSE_S = 0.25
 
@@ -53,13 +55,16 @@ class SetupRunner:
             try:
                 return self._execute(request, f"{before} {statement}".strip())
             except (psycopg.errors.LockNotAvailable, psycopg.errors.DeadlockDetected):
-                time.sleep(_EXCLUSIVE_PAUSE_S)  # lets the application's statements through
+                time.sleep(_EXCLUSIVE_PAUSE_S)  # let the application's blocked statements run
         return None
 
     def _execute(self, request: str, statement: str) -> list[str]:
-        """Run `request`. If the connector lacks the right or the server is read-only, return `statement` to show."""
+        """Run the SQL in `request`, and return an empty list on success.
+
+        If the user lacks a privilege or the server is read-only, return `statement` for an administrator to run.
+        """
         try:
-            # One request is one transaction, so a worker that freezes holds no lock.
+            # Send the whole transaction as one request, so that a frozen worker cannot leave a lock behind.
             self._connection.execute(f"SET LOCAL lock_timeout = {_PUBLISH_WAIT_MS}; {request}".encode())
         except psycopg.errors.InsufficientPrivilege:
             return [statement]

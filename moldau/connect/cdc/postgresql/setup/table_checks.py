@@ -50,7 +50,7 @@ class Table(NamedTuple):
     generated_in_identity: str
     readable_columns: int
     may_use_schema: bool
-    hides_rows: bool  # by row-level security
+    hides_rows: bool  # whether row-level security applies to the connector's user
 
 
 def list_tables(connection: Connection) -> list[Table]:

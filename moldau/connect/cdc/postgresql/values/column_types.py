@@ -1,8 +1,8 @@
 """Maps each PostgreSQL type to Debezium's field schema, and to a parser for its text.
 
-Debezium 3.7 changes some values that Moldau keeps on purpose: `numeric` with a negative scale, the type `name` in the
-stream, and dates that are BC or infinite in a snapshot. An unchanged `bytea` in `base64` mode is the placeholder, not
-null.
+The results differ from Debezium 3.7 on purpose where Debezium loses information: `numeric` with a negative scale, the
+type `name` in the stream, and BC or infinite dates in a snapshot. In `base64` mode, an unchanged `bytea` value becomes
+the placeholder, while Debezium sends null.
 
 The types of PostGIS and pgvector follow Debezium's documentation, and are not tested against a server.
 """
@@ -31,7 +31,7 @@ Parser = Callable[[bytes], Any]  # raises ValueError or ArithmeticError for a va
 
 _ROUNDING = Context(prec=MAX_PREC, rounding=ROUND_HALF_UP)
 _INT32_MAX, _INT64_MAX = 2**31 - 1, 2**63 - 1
-# The values that Debezium gives the infinities.
+# The values that Debezium uses for `infinity` and `-infinity`.
 _INFINITE_TIMESTAMPS = {b"infinity": 9223372036825200000, b"-infinity": -9223372036832400000}
 _INFINITE_COUNTS = {b"infinity": _INT64_MAX, b"-infinity": -_INT64_MAX - 1}
 _INFINITE_ISO = {b"infinity": "+292278994-08-16T23:00:00Z", b"-infinity": "-292275055-05-16T23:00:00Z"}
@@ -44,7 +44,7 @@ _FUNCTION_CALL = re.compile(r"\(*[\w.]+\(.*|CURRENT_(DATE|TIME).*|LOCALTIME.*", 
 class ColumnType(NamedTuple):
     """The field schema and text parser of a PostgreSQL type.
 
-    `form` selects a shortcut by which the fast JSON encoder translates the text. It is empty if there is none.
+    `form` names a special case in the fast JSON encoder, such as "integer". It is empty for types without one.
     """
 
     schema: Schema
@@ -54,8 +54,9 @@ class ColumnType(NamedTuple):
     zero: bytes | None = None
     length: int | None = _INT32_MAX
     scale: int | None = 0
-    placeholder: Any = None  # stands for an unchanged value; None means the usual placeholder for the schema
-    exact_prefix: bytes = b""  # a text without this prefix loses information when it is parsed
+    # The placeholder for an unchanged value. If this is None, the placeholder is derived from the schema.
+    placeholder: Any = None
+    exact_prefix: bytes = b""  # only texts that begin with this prefix are parsed without losing information
 
 
 def _text(schema: Schema, zero: bytes | None = None) -> ColumnType:
@@ -134,7 +135,8 @@ class ColumnTypes:
                 return None
             items = schemas.optional(element.schema) if kind.element.labels is None else element.schema
             parse = partial(literals.array, parse=element.parse)
-            # An array whose first index is not 1 starts with its bounds.
+            # If an array's first index is not 1, its text begins with the bounds instead of "{". Parsing loses these
+            # bounds.
             exact = b"{" if self._settings.sends_types_header else b""
             schema = Schema("array", items=items)
             return ColumnType(schema, parse, length=element.length, scale=element.scale, exact_prefix=exact)
@@ -172,7 +174,8 @@ class ColumnTypes:
                     schemas.MICRO_DURATION,
                     lambda text: _int64(temporal.interval_micros(text)),
                     zero=b"PT0S",
-                    exact_prefix=b"PT" if settings.sends_types_header else b"",  # without years, months and days
+                    # Only an interval without years, months and days converts exactly to microseconds.
+                    exact_prefix=b"PT" if settings.sends_types_header else b"",
                 )
             case "date":
                 return _date(settings.time_mode)._replace(zero=b"1970-01-01", length=13, scale=0)
@@ -188,6 +191,7 @@ class ColumnTypes:
         return None
 
     def _numeric(self, precision: int | None, scale: int | None) -> ColumnType:
+        """Return the field schema and parser of the type `numeric`, for the configured `decimal.handling.mode`."""
         mode = self._settings.decimal_mode
         schema, convert = schemas.decimal(mode, precision, scale)
         unit = None if scale is None else Decimal(1).scaleb(-scale)
@@ -198,7 +202,7 @@ class ColumnTypes:
                     raise ValueError("a decimal must be finite; decimal.handling.mode=string or double keeps it")
                 return _SPECIAL_NUMBERS[text] if mode == "string" else float(text)
             number = Decimal(text.decode())
-            if unit is None and mode == "precise":  # Debezium drops the zeros after the last digit of the fraction
+            if unit is None and mode == "precise":  # Remove trailing zeros from the fraction, as Debezium does.
                 number = Decimal(text.rstrip(b"0").decode()) if b"." in text else number
             return convert(number if unit is None else number.quantize(unit, context=_ROUNDING))
 
@@ -206,6 +210,7 @@ class ColumnTypes:
         return ColumnType(schema, parse, form, b"0", precision or 0, scale)
 
     def _money(self) -> ColumnType:
+        """Return the field schema and parser of the type `money`."""
         settings, stored_scale = self._settings, self._money_scale
         schema, convert = schemas.decimal(settings.decimal_mode, None, settings.money_digits)
         unit = Decimal(1).scaleb(-settings.money_digits)

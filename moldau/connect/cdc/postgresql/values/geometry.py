@@ -11,6 +11,7 @@ _POINT, _LINE_STRING, _POLYGON = 1, 2, 3
 
 
 def _numbers(text: bytes) -> list[float]:
+    """Return all coordinates in the text of a geometric value."""
     return [float(number) for number in text.translate(None, b"()[]{}<>").split(b",")]
 
 

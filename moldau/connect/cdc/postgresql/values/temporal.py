@@ -39,7 +39,8 @@ def timestamp_micros(text: bytes) -> int:
     """Parse a timestamp into microseconds since 1970."""
     try:
         return (datetime.fromisoformat(text.decode()) - _EPOCH) // _MICROSECOND
-    except (ValueError, TypeError):  # before the year 1, after 9999, or with an offset
+    # Use the slower parser for years before 1 or after 9999, and for times with an offset.
+    except (ValueError, TypeError):
         return days(text) * DAY_US + time_micros(text)
 
 
@@ -52,7 +53,8 @@ def iso_timestamp(micros: int, least_digits: int = 0) -> str:
     return f"{iso_date(micros // DAY_US)}T{iso_time(micros, least_digits)}"
 
 
-# Kafka Connect's logical types. A value that Python's types cannot hold stays the number that converters write.
+# The next three functions convert numbers to the Python values of Kafka Connect's logical types. A number outside
+# Python's range is returned unchanged, which converters also accept.
 
 
 def as_date(day: int) -> date | int:
