@@ -1,7 +1,7 @@
 """Joins the parts of long lines, which Docker's `journald` driver splits after 16 KiB.
 
-Only entries within one batch are joined, because the batch's offset declares that all its entries are stored. Parts
-that cannot be joined are stored as separate pieces.
+Parts are joined only within one batch. A part cannot be held for the next batch, because committing a batch's offset
+marks all of its entries as stored. Parts that cannot be joined are stored as separate records.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ class ContainerParts:
 
     @property
     def is_waiting(self) -> bool:
+        """Whether any line is still waiting for more parts."""
         return self._lines.size > 0
 
     def add(self, entry: dict[str, Any]) -> list[dict[str, Any]]:
@@ -40,7 +41,7 @@ class ContainerParts:
         names = ("id", "ordinal", "last")
         record = {f"partial_{name}": entry.get(_PREFIX + name.upper()) for name in names}
         marks = marks_of(record | {"log": "", "container_id": entry.get("CONTAINER_ID")})
-        message = entry.get("MESSAGE")  # a list of bytes if Docker has cut a character
+        message = entry.get("MESSAGE")  # The message is a list of bytes if Docker split the line inside a character.
         is_bytes = type(message) is list and all(type(item) is int for item in message)
         if marks is None or message is None or not (is_bytes or type(message) is str):
             return [entry]

@@ -29,7 +29,8 @@ class LastEntries:
     """
 
     def __init__(self, cursors: Iterable[str] = ()) -> None:
-        self._entries: dict[str, tuple[str, int, str]] = {}  # by the sequence's id: boot, monotonic time and cursor
+        # Maps a sequence id to the boot id, monotonic time and cursor of its last entry.
+        self._entries: dict[str, tuple[str, int, str]] = {}
         for cursor in cursors:
             self.note(cursor)
 
@@ -43,7 +44,7 @@ class LastEntries:
             self._entries[fields[1]] = fields[2], int(fields[3], 16), cursor
 
     def not_before(self, cursor: str) -> list[str]:
-        """Return the remembered cursors that are from the same boot as `cursor`, and not earlier."""
+        """Return the remembered cursors from the same boot as `cursor` whose time is equal or later."""
         if not (fields := _CURSOR.fullmatch(cursor)):
             return []
         boot, monotonic_us = fields[2], int(fields[3], 16)
@@ -61,7 +62,8 @@ class LastEntries:
 class _Mark(NamedTuple):
     boot: str
     monotonic_us: int
-    hash: str = ""  # distinguishes entries with the same time; if empty, the mark covers all of them
+    # The hash distinguishes entries with the same time. An empty hash matches every entry with that time.
+    hash: str = ""
 
 
 class RuntimeMarks:
@@ -91,7 +93,7 @@ class RuntimeMarks:
             del self._marks[next(iter(self._marks))]
 
     def covers(self, name: str, cursor: str) -> bool:
-        """Return whether an entry is at or before the mark up to which the file series `name` has copies."""
+        """Return whether the entry at `cursor` lies in the already read part of the file series `name`."""
         mark = self._marks.get(name)
         return mark is not None and mark.boot in cursor and int(cursor_fields(cursor)["m"], 16) <= mark.monotonic_us
 
@@ -100,7 +102,8 @@ class RuntimeMarks:
         if not self.covers(name, cursor):
             return False
         mark, fields = self._marks[name], cursor_fields(cursor)
-        if (int(fields["m"], 16), fields["x"]) == (mark.monotonic_us, mark.hash):  # later entries of this time are new
+        # This is the last copy. Move the mark back, because further entries with the same time are new.
+        if (int(fields["m"], 16), fields["x"]) == (mark.monotonic_us, mark.hash):
             self._marks[name] = _Mark(mark.boot, mark.monotonic_us - 1)
         return True
 
@@ -114,7 +117,8 @@ def is_same_entry(cursor: str, other: str) -> bool:
 def is_flushed_copy(cursor: str, other: str) -> bool:
     """Return whether two cursors belong to a runtime journal entry and its persistent copy.
 
-    Equal or adjacent sequence numbers do not count. They mean the entry itself, or its repetition after a rotation.
+    Return False if the sequence numbers are equal or adjacent. Equal numbers belong to the very same entry. Adjacent
+    numbers belong to an entry that journald repeated when it rotated the file.
     """
     fields, other_fields = cursor_fields(cursor), cursor_fields(other)
     is_adjacent = fields["s"] == other_fields["s"] and abs(int(fields["i"], 16) - int(other_fields["i"], 16)) <= 1

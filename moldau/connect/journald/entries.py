@@ -25,7 +25,7 @@ def entry_value(entry: dict[str, Any], node: str | None, parser: ValueParser, no
 
     The value's `truncated_fields` lists the fields that journalctl omitted because of their size.
     """
-    # Names with two underscores are the entry's address in the journal, not its data.
+    # Skip fields that begin with two underscores. They describe the entry's position in the journal.
     fields = {name: raw if type(raw) is str else _text(raw) for name, raw in entry.items() if name[:2] != "__"}
     missing = [name for name, text in fields.items() if text is None or (type(text) is list and None in text)]
     own: dict[str, Any] = {name: _first(fields.pop(field, None)) for name, field in _RENAMED.items()}
@@ -40,7 +40,7 @@ def entry_value(entry: dict[str, Any], node: str | None, parser: ValueParser, no
     value = parser.value(message, own | fields, now_ms, time_ms, severity)
     if LAST_MARK in fields:
         value["message"] = message
-    if "truncated_fields" in value:  # the parsed message has a field of that name
+    if "truncated_fields" in value:  # This name is reserved, so rename the parsed message's own field.
         value |= renamed({"truncated_fields": value["truncated_fields"]}, value)
         del value["truncated_fields"]
     if missing:

@@ -12,14 +12,15 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-# Signature, state, file id, id of the sequence numbers, sizes of header and arena, the last and the first sequence
-# number, and the times of the first and the last entry.
+# The header fields that are read: signature, state, file id, sequence id, header size, arena size, last and first
+# sequence number, and the times of the first and last entry.
 _HEADER = struct.Struct("<8s8xB7x16s32x16sQQ56xQQ8xQQ")
 _SIGNATURE = b"LPKSHHRH"
 _ARCHIVED = 2
 REMOTE_FOLDER = "remote"  # where systemd-journal-remote writes
 _MACHINE_ID = re.compile(r"[0-9a-f]{32}")
-_MACHINE_FOLDER = re.compile(r"/([0-9a-f]{32}(?:\.[\w.-]+)?)/[^/]+\Z")  # a namespace may follow the id
+# Matches a folder that is named after a machine id, optionally followed by a journal namespace.
+_MACHINE_FOLDER = re.compile(r"/([0-9a-f]{32}(?:\.[\w.-]+)?)/[^/]+\Z")
 
 
 class JournalFile(NamedTuple):
@@ -34,10 +35,10 @@ class JournalFile(NamedTuple):
     first: int
     last: int
     first_us: int
-    is_archived: bool  # nothing is added any more
+    is_archived: bool  # journald no longer writes to the file
     last_us: int = 0
     inode: int = 0
-    machine: str = ""  # the name of its folder, if that is a machine id
+    machine: str = ""  # the name of the file's folder if it is a machine id, or else empty
 
     def cursor_at(self, sequence: int) -> str:
         """Return a cursor for the first entry whose sequence number is at least `sequence`."""
@@ -45,7 +46,7 @@ class JournalFile(NamedTuple):
 
 
 class JournalLocation(NamedTuple):
-    """Where the journal is: in the files that `patterns` match or, without patterns, in `folders`."""
+    """The location of the journal files. `folders` is used only if `patterns` is empty."""
 
     patterns: Sequence[str]
     folders: Sequence[str]
@@ -74,7 +75,7 @@ class JournalLocation(NamedTuple):
         for path in self.paths():
             try:
                 descriptor, file = open_file(path)
-            except FileNotFoundError:  # rotated just now
+            except FileNotFoundError:  # The file was rotated after it was listed.
                 continue
             except OSError as error:
                 problems[path] = error.strerror or str(error)
@@ -95,7 +96,7 @@ def open_file(path: str) -> tuple[int, JournalFile]:
             raise OSError("it is not a journal file")
         stat = os.fstat(descriptor)
         if stat.st_size < header_size + arena_size:
-            state = 0  # it may still be being copied
+            state = 0  # Do not treat an incomplete file as archived. A copy may still be in progress.
     except OSError:
         os.close(descriptor)
         raise

@@ -15,7 +15,8 @@ from typing import NamedTuple
 
 _READ_BYTES = 1 << 16
 _ERROR_BYTES = 2048
-_CURSOR = re.compile(rb'[{,]\s*"__CURSOR"\s*:\s*"([^"]+)"')  # in a value, these quotes would be escaped
+# This cannot match inside a field's value, because quotes are escaped there.
+_CURSOR = re.compile(rb'[{,]\s*"__CURSOR"\s*:\s*"([^"]+)"')
 _CURSOR_BYTES = 512
 
 
@@ -35,9 +36,9 @@ class Journalctl:
     def __init__(self, descriptor: int, arguments: Sequence[str], most_bytes: int) -> None:
         self.has_ended = False
         self._most_bytes = most_bytes
-        self._pending = bytearray()  # of the entry that is being read
+        self._pending = bytearray()  # the bytes of the current entry so far
         self._is_discarding = False
-        self._cursor = b""  # of the entry that is being discarded
+        self._cursor = b""  # the cursor of the oversized entry that is being discarded
         self._errors = b""
         environment = {**os.environ, "LC_ALL": "C", "SYSTEMD_COLORS": "0", "SYSTEMD_LOG_TARGET": "console"}
         try:

@@ -30,7 +30,8 @@ from moldau.connect.records import Position
 
 _ID_DIGITS = 16
 _COMPLETE = "complete"
-# A missing file is forgotten after this time. If it returns sooner, as on a network mount, it is not read again.
+# A missing file's offset is kept for this long. If the file reappears in time, for example on a network mount, its
+# entries are not read twice.
 _MISSING_MS = 24 * 3_600_000
 _MISSING_MAX = 200
 
@@ -42,7 +43,8 @@ class FileOffset:
     sequence: int = 0
     is_complete: bool = False
     missing_ms: int | None = None
-    time_us: int = 0  # the time of the entry `sequence`, or 0; it reveals a restored file that reuses the number
+    # The time of the last entry that was read, or 0. It is used to detect a restored file that reuses sequence numbers.
+    time_us: int = 0
 
     def move_to_end(self, file: JournalFile) -> None:
         self.sequence, self.time_us = file.last, file.last_us
@@ -74,6 +76,7 @@ class JournalOffset:
         return {"cursor": self.cursor, "files": ",".join(files), **optional}
 
     def of(self, file: JournalFile) -> FileOffset:
+        """Return the read position in a journal file. An unknown file starts at its beginning."""
         return self._files.setdefault(file.id[:_ID_DIGITS], FileOffset())
 
     def lacks_any(self, present: Collection[str]) -> bool:

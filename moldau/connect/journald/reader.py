@@ -29,7 +29,8 @@ _READ_ENTRIES = 500
 _LOOKUP_S = 120.0
 _RETRY_S = 60.0
 _SEQUENCE = re.compile(r";i=([0-9a-f]+)")
-_NO_UNIT = "Failed to add filter for units: No data available"  # a pattern matches no unit of this file
+# Journalctl prints this if a unit pattern matches nothing in the file.
+_NO_UNIT = "Failed to add filter for units: No data available"
 _NOT_ABOUT_THE_FILE = re.compile(r"status -|Failed to add|unrecognized option|cannot be started|interrupted")
 
 
@@ -56,11 +57,14 @@ class JournalReader:
     report_loss: Callable[[int, str], None]
 
     def __post_init__(self) -> None:
-        self._verified: dict[str, int] = {}  # by file id: the inode in which the entry at its offset was found
-        self._unrelated: set[tuple[str, str]] = set()  # (file id, sequence id) pairs with no copies in this round
+        # Maps a file id to the inode that the file had when its stored offset was verified.
+        self._verified: dict[str, int] = {}
+        # The (file id, sequence id) pairs that were checked since the last scan and have no entries in common.
+        self._unrelated: set[tuple[str, str]] = set()
         self._running: set[Journalctl] = set()
         self._is_interrupted = False
-        # By file id: the file's last sequence number when it was last read, and when to retry even if it has not grown.
+        # Maps a file id to two values: the file's last sequence number at the previous attempt to read it, and the time
+        # of the next attempt if the file does not grow.
         self._tried: dict[str, tuple[int, float | None]] = {}
 
     def entries(self, files: Collection[JournalFile]) -> Generator[Entry, None, None]:
@@ -71,7 +75,7 @@ class JournalReader:
         self._tried = {file.id: self._tried[file.id] for file in files if file.id in self._tried}
         self._verified = {file.id: self._verified[file.id] for file in files if file.id in self._verified}
         for file in files:
-            with suppress(JournalError, OSError):  # reading the file reports it
+            with suppress(JournalError, OSError):  # Ignore errors here. They are reported when the file is read.
                 self._follow_restore(file)
         self._unrelated.clear()
         waiting = sorted(filter(self._is_due, files), key=lambda file: file.first_us)
@@ -128,7 +132,8 @@ class JournalReader:
         offset, cursor, marks = self.offset.of(file), entry.fields["__CURSOR"], self.offset.runtime
         is_copy = False
         for last in self.offset.last.not_before(cursor):
-            if last.startswith(f"{file.cursor_at(offset.sequence)};"):  # the previous entry of this same file
+            # `last` is just the previous entry of this file, so no copy is involved.
+            if last.startswith(f"{file.cursor_at(offset.sequence)};"):
                 continue
             pair = file.id, cursor_fields(last)["s"]
             if is_same_entry(cursor, last):
@@ -140,15 +145,17 @@ class JournalReader:
                     self._unrelated.add(pair)
         self.offset.cursor, offset.sequence, offset.time_us = cursor, entry.sequence, time_us
         is_copy |= marks.take_copy(file.sequence_id, cursor)
-        is_copy |= marks.take_copy(file.machine, cursor)  # a mark of an earlier release
+        is_copy |= marks.take_copy(file.machine, cursor)  # Earlier releases stored their marks under the machine id.
         if not is_copy:
             self.offset.last.note(cursor)
         return not is_copy
 
     def _is_flush(self, file: JournalFile, entry: Entry, last: str, files: Collection[JournalFile]) -> bool:
-        """Return whether `file` has flushed copies of entries that were already read, from `entry` up to `last`.
+        """Return whether the entries of `file` from `entry` on are copies from the runtime journal.
 
-        Either of two findings proves this:
+        `last` is the cursor of the last entry that was read from the presumed runtime journal.
+
+        The entries are copies if either of these conditions holds:
 
         - A copy of the entry at the cursor `last` follows in this file, or in a later file.
         - `entry` itself was already read from the series of files that `last` belongs to.
@@ -173,7 +180,7 @@ class JournalReader:
         """Return the sequence number of an entry's flushed copy in a file, or 0 if the file has no such copy."""
         moment = "b={b};m={m};t={t}".format_map(cursor_fields(cursor))
         with (
-            suppress(JournalError, OSError),  # reading the file reports it
+            suppress(JournalError, OSError),  # errors are reported later, when the file is read
             self._opened(file) as descriptor,
             closing(self._entries_from(descriptor, moment)) as entries,
         ):
@@ -191,7 +198,8 @@ class JournalReader:
             skipped = [file for file in files if file.sequence_id == sequence_id]
             skipped = [file for file in skipped if 0 < file.first <= self.offset.of(file).sequence]
             if file := max(skipped, key=lambda file: self.offset.of(file).sequence, default=None):
-                with suppress(JournalError, OSError), self._opened(file) as descriptor:  # reading the file reports it
+                # Ignore errors here. They are reported when the file is read.
+                with suppress(JournalError, OSError), self._opened(file) as descriptor:
                     if entry := self._look_up(descriptor, file.cursor_at(self.offset.of(file).sequence)):
                         self.offset.last.note(entry["__CURSOR"])
 
@@ -219,7 +227,8 @@ class JournalReader:
         if not offset.time_us:
             self._verified[file.id] = file.inode
             return False
-        if file.last < offset.sequence:  # it may be only an old copy
+        # A shorter file may just be an old copy. It was restored only if it also has newer entries.
+        if file.last < offset.sequence:
             self._verified.pop(file.id, None)
             return file.last_us > offset.time_us
         if file.last == offset.sequence:
@@ -257,14 +266,16 @@ class JournalReader:
                     while not child.has_ended:
                         for line in child.read(1.0, _READ_ENTRIES):
                             entry = self._entry(line, descriptor)
-                            if entry.sequence > file.last:  # the other files get their turn first
+                            # This entry was added after the scan. Leave it for the next scan, so that the other files
+                            # are read too.
+                            if entry.sequence > file.last:
                                 return
                             if entry.sequence > offset.sequence:
                                 yield entry
                     child.check()
                     if messages := child.take_messages():
                         raise JournalError(messages)
-        except FileNotFoundError:  # it was rotated, and the next scan finds it
+        except FileNotFoundError:  # The file was rotated. The next scan finds it under its new name.
             del self._tried[file.id]
             return
         except (JournalError, OSError) as error:
@@ -286,7 +297,7 @@ class JournalReader:
         self.report(file.path, str(error))
 
     def _sequence_before(self, cursor: str, file: JournalFile) -> int:
-        """Return the sequence number in `file` up to which entries are at or before a cursor."""
+        """Return the sequence number of the last entry in `file` that is not after `cursor`."""
         try:
             with self._opened(file) as descriptor:
                 following = self._look_up(descriptor, cursor)

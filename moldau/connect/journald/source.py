@@ -34,22 +34,22 @@ _PRIORITIES = ("emerg", "alert", "crit", "err", "warning", "notice", "info", "de
 _MATCH = re.compile(r"\+|(?!__|\d)[A-Z0-9_]{1,64}=[^\0]*", re.DOTALL)
 _LINE_RECORDS = 16  # an entry's JSON may be this many times as large as `record.max.bytes`
 _LEAST_LINE_BYTES = 1 << 20
-_SCAN_SHARE = 20  # the pause after a scan of many files is this many times its cost
+_SCAN_SHARE = 20  # The pause between scans is at least this many times the CPU time of a scan.
 _VACUUMED = "If later entries were vacuumed too, they are lost"
 _FLUSHED = "If journald has flushed them to the persistent journal, they are read from there"
 _RIGHTS = "add the worker's user to the group systemd-journal, or name the files that it may read in journal.files"
 
 
 class JournaldSource(ParserSettings, SourceConnector):
-    """The entries of systemd's journal, with the host's name as the key."""
+    """Reads the entries of systemd's journal into a topic, with the host name as the key."""
 
     topic = Setting("topic", str, doc="The topic that gets the entries.")
     directory = Setting(
         "journal.directory",
         str,
         None,
-        doc="A directory with journal files. Its subdirectories are read if they are named `remote` or after a "
-        "machine id; a warning names others with journals. By default all of /var/log/journal and "
+        doc="A directory with journal files. A subdirectory is read if its name is `remote` or a machine id. "
+        "Journals in other subdirectories cause a warning. The default is all of /var/log/journal and "
         "/run/log/journal, including other machines' journals.",
     )
     files = Setting(
@@ -62,7 +62,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         "journal.units",
         list[str],
         None,
-        doc="Only the entries of these units, and those about them. Patterns are allowed.",
+        doc="Read only the entries from or about these systemd units. Patterns are allowed.",
     )
     priority = Setting(
         "journal.priority",
@@ -75,8 +75,8 @@ class JournaldSource(ParserSettings, SourceConnector):
         "journal.matches",
         list[str],
         None,
-        doc="Conditions such as `_TRANSPORT=kernel`. Those on one field are alternatives, those on different fields "
-        "must all hold, and `+` separates alternative groups.",
+        doc="Conditions such as `_TRANSPORT=kernel`. Conditions on the same field are combined with OR, and "
+        "conditions on different fields with AND. `+` separates alternative groups.",
     )
     read_from = Setting(
         "read.from",
@@ -92,7 +92,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         int,
         oversized.MAX_VALUE_BYTES,
         least=8192,
-        doc="The largest fields of a larger value are truncated.",
+        doc="The maximum size of a value. If a value exceeds it, the largest fields are truncated.",
     )
     gives_log_keys = prefers_bulk = True
     _reader: JournalReader | None = None
@@ -180,7 +180,8 @@ class JournaldSource(ParserSettings, SourceConnector):
         if self.directory is not None and not os.path.isdir(folders[0]):
             raise JournalError(f"journal.directory: {folders[0]} is not a folder, or may not be entered")
         paths = self._location.paths()
-        # Often only systemd-journal-remote may read this folder, so a lack of permission causes only a warning.
+        # Often only systemd-journal-remote has permission to read the `remote` folder. An unreadable file there causes
+        # a warning instead of an error.
         remote = tuple(os.path.join(folder, REMOTE_FOLDER, "") for folder in folders)
         for path in paths:
             is_optional = not patterns and os.path.join(path, "").startswith(remote)
@@ -209,7 +210,7 @@ class JournaldSource(ParserSettings, SourceConnector):
     def _scan(self) -> list[JournalFile]:
         """Return the current journal files, and report the files that are unreadable or have disappeared."""
         files, problems = self._location.scan()
-        if self._offset.lacks_any(files):  # a scan can miss a file that is being renamed
+        if self._offset.lacks_any(files):  # Scan again, because a scan can miss a file that is being renamed.
             files = files | self._location.scan()[0]
         for path, problem in problems.items():
             self._report(path, problem)
@@ -250,6 +251,7 @@ class JournaldSource(ParserSettings, SourceConnector):
             )
 
     def _report(self, path: str, problem: str) -> None:
+        """Count and log an unreadable journal file, once per path."""
         if path not in self._problems:
             self._problems.add(path)
             self.counts["unreadable_files"] += 1

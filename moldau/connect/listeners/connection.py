@@ -54,19 +54,20 @@ class ReceiveBudget:
 class Connection:
     """A sender's connection, with non-blocking reads and writes.
 
-    Methods raise OSError. They raise TimeoutError if the waits for one request add up to `timeout_s`.
+    Methods raise OSError if the connection fails. They raise TimeoutError if the total waiting time for one request
+    reaches `timeout_s`.
     """
 
     def __init__(self, accepted: socket.socket, sender: str, budget: ReceiveBudget, timeout_s: float) -> None:
         accepted.setblocking(False)
-        with suppress(OSError):  # it may be reset already
+        with suppress(OSError):  # The sender may already have reset the connection.
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         self.sender = sender
-        self.active_s = time.monotonic()  # when it last completed a request or a message
+        self.active_s = time.monotonic()  # when the last request or message was completed
         self.is_reading = False  # whether it is waiting for data from the sender
-        self.only_reads = False  # its protocol has no responses
-        self.was_cut = False  # it was ended while its sender was still sending
+        self.only_reads = False  # whether the protocol has no responses
+        self.was_cut = False  # whether the listener stopped while the sender was still sending
         self._socket = accepted
         self._budget = budget
         self._timeout_s = self._patience_s = timeout_s
@@ -87,7 +88,7 @@ class Connection:
         Reading pauses while `may_read` is not set. The wait for data counts toward the request timeout only if `timed`
         is true.
         """
-        await asyncio.sleep(0)  # a fast sender must not starve the others
+        await asyncio.sleep(0)  # Yield to the event loop, so that a fast sender cannot starve the others.
         await self._budget.wait(self)
         while True:
             while may_read is not None and not may_read.is_set():
@@ -121,7 +122,8 @@ class Connection:
         """Begin to shut down: reading ends as soon as the sender pauses, or at the deadline."""
         self._end_s = deadline_s
         if self.only_reads:
-            self.end_writing()  # rsyslog checks for this before it sends, and then keeps its messages
+            # Rsyslog notices the half-closed connection before it sends, and keeps its messages for a retry.
+            self.end_writing()
         self._wake(True)
 
     def end_writing(self) -> None:
@@ -171,5 +173,6 @@ class Connection:
         return is_ready
 
     def _wake(self, is_ready: bool) -> None:
+        """End the current wait for the socket. `is_ready` is False if the wait timed out."""
         if self._ready is not None and not self._ready.done():
             self._ready.set_result(is_ready)

@@ -11,7 +11,8 @@ from contextlib import suppress
 
 _LARGEST = 1 << 16
 _ROUND_DATAGRAMS, _ROUND_BYTES = 2000, 256 << 10
-_SO_MEMINFO, _MEMINFO = 55, struct.Struct("9I")  # Linux; the last number is the drops
+# Linux's socket statistics. The last of the nine numbers counts dropped datagrams.
+_SO_MEMINFO, _MEMINFO = 55, struct.Struct("9I")
 
 # `socket.recvfrom` releases the GIL. While the task is busy, getting it back takes 5 ms, which allows only 200
 # datagrams a second. A call through PyDLL keeps the GIL, which is harmless for a non-blocking socket.
@@ -24,13 +25,14 @@ class DatagramReader:
     """Reads datagrams in batches from a non-blocking UDP socket."""
 
     def __init__(self, bound: socket.socket, buffer_bytes: int) -> None:
-        with suppress(OSError):  # Linux lowers a size above its limit; macOS rejects it
+        with suppress(OSError):  # If the size exceeds the system's limit, Linux reduces it, but macOS raises an error.
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
         self.socket = bound
         self._data = ctypes.create_string_buffer(_LARGEST)
         self._address = ctypes.create_string_buffer(128)
         self._address_size = ctypes.c_uint32(len(self._address))
-        self._host = slice(8, 24) if bound.family == socket.AF_INET6 else slice(4, 8)  # in a sockaddr
+        # The position of the IP address in a sockaddr structure.
+        self._host = slice(8, 24) if bound.family == socket.AF_INET6 else slice(4, 8)
         self._drops = 0
 
     def read(self) -> dict[str, list[bytes]]:

@@ -53,7 +53,7 @@ def bind(endpoint: Endpoint) -> socket.socket:
     bound = None
     try:
         bound = socket.socket(family, socket.SOCK_DGRAM if endpoint.is_udp else socket.SOCK_STREAM)
-        if family == socket.AF_INET6:  # so that [::] and 0.0.0.0 can be listed together
+        if family == socket.AF_INET6:  # Accept only IPv6, so that [::] and 0.0.0.0 can use the same port.
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         if not endpoint.is_udp:  # with UDP, SO_REUSEADDR would let two programs share the port unnoticed
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

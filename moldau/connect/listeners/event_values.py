@@ -49,13 +49,14 @@ class EventValues:
     """
 
     def __init__(self, settings: ParserSettings, counts: Counter[str], counters: EventCounters, most: int) -> None:
-        self.most_bytes = most  # of an event
+        self.most_bytes = most  # the size limit for one event
         self._counters = counters
         self._parser = settings.value_parser(counts)
         self._has_parser = settings.parser is not None
         times = settings.timestamp_parser(counts)
         self._common, self._repeated_hours = CommonFields(times), times.repeated_hours
-        self.read_time = settings.timestamp_parser(counts).read  # for times outside of a record
+        # Parses times that are sent separately from the event's fields.
+        self.read_time = settings.timestamp_parser(counts).read
         self._budget = ValueBudget(most)
         self._rejected, self._reason = 0, ""
 
@@ -89,8 +90,8 @@ class EventValues:
             self.note_irregular(own, "it is not a JSON object, and becomes the message")
             return self._item(self._parser.value(line, own, received_ms, time_ms), own)
         if event.message == line and "date" in event.fields and type(event.fields.get("log")) is str:
-            event = event._replace(message=event.fields["log"])  # as in Fluent Bit's MessagePack
-        if event.message == line:  # it has no message to parse
+            event = event._replace(message=event.fields["log"])  # Fluent Bit puts the message in the field `log`.
+        if event.message == line:  # The object has no message field, so the configured parser does not apply.
             return self._item(value_of(event, own, received_ms, time_ms), own)
         return self.of_event(event, own, received_ms, time_ms)
 
@@ -136,9 +137,11 @@ class EventValues:
         return True
 
     def note_irregular(self, own: Mapping[str, Any], what: str) -> None:
+        """Count and log an event that had to be repaired or kept as text."""
         self._counters.report("irregular_events", f"an event of {own['sender']} is irregular: {what}")
 
     def reject(self, own: Mapping[str, Any], error: TooLarge) -> None:
+        """Count and log an event that is too large to be stored."""
         self._rejected, self._reason = self._rejected + 1, f"an event is rejected: {error}"
         self._counters.report("rejected_events", f"an event of {own['sender']} is rejected: {error}")
 

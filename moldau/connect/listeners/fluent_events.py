@@ -25,9 +25,9 @@ from moldau.connect.parsing.parsed_line import renamed
 from moldau.connect.parsing.severity import severity_of_otlp_number
 
 _EVENT_TIME = struct.Struct(">II")  # seconds and nanoseconds
-_SECONDS_MAX = 10**11  # the year 5138; larger numbers have another unit
+_SECONDS_MAX = 10**11  # This is in the year 5138. Larger timestamps are assumed not to be in seconds.
 _MILLISECONDS_MAX = 1000 * _SECONDS_MAX
-_GROUP_STARTS = (-1, (1 << 32) - 1, (1 << 64) - 1)  # also as unsigned numbers
+_GROUP_STARTS = (-1, (1 << 32) - 1, (1 << 64) - 1)  # the time -1, in signed and unsigned encodings
 _GROUP_ENDS = (-2, (1 << 32) - 2, (1 << 64) - 2)
 _OTLP_FIELDS = ("severity_number", "severity_text", "event_name", "trace_id", "span_id", "trace_flags")
 _OTLP_ID_BYTES = {"trace_id": 16, "span_id": 8}
@@ -95,7 +95,8 @@ class FluentEvents:
             own = own | {"metadata": metadata}
             if type(metadata) is dict and type(otlp := metadata.get("otlp")) is dict:
                 _add_otlp_fields(record, otlp, reader)
-        if type(seconds) in (int, float) and 0 <= seconds < _SECONDS_MAX:  # 0 asks for the time of arrival
+        # A time of 0 means that the time of arrival should be used.
+        if type(seconds) in (int, float) and 0 <= seconds < _SECONDS_MAX:
             return FluentEvent(round(seconds * 1000) + nanoseconds // 1_000_000 or None, own, record)
         time_ms = None if moment is None else self._values.read_time(str(moment))
         if moment is not None and (time_ms is None or time_ms >= _MILLISECONDS_MAX):

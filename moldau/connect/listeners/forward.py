@@ -33,7 +33,8 @@ from moldau.connect.listeners.source import ListenerSource, listeners_setting, r
 from moldau.connect.settings import Secret, Setting
 
 _PING_BYTES = 4096
-_REQUEST_BYTES = 257 << 20  # a full chunk of Fluentd's file buffer, and the envelope
+# Enough for the largest chunk of Fluentd's file buffer (256 MiB), plus the rest of the request.
+_REQUEST_BYTES = 257 << 20
 
 
 class ForwardSource(ListenerSource):
@@ -44,14 +45,14 @@ class ForwardSource(ListenerSource):
     events = ("rejected_requests", "incomplete_lines", *EVENT_COUNTERS)
 
     listeners = listeners_setting("tcp://127.0.0.1:24224")
-    shared_key = Setting("shared.key", Secret, None, doc="The key that senders prove in the handshake.")
+    shared_key = Setting("shared.key", Secret, None, doc="The key with which senders authenticate in the handshake.")
     request_bytes = request_bytes_setting(_REQUEST_BYTES)
     partial_wait_ms = Setting(
         "container.partial.wait.ms",
         int,
         5000,
         least=0,
-        doc="How long a part of a container's line waits for the next. With 0, only parts of one request are joined.",
+        doc="How long to wait for the next part of a split container line. 0 joins parts only within a request.",
     )
 
     def _problems(self) -> dict[str, str]:
@@ -60,7 +61,7 @@ class ForwardSource(ListenerSource):
     def _handlers(self) -> Handlers:
         counters = EventCounters(self.name, self.counts)
         values = EventValues(self, self.counts, counters, self.queue_bytes)
-        # A line may grow when it is escaped or parsed, and must still be an event that fits in the queue.
+        # Allow only half of the queue's size, because a joined line may grow when it is escaped or parsed.
         lines = PartialLines(self.queue_bytes // 2, self.partial_wait_ms)
         requests = ForwardRequests(values, self._own_fields, counters, lines, self.request_bytes, self.queue_bytes)
         protocol = _ForwardProtocol(requests, self.shared_key.value.encode() if self.shared_key else None)
@@ -74,8 +75,10 @@ class _ForwardProtocol:
     requests: ForwardRequests
     shared_key: bytes | None
     # These two fields change only under the server's `decoding` lock.
-    _held_acks: dict[asyncio.Event, list[WaitingLine]] = field(default_factory=dict)  # set when the lines are queued
-    _last_commit: asyncio.Event | None = None  # set when the last entry that a sender waits for is committed
+    # One event for each delayed acknowledgement. The event is set when all of the listed lines are queued.
+    _held_acks: dict[asyncio.Event, list[WaitingLine]] = field(default_factory=dict)
+    # This event is set when the newest queue entry that needs an acknowledgement is committed.
+    _last_commit: asyncio.Event | None = None
 
     async def serve(self, server: Server, connection: Connection) -> None:
         stream = StreamSplitter(_PING_BYTES)
@@ -149,7 +152,8 @@ class _ForwardProtocol:
         if batch.chunk is not None:
             if is_queued is not None:
                 await is_queued.wait()
-            if self._last_commit is not None:  # the queue commits in order
+            # Entries are committed in order, so it is enough to wait for the newest one.
+            if self._last_commit is not None:
                 await self._last_commit.wait()
             await connection.write(msgspec.msgpack.encode({"ack": batch.chunk}))
         return True
@@ -161,7 +165,7 @@ class _ForwardProtocol:
                 server.put(items, sender)
             else:
                 _, self._last_commit = server.put_awaited(items, sender, is_resent=batch.chunk is not None)
-        if batch.is_last:  # before the last batch, a released line may not be queued yet
+        if batch.is_last:  # Wait for the request's last batch. Until then, a released line may not be in the queue yet.
             for is_queued, waiting in list(self._held_acks.items()):
                 if all(line.is_released for line in waiting):
                     del self._held_acks[is_queued]

@@ -27,25 +27,28 @@ from moldau.connect.listeners.partial_lines import MARKS, JoinedLine, PartialLin
 from moldau.connect.listeners.queue import ITEM_BYTES
 
 _HEARTBEAT = b"\xc0"
-_NAME_MAX = 1024  # of a tag and a chunk id
+_NAME_MAX = 1024  # the maximum length of a tag or a chunk id
 _BATCHES_PER_QUEUE = 8
 _NOT_TOGETHER = "its parts did not come together; see container.partial.wait.ms and queue.max.bytes"
 _ACK_OF_EACH_PART = "the sender waits for an acknowledgement of each part; turn off Docker's fluentd-request-ack"
-_TIME_AS_TEXT = re.compile(rb"[ -~]+")  # packed entries never begin with such a byte
+# Tells a time that is sent as text from packed entries, which never begin with printable ASCII.
+_TIME_AS_TEXT = re.compile(rb"[ -~]+")
 
 
 @dataclass
 class Batch:
     """Decoded record values, grouped by sender.
 
-    Only a batch with `is_last` may have a `chunk` id to acknowledge, or an `error` from the request after it.
+    `chunk` and `error` are set only if `is_last` is true. `chunk` is the id to acknowledge. `error` is the failure that
+    ended the decoding.
     """
 
     items: defaultdict[str, list[bytes]] = field(default_factory=lambda: defaultdict(list))
     size: int = 0
     is_last: bool = False
     chunk: str | None = None
-    waiting: list[WaitingLine] = field(default_factory=list)  # the incomplete lines that have parts of the chunk
+    # The split lines that this chunk contributed to and that are still incomplete.
+    waiting: list[WaitingLine] = field(default_factory=list)
     error: Malformed | None = None
 
 
@@ -65,7 +68,8 @@ class ForwardRequests:
 
         Stop after a request that needs an acknowledgement or fills a batch. Yield nothing if no request is complete.
 
-        The last batch is empty only if it is the only one. Its commit therefore implies that all batches are committed.
+        An empty batch never follows other batches. The caller can therefore wait for the commit of the last batch to
+        know that all batches are committed.
         """
         batch, taken, most = Batch(), 0, self.queue_bytes // _BATCHES_PER_QUEUE
         try:
@@ -104,8 +108,8 @@ class _Request:
     def __init__(self, decoder: ForwardRequests, sender: str, events: FluentEvents) -> None:
         self.chunk: str | None = None
         self.waiting: list[WaitingLine] = []
-        self._line_names: dict[tuple[str, ...], None] = {}  # the long lines of which the request has parts
-        self._is_single = False  # whether it has the mode Message
+        self._line_names: dict[tuple[str, ...], None] = {}  # the ids of the split lines in this request
+        self._is_single = False  # whether the request uses Message mode, which has a single event
         self._decoder = decoder
         self._sender = sender
         self._events = events

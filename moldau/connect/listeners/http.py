@@ -26,7 +26,8 @@ from moldau.connect.parsing.json_repair import is_json, repaired
 
 _JSON = "application/json"
 _MESSAGE_PACK = ("application/msgpack", "application/x-msgpack")
-_UNDECLARED = ("", "application/x-www-form-urlencoded", "application/octet-stream")  # the second is curl's default
+# These media types say nothing about the format. curl sends the second one by default.
+_UNDECLARED = ("", "application/x-www-form-urlencoded", "application/octet-stream")
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 _OTHER_CHARSET = re.compile(r"utf-16(?:le|be)?|iso-8859-1?[0-9]|windows-125[0-8]")
 _ARRAY_OF_EVENTS = re.compile(rb'\[\s*+[{"]')

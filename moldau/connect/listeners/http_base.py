@@ -11,7 +11,8 @@ from moldau.connect.listeners.server import Handlers
 from moldau.connect.listeners.source import ListenerSource, request_bytes_setting
 from moldau.connect.settings import Secret, Setting
 
-_RECORDS_PER_REQUEST_BYTE = 4  # how much larger records may be than their request, as each gets the common fields
+# Records may be this many times as large as their request, because common fields are added to each record.
+_RECORDS_PER_REQUEST_BYTE = 4
 
 
 class HttpListenerSource(ListenerSource):

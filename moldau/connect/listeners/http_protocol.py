@@ -56,7 +56,7 @@ class BodyFormat(ABC):
     values: EventValues
     own_fields: Callable[[str], dict[str, Any]]
     request_bytes: int
-    records_bytes: int  # the most that the records of one request may take
+    records_bytes: int  # the size limit for all records of one request
 
     @abstractmethod
     def check_request(self, request: Request) -> None:
@@ -136,7 +136,7 @@ class HttpProtocol:
             if scheme.lower() != "bearer" or not any(matches):
                 why = "it needs the header `Authorization: Bearer TOKEN` with a valid token"
                 raise Rejected(401, why, [("www-authenticate", "Bearer")])
-        elif "origin" in headers:  # any web page could otherwise write to a listener on loopback
+        elif "origin" in headers:  # Reject browsers. Otherwise any web page could write to a listener on localhost.
             raise Rejected(403, "a request from a browser needs a token")
         if method not in (b"POST", b"PUT"):
             raise Rejected(405, "send records with POST", [("allow", "POST, PUT")])
@@ -159,7 +159,8 @@ class HttpProtocol:
             if len(body) > self.request_bytes:
                 raise too_large(self.request_bytes)
             connection.hold(len(body))
-            if (chunks := chunks + 1) % 256 == 0:  # one read can have thousands of tiny chunks
+            # Yield to other connections regularly, because one read can contain thousands of tiny chunks.
+            if (chunks := chunks + 1) % 256 == 0:
                 await asyncio.sleep(0)
         return body
 
@@ -193,6 +194,7 @@ class HttpProtocol:
 
 
 def _require_room(server: Server) -> None:
+    """Raise Rejected if the connector is paused or its queue is full."""
     if server.is_paused():
         raise Rejected(503, "the connector is paused; send it again later", _RETRY_AFTER)
     if not server.queue.has_room:

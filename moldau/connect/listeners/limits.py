@@ -10,10 +10,13 @@ from moldau.connect.parsing.json_repair import JSON_STRING
 DEPTH_MAX = 64
 TOO_DEEP = f"what is nested more than {DEPTH_MAX} levels deep is kept as text"
 _JSON_STRINGS = re.compile(JSON_STRING, re.DOTALL)
-_BYTES_PER_VALUE = 16  # a decoded value takes up to 100 bytes of memory, however short it was
+# One value is allowed for every 16 bytes of a size limit. The number of values needs its own limit, because even a tiny
+# value takes up to 100 bytes of memory when decoded.
+_BYTES_PER_VALUE = 16
 _FEWEST_VALUES = 10_000
-_GZIP = 32 + zlib.MAX_WBITS  # also zlib's header, which is HTTP's deflate
-_SLICE = 1 << 12  # zlib copies the rest of its input after each member
+_GZIP = 32 + zlib.MAX_WBITS  # Accepts both the gzip format and the zlib format, which HTTP calls deflate.
+# Input is decompressed in small slices, because zlib copies all remaining input after each gzip member.
+_SLICE = 1 << 12
 
 
 class Malformed(ValueError):
@@ -55,6 +58,7 @@ class ValueBudget:
 
 
 def _separators(text: bytes) -> int:
+    """Count commas and opening brackets, as an upper bound for the number of values in a JSON text."""
     return text.count(b",") + text.count(b"[") + text.count(b"{")
 
 

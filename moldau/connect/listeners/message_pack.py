@@ -59,11 +59,12 @@ class StreamSplitter:
     def reset(self, most: int) -> None:
         """Reset the scan for the next value, which may have at most `most` bytes."""
         self._most = most
-        self._at = 0  # may be after the buffer's end, within a string
-        self._missing = 1  # values until the outermost is complete
+        self._at = 0  # The scan position. It is beyond the buffer's end while a string is incomplete.
+        self._missing = 1  # how many more values are needed to complete the top-level value
 
     @property
     def may_have_value(self) -> bool:
+        """Whether enough bytes have arrived that the next value could be complete."""
         return bool(self.buffer) and len(self.buffer) >= self._at + self._missing
 
     def next_value(self) -> bytearray | None:
@@ -78,7 +79,7 @@ class StreamSplitter:
         if missing or at > len(data):
             self._at, self._missing = at, missing
             return None
-        if 2 * at > len(data):  # the smaller part is copied
+        if 2 * at > len(data):  # Split the buffer so that only the smaller part is copied.
             value, self.buffer = data, data[at:]
             del value[at:]
         else:
@@ -113,12 +114,14 @@ def _skip(data: bytes | bytearray, at: int, end: int, missing: int) -> tuple[int
 class Reader:
     """Decodes consecutive MessagePack values of at most `most` bytes each. Invalid data raises Malformed.
 
-    Binary values, NaN, infinities, map keys and values that are nested too deeply are all returned as strings.
+    These are returned as strings: binary values, NaN, infinities, all map keys, and any value that is nested too
+    deeply.
     """
 
     def __init__(self, data: bytes | bytearray, most: int, start: int = 0, end: int | None = None) -> None:
-        self.was_too_deep = False  # of the last value
-        self._data = bytes(data) if len(data) <= most else data  # slices of bytes are faster
+        self.was_too_deep = False  # whether the last value exceeded the nesting limit
+        # Convert small inputs, because slicing bytes is faster than slicing a bytearray.
+        self._data = bytes(data) if len(data) <= most else data
         self._most = most
         self._at = self._start = start
         self._end = self._stop = len(data) if end is None else end
@@ -211,7 +214,7 @@ class Reader:
         if kind == _BYTES:
             self._at = end = at + size
             if end > self._stop:
-                self._take(0)  # raises the error
+                self._take(0)  # raises Malformed or TooLarge
             try:
                 return self._data[at:end].decode()
             except UnicodeDecodeError:
@@ -248,7 +251,8 @@ class Reader:
             if type(key) is str:
                 fields[key] = value_at(depth)
                 continue
-            # If maps are nested as keys, each call of `str` would double the backslashes.
+            # Use the raw bytes if the name has backslashes. For maps that are nested as keys, `str` would double the
+            # backslashes at every level.
             name = str(key)
             name = self._text(start, self._at) if "\\" in name else name
             others.append((name, self._value(depth)))
@@ -260,6 +264,7 @@ class Reader:
         return fields
 
     def _skip_from(self, start: int, count: int) -> None:
+        """Move past `count` values that begin at offset `start`. Raise Malformed if they are incomplete."""
         self._at, missing = _skip(self._data, start, self._end, count)
         if missing or self._at > self._end:
             raise _incomplete()

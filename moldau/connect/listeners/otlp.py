@@ -144,7 +144,8 @@ class _Events:
         if not 0 <= nanoseconds < 1 << 64:
             self._values.note_irregular(self._own, "its time is not valid, and is kept in the field timestamp_")
             stated["timestamp_"], nanoseconds = str(nanoseconds), 0
-        raw = record.body.bytes_value if record.body else None  # a line whose encoding the sender did not know
+        # Senders use a binary body for a line whose encoding they do not know.
+        raw = record.body.bytes_value if record.body else None
         if raw is None:
             body = self._plain(record.body, 0)
         else:
@@ -188,7 +189,7 @@ class _Events:
             return self._attributes(value.kvlist_value.values, "", depth + 1)
         if value.bytes_value is not None:
             self._has_bytes = True
-            return bytes(value.bytes_value)  # JSON has them in base64
+            return bytes(value.bytes_value)  # encoded as base64 when the value is written as JSON
         if value.double_value is not None:
             return value.double_value if math.isfinite(value.double_value) else non_finite_text(value.double_value)
         return value.bool_value if value.int_value is None else value.int_value

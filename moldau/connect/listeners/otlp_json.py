@@ -29,8 +29,8 @@ from moldau.connect.listeners.otlp_messages import (
 from moldau.connect.parsing.json_repair import repaired
 from moldau.core.base.decoding import prepared
 
-_JSON_DEPTH_MAX = 4 * (DEPTH_MAX + 2)  # a level of a map is four levels of JSON
-# Not strict: 64-bit numbers, NaN and the infinities come as strings.
+_JSON_DEPTH_MAX = 4 * (DEPTH_MAX + 2)  # OTLP needs four levels of JSON for each level of a nested map.
+# The decoders are not strict, because 64-bit numbers, NaN and infinities arrive as strings.
 _REQUEST = msgspec.json.Decoder(ExportRequest, strict=False)
 _RECORD = msgspec.json.Decoder(LogRecord, strict=False)
 # Protobuf's JSON parsers also accept the snake_case names of the .proto file. Replacing these keys is safe, because
@@ -42,7 +42,7 @@ _CAMEL_CASE = {
     if "_" in field.name
 }
 _PROTO_NAME = re.compile(rb'(?<=")(?:%b)(?="\s*+:)' % b"|".join(_CAMEL_CASE))
-_PROTO_NAME_END = re.compile(rb'_[a-z]++"\s*+:')  # a much faster test for whether such a name may occur
+_PROTO_NAME_END = re.compile(rb'_[a-z]++"\s*+:')  # A quick test for whether a request may contain snake_case names.
 
 
 def request_of(data: bytes, budget: ValueBudget) -> ExportRequest:
@@ -94,7 +94,9 @@ def record_of(data: bytes) -> LogRecord:
 
 
 def salvaged(kind: type[M], data: bytes) -> M | None:
-    """Decode a LogRecord, Resource or Scope from JSON that may have errors. Return None if it is no object.
+    """Decode a LogRecord, Resource or Scope from JSON that may have errors.
+
+    Return None if the data is not a JSON object.
 
     An invalid value becomes text, and a field of the wrong type becomes an attribute.
     """
@@ -166,6 +168,7 @@ def _any_value(value: Any) -> AnyValue | None:
 
 
 def _converted(value: Any, kind: type[M]) -> M | None:
+    """Convert decoded JSON to the OTLP message class `kind`. Return None if it does not fit."""
     try:
         return msgspec.convert(value, prepared(kind), strict=False)
     except ValueError:

@@ -18,7 +18,7 @@ from moldau.connect.listeners.limits import DEPTH_MAX, Malformed, ValueBudget
 from moldau.core.protocol.primitives import uvarint
 
 _VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
-_MESSAGE_DEPTH_MAX = 4 + 3 * (DEPTH_MAX + 1)  # a level of a map is three messages
+_MESSAGE_DEPTH_MAX = 4 + 3 * (DEPTH_MAX + 1)  # OTLP needs three nested messages for each level of a nested map.
 
 
 class _Message(msgspec.Struct, rename="camel", gc=False, omit_defaults=True):
@@ -91,7 +91,7 @@ M = TypeVar("M", bound=_Message)
 class _Field(NamedTuple):
     name: str
     wire_type: int
-    read: Callable[[Any], Any]  # a message's class, or a function of the number or the bytes
+    read: Callable[[Any], Any]  # A message class, or a function that converts the field's raw number or bytes.
     is_repeated: bool = False
 
 
@@ -207,7 +207,9 @@ def _read_into(message: Any, data: bytes, at: int, end: int, depth: int, budget:
         if not is_repeated and read not in _FIELDS:
             setattr(message, name, read(number if wire_type == _VARINT else data[start:at]))
             continue
-        budget.spend(1)  # scalar fields are not charged, because a repeated scalar overwrites the earlier one
+        # Only messages count against the budget. A scalar that occurs again replaces its earlier value and needs no
+        # more memory.
+        budget.spend(1)
         known = getattr(message, name)
         if read is msgspec.Raw:
             inner = read(data[start:at])

@@ -35,8 +35,8 @@ class JoinedLine(NamedTuple):
     sender: str
     envelope: bytes
     text: bytes
-    ordinal: int  # of its first part
-    is_last: bool  # whether it has the line's end
+    ordinal: int  # the number of the first part in this piece
+    is_last: bool  # whether this piece includes the end of the line
 
     @property
     def is_whole(self) -> bool:
@@ -59,7 +59,7 @@ class WaitingLine:
     envelope: bytes
     size: int
     parts: dict[int, bytes] = field(default_factory=dict)
-    count: int | None = None  # of all its parts, once the last has come
+    count: int | None = None  # the total number of parts, known once the last part has arrived
     active_ms: int = 0
     is_released: bool = False
 
@@ -93,13 +93,14 @@ class PartialLines:
         """Add a part of a line. Return the line if it is now complete, and any lines evicted to make room."""
         key, released = (sender, *marks.line), list[JoinedLine]()
         digest = hash((key, marks.ordinal, text, envelope))
-        if digest in self._taken:  # resent after a lost acknowledgement; its line may already be complete
+        if digest in self._taken:  # Ignore a part that was resent after a lost acknowledgement.
             return released
         self._taken[digest] = None
         if len(self._taken) > _REMEMBERED_PARTS:
             del self._taken[next(iter(self._taken))]
         if key in self._lines and self._lines[key].parts.get(marks.ordinal, text) != text:
-            released += self._release(key)  # not a resent part, so it belongs to another line
+            # The same part number with a different text begins a new line, so release the old line.
+            released += self._release(key)
         line = self._lines.pop(key, None)
         if line is None:
             line = WaitingLine(key, sender, envelope, _LINE_BYTES + len(envelope) + sum(map(len, key)))
@@ -124,7 +125,8 @@ class PartialLines:
     def advance(self, elapsed_ms: int) -> list[JoinedLine]:
         """Advance the clock, and release the pieces of the lines that have waited too long."""
         overdue = [key for key, line in self._lines.items() if self._now_ms - line.active_ms >= self.wait_ms]
-        self._now_ms += elapsed_ms  # after the check, because a part may have arrived at the end of the interval
+        # Advance the clock only after the check, because a part may have arrived at the very end of the interval.
+        self._now_ms += elapsed_ms
         return [joined for key in overdue for joined in self._release(key)]
 
     def flush(self, lines: Iterable[WaitingLine] | None = None) -> list[JoinedLine]:

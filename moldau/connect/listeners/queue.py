@@ -26,7 +26,7 @@ from moldau.connect.records import Position
 ITEM_BYTES = 48  # Python's memory overhead for an item
 _ENTRY_BYTES = 512
 _TAKE_ITEMS, _TAKE_BYTES = 2000, 256 << 10  # the limits of one `take`, which becomes one record batch
-_ACK_DELAY_S = 0.05  # the longest that an acknowledgement waits for later items to join its commit
+_ACK_DELAY_S = 0.05  # The longest delay of a commit, and thus of an acknowledgement, to collect more items.
 
 
 @dataclass(slots=True, eq=False)
@@ -47,7 +47,7 @@ class Entry:
 
 
 class Taken(NamedTuple):
-    """Items of one entry, and the position after them."""
+    """A batch of items from one queue entry, with the source offset to commit for the batch."""
 
     items: Sequence[bytes]
     sender: str
@@ -66,10 +66,11 @@ class ReceiveQueue:
         self.size = 0
         self.on_room: Callable[[], None] = lambda: None  # called when a full queue has room again
         self._epoch = uuid.uuid4().hex
-        self._waiting: OrderedDict[int, Entry] = OrderedDict()  # by `first`; the oldest may be partly taken
+        # Keyed by the number of each entry's first item. The oldest entry may be partly taken.
+        self._waiting: OrderedDict[int, Entry] = OrderedDict()
         self._taken: OrderedDict[int, Entry] = OrderedDict()
         self._next = 0  # the number of the next item that is put
-        self._cursor = 0  # items before it were taken
+        self._cursor = 0  # the number of the next item to take
         self._committed = 0
         self._taken_bytes = 0
         self._awaited_s: float | None = None  # when the oldest entry with `on_commit` was taken
@@ -193,6 +194,7 @@ class ReceiveQueue:
             return sum(entry.end - max(entry.first, self._committed) for entry in entries if not entry.is_resent)
 
     def _release(self, size: int) -> None:
+        """Free `size` bytes of the queue, and call `on_room` if the queue is no longer full."""
         was_full = not self.has_room
         self.size -= size
         if was_full and self.has_room:

@@ -59,8 +59,8 @@ class Handlers:
     `serve` handles a connection. `unpack` turns UDP datagrams into queue items.
 
     `release` queues data that the protocol holds back, such as partial lines. The server calls it periodically with the
-    elapsed milliseconds, not counting time in which the queue was full. A final call with None follows the last
-    connection.
+    elapsed milliseconds. Time in which the queue was full is not counted. After the last connection has closed, the
+    server calls it once more with None.
     """
 
     serve: Callable[[Server, Connection], Awaitable[None]]
@@ -88,7 +88,9 @@ class Server(TaskResource):
         self.queue.on_room = lambda: self._call(self._note_room)
         self.room = asyncio.Event()  # set while the queue has room
         self.room.set()
-        self.decoding = asyncio.Lock()  # held from the room check until `put`, to decode one request at a time
+        # This lock lets only one request be decoded at a time. It is held from the check for free space until the items
+        # are queued.
+        self.decoding = asyncio.Lock()
         self.is_draining = False
         self._name, self._options, self._counts, self._gauges = name, options, counts, gauges
         self._handlers = handlers
@@ -153,10 +155,11 @@ class Server(TaskResource):
 
     def _call(self, function: Callable[[], object]) -> None:
         """Schedule a function on the server's event loop from any thread."""
-        with suppress(RuntimeError):  # the loop has ended
+        with suppress(RuntimeError):  # Ignore the call if the loop is already closed.
             self._loop.call_soon_threadsafe(function)
 
     def _note_room(self) -> None:
+        """Set the `room` event if the queue has free space, and clear it otherwise."""
         if self.queue.has_room:
             self.room.set()
         else:
@@ -186,7 +189,8 @@ class Server(TaskResource):
         await releasing
         while self._connections:
             await asyncio.wait(self._connections.values(), timeout=_TICK_S)
-            if self._handlers.release is not None:  # a connection may be waiting to acknowledge held data
+            # A connection may be unable to send its acknowledgement until the held data is queued.
+            if self._handlers.release is not None:
                 async with self.decoding:
                     await self._handlers.release(self, 0)
         if self._handlers.release is not None:
@@ -221,6 +225,7 @@ class Server(TaskResource):
         self._readers = []
 
     def _abort(self) -> None:
+        """Stop at once: close the listening sockets and cancel all connections."""
         self._close_sockets()
         self._drain_requested.set()
         for task in self._connections.values():
@@ -250,6 +255,7 @@ class Server(TaskResource):
         return bool(by_sender)
 
     def _watch(self, endpoint: Endpoint, bound: socket.socket) -> None:
+        """Start to accept connections on a listening socket, unless the server is stopping."""
         if not self.is_draining:
             self._loop.add_reader(bound, self._accept, endpoint, bound)
 
@@ -261,7 +267,8 @@ class Server(TaskResource):
                 accepted, address = bound.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
-            except OSError as error:  # out of descriptors: pause, or the loop would spin on the readable socket
+            # The process is probably out of file descriptors. Stop accepting for a moment, to avoid a busy loop.
+            except OSError as error:
                 self.report("rejected_connections", f"{endpoint} cannot accept connections: {error.strerror}")
                 self._loop.remove_reader(bound)
                 self._loop.call_later(_TICK_S, self._watch, endpoint, bound)
@@ -276,7 +283,10 @@ class Server(TaskResource):
             self._start(endpoint, Connection(accepted, address[0], self._budget, self._options.request_timeout_s))
 
     def _start(self, endpoint: Endpoint, connection: Connection) -> None:
-        def end(_task: object) -> None:  # not in `_serve`: a task that is cancelled early never runs
+        """Serve a new connection in its own asyncio task, and close it when the task ends."""
+
+        # Clean up in a callback, because `_serve` never runs if its task is cancelled before it starts.
+        def end(_task: object) -> None:
             del self._connections[connection]
             connection.close()
 
@@ -308,7 +318,7 @@ class Server(TaskResource):
         except TimeoutError as error:
             self.report("timed_out_connections", f"{connection.sender} is disconnected: {error}")
         except ssl.SSLEOFError:
-            pass  # a health check that only connects
+            pass  # This is not an error. Health checks often connect and then close without a handshake.
         except (ssl.SSLError, ConfigError) as error:
             self.report("tls_failures", f"TLS with {connection.sender} failed: {getattr(error, 'reason', error)}")
         except OSError as error:

@@ -30,7 +30,7 @@ from moldau.worker.listener import is_loopback
 logger = logging.getLogger("moldau.connect")
 
 _PARTITION = {"listener": "queue"}
-_SCHEMA_FIELD_BYTES = 64  # what a schema needs for a field, besides its name
+_SCHEMA_FIELD_BYTES = 64  # the size of a field's entry in an embedded schema, without the field's name
 _WORST_GROWTH = 1024  # the factor by which an item can grow when it is parsed, flattened and given a schema
 
 
@@ -49,10 +49,10 @@ class ListenerSource(ParserSettings, SourceConnector):
     By default, the queued items are record values in JSON. A subclass may queue another format.
     """
 
-    schemes: ClassVar[Sequence[str]]  # of `listeners`
+    schemes: ClassVar[Sequence[str]]  # the URL schemes that the setting `listeners` accepts
     credential: ClassVar[str | None] = None  # the setting that authenticates senders
     has_json_items: ClassVar[bool] = True
-    events: ClassVar[Sequence[str]] = ()  # counters that are exported from the start
+    events: ClassVar[Sequence[str]] = ()  # These counters are exported as 0 even before the first event.
 
     listeners = listeners_setting("")
     topic = Setting("topic", str, doc="The topic that gets the records.")
@@ -61,11 +61,15 @@ class ListenerSource(ParserSettings, SourceConnector):
         int,
         32 << 20,
         least=64 << 10,
-        doc="The memory for records that are not committed yet. One request may exceed it. Incomplete requests get "
-        "the same amount again.",
+        doc="The memory for records that are not committed yet. One request may exceed it. A separate limit of "
+        "the same size applies to requests that are still being received.",
     )
     most_bytes = Setting(
-        "record.max.bytes", int, oversized.MAX_VALUE_BYTES, least=8192, doc="A larger value is split into records."
+        "record.max.bytes",
+        int,
+        oversized.MAX_VALUE_BYTES,
+        least=8192,
+        doc="A value above this size is split into several records.",
     )
     connections_max = Setting(
         "max.connections", int, 1000, least=1, doc="The maximum number of open connections. Further ones are closed."
@@ -75,7 +79,7 @@ class ListenerSource(ParserSettings, SourceConnector):
         int,
         60_000,
         least=0,
-        doc="At max.connections, a new connection replaces one that has completed nothing for so long.",
+        doc="If max.connections is reached, a connection that has been idle this long is closed to make room.",
     )
     request_timeout_ms = Setting(
         "request.timeout.ms", int, 30_000, least=1, doc="The time that a sender has for a handshake or a request."
@@ -99,7 +103,7 @@ class ListenerSource(ParserSettings, SourceConnector):
         "rejected_events": "events were too large, and are lost",
     }
     gives_same_keys = gives_log_keys = prefers_bulk = True
-    _own_server: Server | None = None  # without a worker, as in a preview
+    _own_server: Server | None = None  # Set only if no worker provides the server, for example in a preview.
 
     @abstractmethod
     def _handlers(self) -> Handlers:
@@ -167,7 +171,8 @@ class ListenerSource(ParserSettings, SourceConnector):
         """Return the next batch of queued records, all from one sender, or None after `wait_s`."""
         taken = self._server.queue.take(wait_s)
         if taken is None:
-            return SourceBatch([], _PARTITION, None) if self.previewing else None  # None would end the preview
+            # A preview gets an empty batch, because None would end it.
+            return SourceBatch([], _PARTITION, None) if self.previewing else None
         most = self.most_bytes
         if self.record_bytes is not None:
             most = min(most, self.record_bytes - oversized.size_of(taken.sender))
@@ -178,7 +183,7 @@ class ListenerSource(ParserSettings, SourceConnector):
         return SourceBatch(records, _PARTITION, taken.position)
 
     def committed(self, positions: Positions) -> None:
-        """Acknowledge the committed records, and make room."""
+        """Acknowledge the committed records, and remove them from the queue."""
         self._server.queue.commit(positions.get(_PARTITION))
 
     def stop(self) -> None:

@@ -68,6 +68,7 @@ class SyslogSource(ListenerSource):
             self._report_truncated(server, framer)
 
     def _unpack(self, server: Server, datagrams: list[bytes]) -> list[bytes]:
+        """Convert UDP datagrams to syslog messages, and report truncated messages."""
         framer = SyslogFramer(self.message_bytes)
         messages = framer.datagrams(datagrams)
         self._report_truncated(server, framer)

@@ -50,7 +50,8 @@ class SyslogFramer:
                 messages += self._lines(lines[at : end + 1])
                 at = end + 1
                 continue
-            if len(data) - at > self._most + 1 and not _PARTIAL_LENGTH.fullmatch(data, at):  # 1: a CR may follow
+            # Allow one extra byte for the CR of a CR LF.
+            if len(data) - at > self._most + 1 and not _PARTIAL_LENGTH.fullmatch(data, at):
                 messages += self._lines(data[at:])
                 at, self._skips_line = len(data), True
             break
@@ -87,6 +88,7 @@ class SyslogFramer:
         return self._bounded(lines)
 
     def _bounded(self, messages: list[bytes]) -> list[bytes]:
+        """Truncate the messages that exceed the size limit, and count them."""
         if max(map(len, messages), default=0) <= self._most:
             return messages
         self.truncated += sum(len(message) > self._most for message in messages)

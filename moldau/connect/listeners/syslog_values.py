@@ -1,7 +1,8 @@
 """Turns syslog messages into record values.
 
-If all messages of a batch have the same usual form, one regular expression finds their fields, and the values are built
-column by column without a Python loop. Any other batch goes through the shared parser, with the same result.
+There is a fast path for batches whose messages all have the same standard format. One regular expression finds all
+their fields, and the values are built column by column without a Python loop. Other batches go through the general
+syslog parser. Both paths give the same result.
 """
 
 from __future__ import annotations
@@ -32,7 +33,8 @@ _MILLISECONDS = {None: 0} | {
 }
 _NIL: dict[str, Any] = {"-": None}
 
-# Groups: priority, time to the second, milliseconds and zone if it is ISO, the header's fields, message.
+# The patterns below capture the priority, the time in whole seconds, the header's fields and the message. An ISO time
+# has two more groups, for the milliseconds and the zone.
 _ISO = r"(2[0-9-]{9}T[0-9:]{8})(?:\.([0-9]{1,3}+)[0-9]*+)?(Z|[+-][0-9:]{5})"
 _TAG = rf" ([!-~]++) {TAG}(?:\[([0-9]++)\])?: ?+(.*+)"
 _RFC_3164 = re.compile(rf"\n<([0-9]++)>([A-Z][a-z][a-z] [ 0-9][0-9] [0-9:]{{8}}){_TAG}")
@@ -95,7 +97,8 @@ class SyslogValues:
             fractions, zones, *header = header
             moments = list(map(add, moments, zones))
         repeated = self._times.repeated_hours
-        repeated.line, repeated.count = None, 0  # times in the repeated hour of DST need the slow path
+        # Detect times in the hour that repeats when daylight saving time ends. They need the slow path.
+        repeated.line, repeated.count = None, 0
         times: dict[str, Any] = {moment: self._times.read(moment) for moment in set(moments)}
         if repeated.count or None in times.values() or not _SEVERITIES.keys() >= set(priorities):
             return None
@@ -113,7 +116,9 @@ class SyslogValues:
                 return None
             fields = {"host": hosts, "app": apps, "pid": pids}
         severities = map(_SEVERITIES.__getitem__, priorities)
-        if shows_failure("\n".join(texts), INFO):  # INFO is the most easily raised severity, so one test covers all
+        # A message that describes a failure gets a higher severity. Test the whole batch once with INFO: if INFO would
+        # not be raised, no other severity would be.
+        if shows_failure("\n".join(texts), INFO):
             severities = map(raised_by_failure, severities, texts, repeat(own))
         return map(
             _row_class((*own, *fields)),
@@ -126,7 +131,10 @@ class SyslogValues:
         )
 
     def _is_host(self, word: str) -> bool:
-        """Return whether the parser takes the word after a syslog time as a host, not as a tag, year or zone."""
+        """Return whether the general parser would read this word after the timestamp as a host name.
+
+        It may instead read the word as a tag, a year or a time zone.
+        """
         parsed = self._syslog.parse(f"<13>Jan  1 00:00:00 {word} app: text")
         return parsed is not None and parsed.fields["host"] == word
 

@@ -123,11 +123,13 @@ class _Translation:
         return "".join(self._groups[0].items)
 
     def _take(self, token: re.Pattern[str]) -> re.Match[str] | None:
+        """Consume and return a match of `token` at the current position, or return None."""
         if match := token.match(self._source, self._at):
             self._at = match.end()
         return match
 
     def _take_text(self, text: str) -> bool:
+        """Consume `text` if it comes next, and return whether it did."""
         is_next = self._source.startswith(text, self._at)
         self._at += len(text) * is_next
         return is_next
@@ -138,11 +140,12 @@ class _Translation:
         if not items or items[-1] == "|":
             raise NotOnigmo("nothing to repeat")
         item = f"(?:{items[-1]})" if self._is_after_repeat else items[-1]
-        # Before 3.11.5, Python matches a possessive repeat of a group wrongly.
+        # Write a possessive quantifier as an atomic group, because Python before 3.11.5 has a bug with possessive
+        # quantifiers on groups.
         items[-1] = f"(?>{item}{repeat['sign']})" if repeat["mode"] == "+" else item + repeat[0]
 
     def _group(self) -> bool:
-        """Translate the opening or closing of a group if it comes next, and return whether it did."""
+        """Translate the next token if it opens or closes a group. Return False for any other token."""
         is_extended = self._groups[-1].is_extended
         if flags := self._take(_FLAGS):
             on, off = set(flags[1]) - set(flags[2] or ""), set(flags[2] or "")
@@ -163,6 +166,7 @@ class _Translation:
         return True
 
     def _close_implicit(self) -> None:
+        """Close the groups that were opened by inline flags such as `(?i)`."""
         while self._groups[-1].is_implicit:
             self._close()
 

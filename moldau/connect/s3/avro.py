@@ -48,7 +48,8 @@ class Avro(FileFormat):
         self._codec = settings.avro_codec
         self._converter = AvroConverter(
             {
-                "schema.registry.url": "http://unused.invalid",  # required, but only its mapping of types is used
+                # The converter requires a URL, but the registry is never contacted.
+                "schema.registry.url": "http://unused.invalid",
                 "connect.meta.data": str(settings.avro_meta_data),
                 "scrub.invalid.names": str(settings.avro_scrubs),
                 "enhanced.avro.schema.support": str(settings.avro_enhanced),
@@ -81,7 +82,8 @@ class Avro(FileFormat):
             raise ValueError(f"Avro cannot hold it: {error}") from None
         parsed = AvroSchema(text)
         write = parsed.typed_writer()
-        if parsed.type.kind == "bytes":  # the writer omits the length of top-level bytes, as in a Kafka message
+        # Add the length prefix. The writer omits it for top-level bytes, because Kafka messages have none.
+        if parsed.type.kind == "bytes":
             return text, lambda value: _sized(write(convert(value)))
         return text, lambda value: write(convert(value))
 

@@ -1,7 +1,7 @@
 """Sends the S3 sink's requests to a bucket and translates their errors. The caller retries failures.
 
-Uploads get a checksum once the store asks for one, as a bucket with Object Lock does. The checksum is SHA-256, or
-`Content-MD5` if the store rejects SHA-256. `Content-MD5` is slower, because each upload needs its own client and
+Uploads have no checksum until the store demands one, as a bucket with Object Lock does. The checksum is then SHA-256,
+or `Content-MD5` if the store rejects SHA-256. `Content-MD5` is slower, because each upload needs its own client and
 connection.
 """
 
@@ -42,7 +42,10 @@ class Version(NamedTuple):
 
 
 class Clients(NamedTuple):
-    """A client for each kind of write, because obstore takes headers only for a whole client."""
+    """The clients for copying, deleting and uploading.
+
+    These requests need different headers, and obstore can set headers only per client.
+    """
 
     copy: ObjectStore
     delete: ObjectStore
@@ -111,7 +114,7 @@ class Bucket:
                 following = digest.after_rejection(asks_for_digest=isinstance(error, DigestRequired))
                 if following is None:
                     raise
-                if self._digest is digest:  # another thread may have changed it
+                if self._digest is digest:  # Switch only if another thread has not already done so.
                     self._digest = following
                     logger.info("%s; uploads now have a checksum of the kind %s", error, self._digest.name)
 
@@ -122,7 +125,8 @@ class Bucket:
             yield
         except s3.ERRORS as error:
             failure = s3.failure_of(error)
-            # A response to HEAD has no body that could tell the store's 404 from a proxy's.
+            # Accept any 404 for a HEAD request. Its response has no body, so a 404 from the store looks the same as a
+            # 404 from a proxy.
             is_missing = failure.kind is Kind.NO_KEY or (verb == _LOOK_UP and failure.kind is Kind.FOREIGN_404)
             if not (is_missing and may_be_missing):
                 raise _translated(failure, f"cannot {verb} s3://{self._name}/{key}") from None

@@ -21,19 +21,19 @@ from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
 UNWRITABLE = (ValueError, TypeError, ArithmeticError, RecursionError)
 
 _CHUNK_BYTES = 64  # the memory of a chunk besides its content
-_CANDIDATES = 16  # how many of a directory's files are tried for a piece
+_CANDIDATES = 16  # how many of a directory's newest files are tried before another file is opened
 _INFIXES = {"values": "", "keys": ".keys", "headers": ".headers"}
 _TEXT = Schema("string", optional=True)
 _HEADERS = Schema("array", items=Schema("struct", fields={"key": Schema("string"), "value": _TEXT, "base64": _TEXT}))
 
-Shapes = dict[str, Any]  # the shape of each part of a file: values, keys, headers
+Shapes = dict[str, Any]  # The schema or type of each stored part of a record: values, keys and headers.
 
 
 class Piece(NamedTuple):
     """Records for the same file."""
 
     directory: tuple[str, str]
-    stem: str  # the key, without extension, of a file that begins with these records
+    stem: str  # The object key, without extension, to use if these records start a new file.
     chunks: dict[str, Chunk]  # by part: values, keys, headers
     first: int
     last: int
@@ -92,7 +92,11 @@ def _place(
     formats: Mapping[str, FileFormat],
     is_open: Callable[[int], bool] = lambda _: True,
 ) -> int:
-    """Return the index of a file that can hold the chunks, widening or adding an entry of `files`."""
+    """Choose a file for the chunks, and return its index in `files`.
+
+    `files` holds each file's schemas and is updated in place. An existing file's schemas are widened if possible.
+    Otherwise a new file is appended.
+    """
     shapes = {part: chunk.shape for part, chunk in chunks.items()}
     for index in range(max(0, len(files) - _CANDIDATES), len(files)):
         if files[index].keys() == shapes.keys() and is_open(index):
@@ -154,7 +158,7 @@ class PartitionBuffer:
         """Return an open file that can take the piece's records, opening a new file if necessary."""
         files = self._files.setdefault(piece.directory, [])
         shapes = self._shapes.setdefault(piece.directory, [])
-        # The records of a file are in the order of their offsets.
+        # Use only a file that ends before this piece begins, so that its records stay in offset order.
         index = _place(piece.chunks, shapes, self._formats, lambda index: files[index].last <= piece.first)
         if index == len(files):
             files.append(_OpenFile(piece.stem, {part: [] for part in piece.chunks}, piece.first))

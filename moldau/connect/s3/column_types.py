@@ -20,7 +20,7 @@ import pyarrow as pa
 from moldau.connect.converters.inference import TYPE_OF_CLASS
 from moldau.connect.s3.formats import Mixed, plain_json
 
-_COLUMNS_MAX = 1000  # of a file, unless a single record has more
+_COLUMNS_MAX = 1000  # the limit for one file; only a single record with more fields can exceed it
 _DEPTH_MAX = 20
 _EXACT_IN_DOUBLE = 1 << 53
 
@@ -28,7 +28,7 @@ _ARROW = {
     "null": pa.null(),
     "boolean": pa.bool_(),
     "int": pa.int64(),
-    "long": pa.int64(),  # with values that a double would round
+    "long": pa.int64(),  # integers that are too large to be exact as doubles
     "double": pa.float64(),
     "string": pa.string(),
     "bytes": pa.binary(),
@@ -52,7 +52,8 @@ class ColumnType(NamedTuple):
 
 
 NULL, JSON = ColumnType("null"), ColumnType("json")
-# A number that no type holds. It is a plain string, because DuckDB cannot combine a JSON column with text.
+# The type for numbers that fit neither int64 nor double. They are stored as plain strings rather than as JSON, because
+# DuckDB cannot combine a JSON column with a text column.
 DIGITS = ColumnType("digits")
 
 
@@ -73,7 +74,7 @@ def inferred(values: Sequence[Any], depth: int = 0) -> ColumnType:
                 raise
             class_type = JSON
         if class_type is JSON or class_type is DIGITS:
-            plain_json(instances)  # fails now, when the record can still be rejected
+            plain_json(instances)  # Test the encoding now, while a bad record can still be rejected.
         common = joined(common, class_type)
     return common
 
@@ -127,7 +128,7 @@ def _case_repeats(names: Collection[str]) -> int:
 
 
 def _is_double(number: Decimal | msgspec.Raw) -> bool:
-    """Return whether the number keeps its value when printed as a double, as 12.50 does."""
+    """Return whether the number keeps its value when it is converted to a double and back to text."""
     try:
         exact = number if isinstance(number, Decimal) else Decimal(bytes(number).decode())
         return Decimal(repr(float(exact))) == exact
@@ -176,8 +177,8 @@ def updated(known: ColumnType, new: ColumnType) -> ColumnType:
 def without_nulls(kind: ColumnType, known: ColumnType) -> ColumnType:
     """Give each field that is always null its type from `known`. Drop the field if it has no known type.
 
-    Parquet stores the null type as INT32, which many readers cannot combine with the field's type in other files. It
-    stays only where a list or an object would otherwise have no column at all.
+    Parquet stores the null type as INT32, which many readers cannot combine with the field's real type in other files.
+    The null type is therefore kept only if a list or an object would otherwise have no column at all.
     """
     if kind.name == "null":
         return kind if known.name == "null" else without_nulls(known, NULL)
@@ -216,7 +217,7 @@ def array(values: Sequence[Any], kind: ColumnType) -> pa.Array:
         ]
     if kind.name in _ARROW:
         return pa.array(values, _ARROW[kind.name])
-    if not kind.fields:  # stored as text; this includes empty structs, which Parquet lacks
+    if not kind.fields:  # Store the values as JSON text. This includes empty structs, which Parquet does not support.
         texts = pa.array([None if value is None else plain_json(value).decode() for value in values], pa.string())
         is_json = kind != DIGITS and hasattr(pa, "json_")
         return pa.ExtensionArray.from_storage(pa.json_(), texts) if is_json else texts

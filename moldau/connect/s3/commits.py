@@ -9,9 +9,10 @@ A commit has three steps, each of which can be repeated:
 2. Replace the commit record if it is unchanged. The new record has the offset and the files' final keys.
 3. Copy each file to its final key, and then delete the staged files.
 
-A task that gets the partition first increments the epoch in the record, which makes step 2 fail for the previous task.
-The new task then repeats step 3 for the files in the record, and deletes the other staged files of earlier epochs. A
-Kafka record that is read again may safely go to another directory or file.
+A task that gets the partition first increments the epoch in the commit record. This makes step 2 fail for the previous
+task. The new task then repeats step 3 for the files in the commit record, and deletes the other staged files of earlier
+epochs. Uncommitted files are never visible, so a Kafka record that is read again does not have to go to the same file
+as before.
 
 The store must have read-after-write consistency. Without conditional writes, a task that freezes between checking and
 writing the commit record can still commit after a rebalance.
@@ -69,13 +70,14 @@ class StagedObject(msgspec.Struct, frozen=True):
 class CommitRecord(msgspec.Struct, frozen=True):
     version: int
     epoch: int = 0
-    token: str = ""  # unique, so that a writer recognizes its write, and no ETag occurs twice
+    token: str = ""  # Unique for each write. It lets a writer recognize its own write, and keeps ETags from repeating.
     topic_id: str | None = None
-    generation: int = 0  # how often the topic was created again
-    offset: int | None = None  # the next to read; None: the consumer group's
-    altered: bool = False  # a user chose the offset, so it is valid for any topic id
+    generation: int = 0  # how many times the topic was deleted and recreated
+    offset: int | None = None  # the next offset to read; if None, the consumer group's offset is used
+    altered: bool = False  # Whether a user set the offset. Such an offset is kept even if the topic was recreated.
     objects: tuple[StagedObject, ...] = ()
-    last_record: LastRecord | None = None  # as read from the topic; valid only if it is just before `offset`
+    # Identifies the last Kafka record that was read. It is valid only if its offset is `offset - 1`.
+    last_record: LastRecord | None = None
 
 
 @dataclass
@@ -85,7 +87,7 @@ class Commit:
     files: Sequence[File]
     offset: int
     last_record: LastRecord | None = None
-    record: CommitRecord | None = None  # set after step 1
+    record: CommitRecord | None = None  # set once the files are staged
     is_recorded: bool = False
 
 
@@ -122,10 +124,13 @@ class PartitionCommits:
             record = replace(record, topic_id=topic_id, altered=False)
         self._write(replace(record, epoch=record.epoch + 1, token=uuid.uuid4().hex))
         keys = self._bucket.keys(self._directory)
-        if self._key not in keys:  # a proxy's web page reads as an empty list, and the staged files would be lost
+        # Do not trust this listing. A proxy's error page can be parsed as an empty listing, and committed files would
+        # then never be published.
+        if self._key not in keys:
             raise StoreUnavailable(f"the store does not list {self._key}, which was just written")
         staged = {key.rpartition("/")[2] for key in keys if key.startswith(f"{self._staging}/")}
-        # A staged file that could not be deleted is already published. Object Lock would retain each further copy.
+        # Publish only the files that are still missing. A staged file may remain after publishing because Object Lock
+        # prevented its deletion, and each further copy would be retained too.
         leftovers = [entry for entry in record.objects if entry.name in staged]
         self._workers.map(self._publish_if_missing, leftovers)
         # This task may have been frozen since its write, so it must not delete the files of later epochs.
@@ -144,7 +149,7 @@ class PartitionCommits:
         return last.fingerprint if last is not None and last.offset + 1 == self.record.offset else None
 
     def mark_lost(self, offset: int) -> None:
-        """Store that the topic has lost the record before this offset."""
+        """Note in the commit record that the Kafka record at `offset - 1` is no longer in the topic."""
         self._write(replace(self.record, token=uuid.uuid4().hex, last_record=LastRecord(offset - 1, LOST)))
 
     def store(self, commit: Commit) -> None:
@@ -165,7 +170,7 @@ class PartitionCommits:
 
     def _stage(self, files: Sequence[File]) -> tuple[StagedObject, ...]:
         """Upload the files to the staging directory, and return the staged objects."""
-        # One message may have become records for several files in the same directory.
+        # Files can have the same name if a transform split one Kafka message into several records.
         by_stem: dict[str, list[File]] = {}
         for file in files:
             by_stem.setdefault(file.stem, []).append(file)
@@ -192,7 +197,7 @@ class PartitionCommits:
         return staged
 
     def _upload(self, key: str, content: bytes, tags: Mapping[str, str]) -> StagedObject:
-        # The same name in each attempt, so that a retry leaves nothing behind.
+        # Use the same name in each attempt, so that a retry leaves no orphaned object.
         name = f"{self.record.epoch}-{uuid.uuid5(uuid.UUID(self.record.token), key).hex}"
         self._bucket.put(f"{self._staging}/{name}", content, tags)
         return StagedObject(name, key, len(content))
@@ -232,7 +237,7 @@ class PartitionCommits:
             self._publish(staged)
 
     def _delete(self, names: Sequence[str]) -> None:
-        """Delete staged files. Readers never see them, so a store that retains them does not stop the task."""
+        """Delete staged files. If the store refuses, only log a warning, because readers never see these files."""
         try:
             self._workers.map(self._bucket.delete, [f"{self._staging}/{name}" for name in names])
         except (StoreRejected, Conflict) as error:  # some stores respond with 409 for a locked object

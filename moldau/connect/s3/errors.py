@@ -23,4 +23,4 @@ class DigestRequired(StoreRejected):
 
 
 class Conflict(StoreUnavailable):
-    """The condition of a write does not hold."""
+    """A conditional write failed, because another writer changed the object."""

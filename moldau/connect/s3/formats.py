@@ -81,7 +81,7 @@ class JsonLines(_Concatenated):
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
         if schema is not None:
             return Chunk(None, b"".join(to_json(value, self._numeric, schema) + b"\n" for value in values))
-        values = list(values)  # `encode_lines` never frees its iterator over another kind of sequence
+        values = list(values)  # Pass a list, because `encode_lines` leaks memory with other kinds of sequence.
         content = _ENCODER.encode_lines(values)
         return Chunk(None, _ENCODER.encode_lines(with_non_finite_as_text(values)) if b"null" in content else content)
 

@@ -25,7 +25,7 @@ from moldau.connect.transforms.schemas import SchemaCache
 
 logger = logging.getLogger("moldau.connect")
 
-_VALUE = "value"  # the column of values that are not objects
+_VALUE = "value"  # the column name that is used if the record values are not objects
 _TOPICS_MAX = 1000
 # Limits on how much of a file is unpickled into Python objects at a time.
 _SLICE_BYTES = 1 << 20
@@ -97,7 +97,7 @@ class Parquet(FileFormat):
         if self._warns_of_valueless and (paths := column_types.valueless_paths(shape)):
             self._warns_of_valueless = False
             logger.warning(
-                "%s: %.200r has no value inside in a whole file, so it gets Parquet's null type, which some query "
+                "%s: %.200r is empty in all records of a file, so it gets Parquet's null type, which some query "
                 "engines cannot combine with other files. Set parquet.empty.fields to omit, or to keep",
                 *(self._name, paths[0]),
             )
@@ -149,6 +149,7 @@ class _Values(ValueMapper):
     """Converts Connect values for Arrow. Unions stay structs, and maps become lists of pairs."""
 
     def union(self, schema: Schema) -> None:
+        """Return None, so that a union is converted like an ordinary struct."""
         del schema
 
     def map_of(self, schema: Schema, pairs: list[tuple[Any, Any]]) -> Any:
@@ -184,5 +185,6 @@ def _decimal_type(schema: Schema) -> pa.DataType:
     precision = int(schema.parameters.get(PRECISION, 38))
     if not 0 <= schema.scale <= precision:
         raise ValueError("Parquet has no decimal with this scale")
-    # Query engines read wider decimals as doubles, so the few values that need more digits become JSON text.
+    # Limit the precision to 38 digits, because query engines read wider decimals as doubles. A value with more digits
+    # is written as text instead.
     return pa.decimal128(max(min(precision, 38), schema.scale), schema.scale)

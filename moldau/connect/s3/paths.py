@@ -30,7 +30,9 @@ _HOUR_MS = 3_600_000
 _VALUE_MAX = 160  # stores on a file system limit a directory's name to 255 bytes
 _STEM_MAX = 980  # S3 limits a key to 1,024 bytes
 _FIRST_MS, _LAST_MS = -62_135_424_000_000, 253_402_128_000_000  # the years 1 to 9999, in any zone
-_SECONDS = range(10**9, 4 * 10**9)  # 2001 to 2096; as milliseconds, the first weeks of 1970
+# Timestamps in this range are probably in seconds (the years 2001 to 2096). Read as milliseconds, they would fall in
+# the first weeks of 1970.
+_SECONDS = range(10**9, 4 * 10**9)
 _IN_SECONDS = "timestamp.field=%s has %d, which is read as milliseconds, in 1970; if it is seconds, multiply it by 1000"
 
 _TOKEN = re.compile(r"(([a-zA-Z])\2*)|'((?:[^']|'')*)'|([^a-zA-Z']+)|'")

@@ -18,7 +18,7 @@ _ACLS = (
     *("private", "public-read", "public-read-write", "authenticated-read", "aws-exec-read"),
     *("bucket-owner-read", "bucket-owner-full-control", "log-delivery-write"),
 )
-# The providers that Moldau's own chain includes.
+# These credentials providers are accepted, because Moldau looks for credentials in the same places.
 _PROVIDERS = (
     *("DefaultAWSCredentialsProviderChain", "DefaultCredentialsProvider", "EnvironmentVariableCredentialsProvider"),
     *("WebIdentityTokenCredentialsProvider", "WebIdentityTokenFileCredentialsProvider", "ContainerCredentialsProvider"),
@@ -31,21 +31,22 @@ _PACKAGE = re.compile(r"io\.confluent\.connect\.(s3\.format\.\w+|storage\.partit
 
 _WITHOUT_EFFECT = frozenset(
     {
-        # An object is uploaded in one request, which is retried without a limit.
+        # These are ignored because each object is uploaded in one request, which is retried without a limit.
         *("s3.part.size", "s3.part.retries", "retry.backoff.ms", "s3.retry.backoff.ms"),
         "s3.http.send.expect.continue",
         *("s3.elastic.buffer.enable", "s3.elastic.buffer.init.capacity", "shutdown.timeout.ms"),
         *("max.write.duration.ms", "max.files.scan.limit", "enable.conditional.writes"),
-        # They decide only when a file ends.
+        # These affect only where files are split and Confluent's handling of schemas.
         *("rotate.file.on.partition.change", "partitioner.max.open.files"),
         *("schema.cache.size", "schemas.cache.config", "allow.optional.map.keys"),
-        # For Hive and for licenses, or left over from other connectors.
+        # These are for Hive or Confluent's licensing, or belong to other connectors.
         *("schema.generator.class", "table.name.format", "confluent.license"),
         *("confluent.topic.bootstrap.servers", "confluent.topic.replication.factor"),
         *("hive.metastore.uris", "hive.conf.dir", "hive.home", "hive.database"),
     }
 )
-# Settings that are accepted with these values only, and what to do otherwise.
+# Settings that Moldau supports only with certain values. Each has its accepted values and the advice for the error
+# message.
 _FIXED: dict[str, tuple[tuple[str, ...], str]] = {
     "storage.class": (("io.confluent.connect.s3.storage.S3Storage",), "remove it"),
     "schema.compatibility": (("NONE",), "records keep their own schema, and each schema gets its own files; use NONE"),
@@ -99,7 +100,7 @@ class S3Settings(Connector):
     tags = Setting("s3.object.tagging.key.value.pairs", list[str], [], doc="Up to 7 more tags, as KEY:VALUE.")
     proxy_url = Setting("s3.proxy.url", str, None, doc="The HTTP proxy.")
     proxy_user = Setting("s3.proxy.user", str, None, doc="The user of the proxy.")
-    proxy_password = Setting("s3.proxy.password", Secret, None, doc="The password of that user.")
+    proxy_password = Setting("s3.proxy.password", Secret, None, doc="The password of the proxy user.")
     timeout_ms = Setting(
         "s3.request.timeout.ms",
         int,
@@ -115,7 +116,9 @@ class S3Settings(Connector):
         most=256,
         doc="How many partitions, and how many objects, are written at once.",
     )
-    conditional = Setting("s3.conditional.writes", bool, True, doc="false for a store that rejects If-Match on a PUT.")
+    conditional = Setting(
+        "s3.conditional.writes", bool, True, doc="Set this to false if the store rejects If-Match on a PUT."
+    )
     sends_digest = Setting(
         "s3.send.digest", bool, False, doc="Whether uploads have a checksum even if the store does not ask for one."
     )
@@ -130,8 +133,8 @@ class S3Settings(Connector):
         str,
         None,
         allowed=["keep", "omit"],
-        doc="Whether a list or object that has no value inside in a whole file gets a column. By default it does, "
-        "with a warning.",
+        doc="Whether to write a column for a list or object that is empty in all records of a file. By default the "
+        "column is written, with a warning.",
     )
     parquet_codec = Setting(
         "parquet.codec",
@@ -143,13 +146,13 @@ class S3Settings(Connector):
     avro_codec = Setting(
         "avro.codec", str, "null", allowed=["null", "deflate", "snappy", "bzip2"], doc="The compression of Avro files."
     )
-    avro_meta_data = Setting("connect.meta.data", bool, True, doc="Whether Avro schemas get Connect's names.")
+    avro_meta_data = Setting("connect.meta.data", bool, True, doc="Whether Avro schemas include Connect's metadata.")
     avro_scrubs = Setting(
         "scrub.invalid.names",
         bool,
         False,
         doc="Whether names that Avro forbids are rewritten, such as `a.b` to `a_b`. The top-level fields of a log "
-        "record always are.",
+        "record are always rewritten.",
     )
     avro_enhanced = Setting("enhanced.avro.schema.support", bool, True, doc="Whether Avro schemas keep enums.")
     decimals = Setting(
@@ -159,16 +162,16 @@ class S3Settings(Connector):
         allowed=["BASE64", "NUMERIC"],
         doc="How decimals with a schema are written in JSON.",
     )
-    bytes_extension = Setting("format.bytearray.extension", str, ".bin", doc="The extension of files of bytes.")
+    bytes_extension = Setting("format.bytearray.extension", str, ".bin", doc="The extension for ByteArrayFormat.")
     bytes_separator = Setting(
-        "format.bytearray.separator", str, "\\n", doc="What follows each value in files of bytes."
+        "format.bytearray.separator", str, "\\n", doc="The separator that ByteArrayFormat writes after each value."
     )
     null_values = Setting(
         "behavior.on.null.values",
         str,
         "fail",
         allowed=["fail", "ignore", "write"],
-        doc="With `fail`, a tombstone is a bad record. `write` stores its key in `tombstone.encoded.partition`.",
+        doc="With `fail`, a tombstone is a bad record. `write` stores its key in the tombstone directory.",
     )
     tombstone_directory = Setting("tombstone.encoded.partition", str, "tombstone", doc="The directory of tombstones.")
     stores_keys = Setting(
@@ -190,7 +193,14 @@ class S3Settings(Connector):
     commits_dir = Setting("commits.dir", str, "_moldau", doc="The prefix of commit records and uncommitted files.")
     directory_delimiter = Setting("directory.delim", str, "/", doc="What separates directories.")
     file_delimiter = Setting("file.delim", str, "+", doc="What separates the parts of a file's name.")
-    offset_width = Setting("filename.offset.zero.pad.width", int, 10, least=0, most=30, doc="The digits of an offset.")
+    offset_width = Setting(
+        "filename.offset.zero.pad.width",
+        int,
+        10,
+        least=0,
+        most=30,
+        doc="The width to which offsets in file names are padded.",
+    )
     partitioner = Setting(
         "partitioner.class", str, _PARTITIONERS[0], allowed=_PARTITIONERS, doc="What decides a record's directory."
     )
@@ -199,7 +209,7 @@ class S3Settings(Connector):
     path_format = Setting(
         "path.format", str, None, doc="The directories of TimeBasedPartitioner, such as `'dt'=YYYY-MM-dd`."
     )
-    locale = Setting("locale", str, "en", doc="The language of names in path.format, which must be English if used.")
+    locale = Setting("locale", str, "en", doc="The language of month and day names. Only English is supported.")
     timezone_name = Setting(
         "timezone", str, "UTC", doc="The zone of directories, of the rotation schedule, and of times without a zone."
     )
@@ -227,7 +237,7 @@ class S3Settings(Connector):
         int,
         -1,
         least=-1,
-        doc="The longest span of the records' times in a commit, by `timestamp.extractor`. -1 is no limit.",
+        doc="Files are written when their records' times (`timestamp.extractor`) span this long. -1 is no limit.",
     )
     schedule_ms = Setting(
         "rotate.schedule.interval.ms",
@@ -251,7 +261,7 @@ class S3Settings(Connector):
         most=1 << 30,
         doc="The maximum size of a task's buffered records, uncompressed.",
     )
-    open_files = Setting("buffer.max.files", int, 1000, least=1, doc="The number of a task's open files.")
+    open_files = Setting("buffer.max.files", int, 1000, least=1, doc="The limit of open files per task.")
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         """Normalize Confluent's settings and parse them. Raise BadSettings with all problems at once."""
@@ -262,7 +272,7 @@ class S3Settings(Connector):
                 continue
             if key in _FIXED or key.startswith(_PROVIDER):
                 problems |= _unsupported(key, value.strip())
-            elif key == _SEPARATOR:  # parsing would trim it
+            elif key == _SEPARATOR:  # Escape whitespace, because the settings parser would strip it.
                 normalized[key] = re.sub(r"\s", lambda match: f"\\u{ord(match[0]):04x}", value)
             elif key in _CLASSES:
                 normalized[key] = _PACKAGE.sub("", value.strip()).removesuffix("TimestampExtractor")

@@ -64,7 +64,7 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
         self._writers: dict[TopicPartition, PartitionWriter] = {}
         self._counting = threading.Lock()
         self._is_healthy = True
-        # Two pools, because the work for a partition waits for the work for its objects.
+        # Use two pools to avoid a deadlock: each partition's job waits for the jobs that upload its objects.
         self._pools = self._by_partition, self._by_object = Workers(self.threads), Workers(self.threads)
 
     def open_bucket(self) -> Bucket:
@@ -115,7 +115,7 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
         """Buffer the records. If some cannot be written, raise BadRecords and buffer nothing."""
         if any(type(record.value) is msgspec.Raw for record in records):
             records = [msgspec.structs.replace(record, value=parsed(record.value)) for record in records]
-        reasons: dict[int, str] = {}  # by the record's identity
+        reasons: dict[int, str] = {}  # keyed by id(record)
         groups: dict[tuple[str, int], list[SinkRecord]] = {}
         tombstones = 0
         for record in records:
@@ -158,6 +158,7 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
                     break
 
     def tick(self) -> bool:
+        """Close the files whose time is up, and store all closed files. Return whether any were stored."""
         now_s = self.clock()
         for writer in self._writers.values():
             if writer.buffer.due_s <= now_s:
@@ -198,10 +199,11 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
     def close(self, partitions: Sequence[TopicPartition]) -> None:
         """Release the partitions, and try to store their buffered records first.
 
-        Records are still buffered if the task failed. If their topic was deleted, they cannot be read again.
+        Records can still be in the buffers after a task has failed. Storing them matters if their topic was deleted,
+        because they could then not be read again.
         """
         for writer in [self._writers.pop(place) for place in partitions if place in self._writers]:
-            if self._is_healthy:  # neither a request nor `put` has failed halfway
+            if self._is_healthy:  # Store nothing if an earlier request or `put` failed partway.
                 try:
                     writer.close_files()
                     writer.store(self._count)

@@ -18,13 +18,16 @@ from moldau.connect.s3.settings import S3Settings
 from moldau.core.base.errors import MoldauError
 
 _FLUSH_MS = 60_000
-_COMMIT_FILES = 200  # closed files are committed together up to this number
+_COMMIT_FILES = 200  # queued commits are merged as long as they have at most this many files
 
 Reject = Callable[[SinkRecord, str], None]
 
 
 class OffsetWentBack(MoldauError):
-    """A partition continues before its stored offset. A restart checks whether the topic is new."""
+    """A record arrived with an offset below the stored offset.
+
+    When the task restarts, it checks whether the topic was recreated.
+    """
 
 
 class Run(NamedTuple):
@@ -52,9 +55,10 @@ class PartitionWriter:
     def __post_init__(self) -> None:
         self._tags = dict(tag.split(":", 1) for tag in self.settings.tags) if self.settings.tagging else None
         self._closed: deque[Commit] = deque()
-        self._offset = self.stored = self.commits.record.offset  # after the buffered records
+        # `_offset` is the offset after the last buffered record.
+        self._offset = self.stored = self.commits.record.offset
         self.buffer = PartitionBuffer(self.formats)
-        self.last_record: LastRecord | None = None  # of the latest batch
+        self.last_record: LastRecord | None = None  # identifies the last record of the latest batch
 
     def plan(self, records: Sequence[SinkRecord], now_ms: int, reject: Reject) -> list[Run]:
         """Encode the records and split them into runs, one for each commit. Call `reject` for bad records.

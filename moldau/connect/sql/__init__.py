@@ -1,6 +1,7 @@
 """The JdbcSource and JdbcSink connectors, and the database dialects that they share.
 
-SQLAlchemy describes and creates tables. Rows bypass it and take each database's fastest path.
+SQLAlchemy is used to inspect and create tables. Rows are transferred with each database's fastest method, bypassing
+SQLAlchemy.
 """
 
 from __future__ import annotations

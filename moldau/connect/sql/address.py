@@ -55,7 +55,7 @@ _RENAMED = {
     "requireAuth": "require_auth",
     "sslNegotiation": "sslnegotiation",
 }
-# Parameters that request what is done anyway.
+# These parameter values are accepted and ignored, because Moldau already behaves that way.
 _GRANTED = {("useSSL", "false"), ("stringtype", "unspecified")}
 # Parameters that only tune the Java driver.
 _WITHOUT_EFFECT = (
@@ -73,7 +73,7 @@ _SERVER_TYPES = {
     "slave": "standby",
     "preferSecondary": "prefer-standby",
 }
-# For JDBC URLs that need another driver: the package, and SQLAlchemy's URL.
+# For each JDBC scheme without built-in support: the Python package to install, and an example SQLAlchemy URL.
 _OTHER_DRIVERS = {
     "sqlserver": ("pymssql", "mssql+pymssql://HOST:1433/DATABASE"),
     "jtds": ("pymssql", "mssql+pymssql://HOST:1433/DATABASE"),
@@ -93,10 +93,12 @@ def parse_address(
     *,
     generic: bool = False,
 ) -> Address:
-    """Return the database address for a URL, a login and driver `properties`, which act as URL parameters.
+    """Parse a connection URL, and return the database's address.
 
-    With `generic`, a SQLAlchemy URL gets the generic dialect even if the database has its own. Raise ValueError for an
-    invalid URL. The message never contains the password.
+    The driver `properties` are treated as additional URL parameters.
+
+    With `generic`, a SQLAlchemy URL uses the generic dialect even if Moldau has a dedicated dialect for that database.
+    Raise ValueError for an invalid URL. The message never contains the password.
     """
     text = url.removeprefix("jdbc:")
     jdbc = text != url
@@ -199,7 +201,8 @@ def libpq_parameters(asked: Mapping[str, str]) -> dict[str, str]:
     parameters: dict[str, str] = {}
     for name, value in asked.items():
         if name == "options":
-            parameters.setdefault(name, value)  # an earlier currentSchema has already included them
+            # Do not overwrite the value from currentSchema, which already includes these options.
+            parameters.setdefault(name, value)
         elif name in _SAME_NAME or name in _RENAMED:
             parameters[_RENAMED.get(name, name)] = value
         elif name == "ssl" and value in ("", "true", "false"):
@@ -212,7 +215,8 @@ def libpq_parameters(asked: Mapping[str, str]) -> dict[str, str]:
             parameters["target_session_attrs"] = _SERVER_TYPES[value]
         elif name == "loadBalanceHosts" and value in ("true", "false"):
             parameters["load_balance_hosts"] = "random" if value == "true" else "disable"
-        elif name == "socketTimeout" and value.isdecimal():  # libpq limits only the wait for a dead server
+        # This is libpq's closest equivalent. It detects a dead server, but does not limit a slow query.
+        elif name == "socketTimeout" and value.isdecimal():
             parameters["tcp_user_timeout"] = str(int(value) * 1000)
         elif name in _WITHOUT_EFFECT.split():
             continue

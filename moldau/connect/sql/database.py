@@ -43,11 +43,11 @@ class QueryText(TableName):
     """A SELECT statement that is used instead of a table name."""
 
     def __str__(self) -> str:
-        return "(query)"  # the text may be secret
+        return "(query)"  # Hide the query, because it may contain secrets.
 
     @property
     def subquery(self) -> str:
-        return f"({self.table}\n) moldau_query"  # it may end with a comment
+        return f"({self.table}\n) moldau_query"  # The line break ends a trailing SQL comment in the query.
 
 
 class TableChanged(Exception):
@@ -57,22 +57,28 @@ class TableChanged(Exception):
 class TableTraits(NamedTuple):
     """The properties that decide how a batch may be written to a table. The defaults allow no optimization."""
 
-    is_view: bool = False  # or anything else without INSERT ... ON CONFLICT
-    row_by_row: bool = True  # a statement with many rows could behave differently: triggers, references to itself
-    is_ordered: bool = True  # other tables refer to it, or it has an exclusion constraint
-    has_checks: bool = True  # a row can be rejected for more than its types and NOT NULL
-    defers: bool = False  # writing to it may leave a constraint to be checked at commit
-    can_stage: bool = False  # the user may create temporary tables
-    unique: frozenset[frozenset[str]] = frozenset()  # the columns of each unique index; empty for expressions
+    is_view: bool = False  # also true for any other relation that does not support INSERT ... ON CONFLICT
+    # Whether each row needs its own statement, because of triggers or a foreign key to the same table.
+    row_by_row: bool = True
+    # Whether changes must keep their order, because of incoming foreign keys or an exclusion constraint.
+    is_ordered: bool = True
+    has_checks: bool = True  # whether there are constraints besides column types and NOT NULL
+    defers: bool = False  # whether a write can cause a constraint check that is deferred until the commit
+    can_stage: bool = False  # whether the user may create temporary tables
+    # The columns of each unique index. An index on an expression has an empty set.
+    unique: frozenset[frozenset[str]] = frozenset()
     not_null: frozenset[str] = frozenset()
-    required: frozenset[str] = frozenset()  # NOT NULL without a default
-    numbered: frozenset[str] = frozenset()  # with a default from a sequence
-    comparable: frozenset[str] = frozenset()  # columns whose values compare in the database as in Python
+    required: frozenset[str] = frozenset()  # the NOT NULL columns without a default
+    numbered: frozenset[str] = frozenset()  # the columns whose default comes from a sequence
+    # The columns for which the database and Python agree on whether two values are equal.
+    comparable: frozenset[str] = frozenset()
     deferrable: frozenset[frozenset[str]] = frozenset()  # the columns of deferrable unique constraints and keys
-    depends_on_order: bool = False  # it has a foreign key, is referred to by one, or has a deferrable unique constraint
-    cascades: frozenset[str] = frozenset()  # which of "delete" and "update" (of non-keys) change other tables
+    # Whether the table has an incoming or outgoing foreign key, or a deferrable unique constraint.
+    depends_on_order: bool = False
+    # The operations that cascade to other tables: "delete", and "update" for updates of non-key columns.
+    cascades: frozenset[str] = frozenset()
     has_triggers: bool = False
-    unwritable: str | None = None  # why no sink may write to it
+    unwritable: str | None = None  # the reason why sinks cannot write to the table, if there is one
     loose: frozenset[str] = frozenset()  # see `Database.loose_columns`
 
     def is_independent(self, keys: Sequence[str]) -> bool:
@@ -91,9 +97,10 @@ class SqlTable:
         self.traits = TableTraits()
         self.columns = dict(columns)
         self.declared: Mapping[str, str] = {}  # only in MySQL: the types as SHOW COLUMNS gives them
-        self.primary_key: frozenset[str] | None = None  # read only by a sink that needs it
+        self.primary_key: frozenset[str] | None = None  # None until a sink needs the key and loads it
         self.generated: frozenset[str] = frozenset()  # the columns that the database computes, and no sink may write
-        self.always_numbered: frozenset[str] = frozenset()  # GENERATED ALWAYS AS IDENTITY, which a sink can override
+        # The columns that are GENERATED ALWAYS AS IDENTITY. A sink can still write its own values to them.
+        self.always_numbered: frozenset[str] = frozenset()
         self.kinds: dict[str, ColumnKind] = {column: kind_of(type_) for column, type_ in columns.items()}
         self._folded = {column.casefold(): column for column in columns}
 
@@ -140,11 +147,12 @@ class Database(ABC):
     """One connection to a database."""
 
     data_errors: ClassVar[tuple[type[Exception], ...]]  # the driver's errors for invalid data
-    statement_errors: ClassVar[tuple[type[Exception], ...]]  # its errors for a statement that the user may not run
+    # The driver's errors for a statement that the user is not allowed to run.
+    statement_errors: ClassVar[tuple[type[Exception], ...]]
 
     has_schemas: ClassVar[bool] = True
     has_time_types: ClassVar[bool] = True
-    inserts_asynchronously: ClassVar[bool] = False  # whether it ingests rows while this process does other work
+    inserts_asynchronously: ClassVar[bool] = False  # whether `insert` can return before the database has finished
 
     def __init__(self, engine: sa.Engine) -> None:
         self._engine = engine
@@ -164,7 +172,10 @@ class Database(ABC):
         return error
 
     def finish(self) -> None:  # noqa: B027 - most databases insert synchronously
-        """Wait for a pending `insert`. Any other statement and the end of a transaction also wait."""
+        """Wait until an asynchronous `insert` has finished.
+
+        This also happens automatically before any other statement, and at the end of a transaction.
+        """
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -202,10 +213,11 @@ class Database(ABC):
 
     def find(self, name: TableName) -> SqlTable | None:
         """Return the description of a table, or None if the table does not exist."""
-        shape = self.shape(name)  # first, so that a concurrent change is detected
+        # Read the fingerprint before the columns, so that a concurrent change is detected later.
+        shape = self.shape(name)
         inspector = sa.inspect(self.connection)
-        # Columns of unknown types are read and written as text. The filter is global, because catch_warnings is not
-        # thread-safe.
+        # Hide this warning, because columns of unknown types are simply treated as text. The filter is global, because
+        # catch_warnings is not thread-safe.
         warnings.filterwarnings("ignore", "Did not recognize type", sa.exc.SAWarning)
         try:
             columns: list[ReflectedColumn] = inspector.get_columns(name.table, name.schema)
@@ -256,7 +268,10 @@ class Database(ABC):
         return frozenset(column["name"] for column in columns if column["nullable"]) - set(self.primary_key(name))
 
     def constrained(self, table: SqlTable, columns: Collection[str]) -> dict[str, str | None]:
-        """Find the `columns` that have a default or a constraint. Map each to its default's text, or to None."""
+        """Return the `columns` that have a default or a constraint, as a dict.
+
+        Each value is the text of the column's default, or None if it has no default.
+        """
         rules, result = " ".join([self._rules(table.name), *chain.from_iterable(table.traits.unique)]), {}
         for described in sa.inspect(self.connection).get_columns(table.name.table, table.name.schema):
             if (column := described["name"]) not in columns:
@@ -315,7 +330,7 @@ class Database(ABC):
         """Return a SQLAlchemy table with these columns, for INSERT, UPDATE and DELETE statements."""
         clause = self.clause(table.name)
         for name in columns:
-            # The values of these kinds are text already, which their types would encode again.
+            # These values are already text. Leave their columns untyped, so that SQLAlchemy does not encode them again.
             is_text = table.kinds[name] in (ColumnKind.JSON, ColumnKind.OTHER)
             type_ = sa.types.NullType() if is_text else table.columns[name]
             clause.append_column(sa.column(self.identifier(name), type_))
@@ -348,7 +363,7 @@ class Database(ABC):
         self.driver.cursor().execute(statement)
 
     def query(self, statement: str, arguments: Sequence[Any] | None = None) -> Sequence[Any]:
-        """Return the rows of a statement with `%s` parameters, which the drivers of MySQL and PostgreSQL take."""
+        """Run a query and return its rows. Parameters are written as `%s`, as for MySQL and PostgreSQL."""
         with self.driver.cursor() as cursor:
             cursor.execute(statement, arguments)
             rows: Sequence[Any] = cursor.fetchall()
@@ -369,10 +384,11 @@ class Database(ABC):
         """Return the type that this database uses for a new column of the given generic type."""
         return column
 
-    # For the source:
+    # The members below are used by the source connector.
 
-    has_late_rows: ClassVar[bool]  # whether a row with a lower number may be seen after one with a higher number
-    compares_rows: ClassVar[bool] = True  # whether an index of both columns is used for (a, b) > (1, 2)
+    has_late_rows: ClassVar[bool]  # whether rows can be committed in a different order than their ids
+    # Whether a row comparison such as (a, b) > (1, 2) can use an index on both columns.
+    compares_rows: ClassVar[bool] = True
 
     @abstractmethod
     def partition(self, name: TableName) -> Partition:
@@ -431,7 +447,7 @@ class Database(ABC):
         return frozenset()
 
     def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
-        """Return an expression for the first non-NULL column. Raise ValueError if one is not a timestamp."""
+        """Return the COALESCE of the named columns. Raise ValueError if a column is not a timestamp."""
         for name in names:
             if self.has_time_types and table.kinds[name] not in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
                 raise ValueError(f"the column {name} of {table.name} is not a timestamp")
@@ -447,11 +463,12 @@ class Database(ABC):
     ) -> timedelta:
         """Guess the UTC offset of a timestamp column without a zone: either zero or the server's offset.
 
-        The larger offset is chosen if the table has a row that would be in the future with the smaller offset.
-        Otherwise the smaller offset is safe, and delays no row. `now` is in UTC.
+        If the smaller offset would put an existing row in the future, the larger offset is chosen. Otherwise the
+        smaller offset is chosen, which neither skips nor delays a row. `now` is in UTC.
 
-        `offsets_s` has the server's offsets an hour ago, now, and in an hour. They differ when summer time ends: rows
-        may still have the old offset, and the repeated hour must not be read before its second pass.
+        `offsets_s` has the server's UTC offsets an hour ago, now, and in an hour. They differ around the end of
+        daylight saving time. Recent rows may then still use the old offset. One local hour also occurs twice, and its
+        rows must not be read until that hour occurs for the second time.
         """
         written, lowest = timedelta(seconds=max(offsets_s[:2])), timedelta(seconds=min(offsets_s[1:]))
         if not written:
@@ -462,23 +479,28 @@ class Database(ABC):
         return lowest if offset == written else timedelta(0)
 
     def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
-        """Convert a time from an offset of Confluent's source for `time_operand`. Call this in a transaction."""
+        """Convert a time that Confluent's JDBC source stored in an offset to a value for `time_operand`.
+
+        Call this method in a transaction.
+        """
         del table, time
         return at if getattr(column, "timezone", False) else at.replace(tzinfo=None)
 
     @abstractmethod
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
-        """Return the SQL condition that a row's time is so old that no future row can have the same time."""
+        """Return the SQL condition for rows that are safe to read, because later writes will have a later time."""
 
     def time_operand(self, value: Any, column: TypeEngine[Any]) -> Any:
         """Return a time as a query operand. `value` may be ISO 8601 text from a stored offset."""
         return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
 
-    # For the sink. Each write has the same result as if its rows were applied one by one.
+    # The members below are used by the sink connector. Each write has the same result as if its rows were applied one
+    # by one.
 
-    family: ClassVar[str] = "generic"  # or postgresql, mysql, sqlite: it decides the types of new columns
+    # One of generic, postgresql, mysql and sqlite. It decides the types of new columns.
+    family: ClassVar[str] = "generic"
     has_transactional_ddl: ClassVar[bool] = False
-    statement_rows = 3000  # the most rows in one statement, where a statement has several
+    statement_rows = 3000  # the maximum number of rows in a multi-row statement
 
     def limit_lock_waits(self, timeout_ms: int) -> None:  # noqa: B027 - SQLite has one lock for all tables
         """Let later statements fail when they have waited this long for a table's lock."""
@@ -486,20 +508,21 @@ class Database(ABC):
     def folded(self, name: str) -> str:
         """Return the name that the database uses for an unquoted identifier."""
         dialect = self._engine.dialect
-        # SQLAlchemy has names in lower case where the database folds them to upper case.
+        # If a database converts unquoted names to upper case, SQLAlchemy reports them in lower case.
         if dialect.name == "postgresql" or dialect.requires_name_normalize:
             return "".join(char.lower() if char.isascii() else char for char in name)
         return name
 
     def is_transient(self, error: BaseException) -> bool:
         """Return whether the error is a conflict with another transaction, so that a retry may succeed."""
-        return getattr(error, "sqlstate", None) in ("40001", "40P01", "42701")  # 42701: both added the same column
+        # The codes mean a serialization failure, a deadlock, and a column that another transaction has just added.
+        return getattr(error, "sqlstate", None) in ("40001", "40P01", "42701")
 
     def has_unique_index(self, table: SqlTable, columns: frozenset[str]) -> bool:
         """Return whether the table has a unique index on exactly these columns."""
         return columns in table.traits.unique
 
-    def hold(self, names: Sequence[str]) -> None:  # noqa: B027 - other databases end an idle transaction, or cannot
+    def hold(self, names: Sequence[str]) -> None:  # noqa: B027 - optional for dialects
         """Mark this transaction with these names, so that another task's `take_over` can find and end it."""
 
     def take_over(self, names: Sequence[str]) -> None:  # noqa: B027
@@ -568,5 +591,8 @@ class Database(ABC):
         return [stored for key in rows if (stored := self.lookup(table, columns, keys, key)) is not None]
 
     def delete_exactly(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
-        """Delete the rows with these keys. A dialect that can compare exact spellings keeps `A` when given `a`."""
+        """Delete the rows with these keys, comparing their exact spelling if the dialect can.
+
+        For example, deleting `a` then keeps the row `A`, even in a case-insensitive column.
+        """
         self.delete(table, keys, rows)

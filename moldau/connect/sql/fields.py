@@ -1,8 +1,10 @@
 """Converts the values of database columns to record fields with Kafka Connect's types.
 
-Types that Kafka Connect lacks, such as `json` and `uuid`, become strings. Values that Connect's types cannot hold, such
-as `infinity`, also become strings. With a schema registry, the schema depends only on the declared column types, so a
-row with such a value is a bad record.
+Types that Kafka Connect lacks, such as `json` and `uuid`, become strings. Individual values that Connect's types cannot
+hold, such as the timestamp `infinity`, also become strings.
+
+With a schema registry, a column's schema cannot vary by value. A row with a value such as `infinity` is then treated as
+a bad record.
 """
 
 from __future__ import annotations
@@ -77,7 +79,7 @@ def field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list
         return _TEXT, values
     if kind is ColumnKind.DECIMAL:
         values = [value if value is None or value.is_finite() else str(value) for value in values]
-    if kind is ColumnKind.LOCAL_TIMESTAMP:  # taken as UTC
+    if kind is ColumnKind.LOCAL_TIMESTAMP:  # Timestamps without a zone are interpreted as UTC.
         values = [value.replace(tzinfo=UTC) if isinstance(value, datetime) else value for value in values]
     schema = column_schema(column)
     if schema.type != "string" and schema.scale is not None and str in map(type, values):
@@ -133,7 +135,10 @@ def fixed_sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[
 
 
 def sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
-    """Return the schema and converted values of a SQLite column. The values' types override the column's."""
+    """Return the schema and converted values of a SQLite column.
+
+    SQLite can store any type in any column, so the schema follows the actual values rather than the declared type.
+    """
     types = set(map(type, values)) - {type(None)}
     kind = kind_of(column)
     if kind in _WRITTEN_AS_TEXT and types == {str}:

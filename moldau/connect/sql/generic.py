@@ -28,7 +28,7 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _KEY_CHARACTERS = 255  # most databases cannot index text of unlimited length
-_CLOCK_UNIT = timedelta(seconds=1)  # the coarsest that a column is expected to have
+_CLOCK_UNIT = timedelta(seconds=1)  # the coarsest precision that a timestamp column is assumed to have
 
 
 class GenericDatabase(Database):
@@ -40,7 +40,8 @@ class GenericDatabase(Database):
     def __init__(self, address: GenericAddress) -> None:
         """Connect to the database. Raise ImportError if its driver is not installed."""
         engine = sa.create_engine(address.url, poolclass=sa.NullPool, hide_parameters=True)
-        if engine.dialect.name == "sqlite":  # its driver begins no transaction for a savepoint or a query
+        # Send BEGIN explicitly, because SQLite's driver does not start a transaction for a savepoint or a query.
+        if engine.dialect.name == "sqlite":
             event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
         self._warnings = LogLimiter(logger)
         try:
@@ -92,7 +93,8 @@ class GenericDatabase(Database):
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
         if type(column) is sa.Numeric and self._engine.dialect.name not in ("postgresql", "sqlite"):
-            return sa.Numeric(38, 10 if column.scale is None else column.scale)  # by default it would have no fraction
+            # Give an explicit scale, because a plain NUMERIC stores only integers in these databases.
+            return sa.Numeric(38, 10 if column.scale is None else column.scale)
         return sa.Text() if isinstance(column, sa.JSON) else column
 
     def partition(self, name: TableName) -> Partition:
@@ -100,7 +102,7 @@ class GenericDatabase(Database):
         return {"protocol": "1", "table": ".".join(filter(None, parts))}
 
     def former_partitions(self, name: TableName) -> list[Partition]:
-        # The JDBC drivers of Oracle and Db2 report no catalog, and names in upper case.
+        # The JDBC drivers of Oracle and Db2 omit the catalog, and report names in upper case.
         short = f"{name.schema or self.default_schema}.{name.table}"
         names: list[Partition] = [{"protocol": "1", "table": table} for table in (short, short.upper())]
         return [*names, *super().former_partitions(name)]
@@ -116,7 +118,11 @@ class GenericDatabase(Database):
         return field(column, values)
 
     def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
-        """Warn that running transactions cannot be seen. For an incrementing column, return made-up ones."""
+        """Warn that this dialect cannot list running transactions, and return placeholders for them.
+
+        If there is an incrementing column, the placeholders make the caller wait a fixed time. Otherwise the result is
+        empty.
+        """
         del name
         self._warnings.warn(
             "polling %s can miss rows that commit late; set %s to the longest transaction",
@@ -143,7 +149,8 @@ class GenericDatabase(Database):
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
         """Convert values for a column. Raise ValueError if the column would not store a value exactly."""
         values = super().fitted(table, column, values)
-        if self._engine.dialect.name == "sqlite":  # it ignores the limits that its types declare, and has its own
+        # SQLite ignores declared lengths and precisions, so check its storage limits instead.
+        if self._engine.dialect.name == "sqlite":
             require_sqlite_keeps(table.kinds[column], values)
         else:
             require_type_keeps(type(table.columns[column]).__name__, table.columns[column], values)

@@ -28,14 +28,16 @@ class JdbcSettings(Connector):
     url = Setting("connection.url", str, doc="The database: a JDBC URL such as jdbc:mysql://HOST/DB, or SQLAlchemy's.")
     user = Setting("connection.user", str, None, doc="The user who logs in.")
     password = Setting("connection.password", Secret, None, doc="The user's password.")
-    timezone_name = Setting("db.timezone", str, "UTC", doc="The zone of timestamps without one, such as Europe/Prague.")
+    timezone_name = Setting(
+        "db.timezone", str, "UTC", doc="The time zone for timestamps that have no zone, such as Europe/Prague."
+    )
     quoting = Setting(
         "quote.sql.identifiers",
         str,
         "always",
         allowed=["always", "never"],
-        doc="With `never`, the database's rule for unquoted names applies, such as lower case in PostgreSQL. "
-        "Statements always quote names.",
+        doc="With `never`, names are converted as if they were unquoted, for example to lower case in PostgreSQL. "
+        "The converted names are still quoted in statements.",
     )
     dialect = Setting(
         "dialect.name",
@@ -53,7 +55,7 @@ class JdbcSettings(Connector):
         self._properties = {key.removeprefix(_PROPERTY): settings[key] for key in extra}
         self.interrupted = threading.Event()  # `interrupt` sets it, to end a wait between attempts
         super().__init__(name, {key: value for key, value in settings.items() if key not in extra})
-        _ = self.zone  # raises BadSettings
+        _ = self.zone  # Parse the zone now, so that an invalid name raises BadSettings.
 
     @cached_property
     def zone(self) -> tzinfo:

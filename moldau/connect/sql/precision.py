@@ -44,7 +44,8 @@ def require_type_keeps(declared: str, type_: TypeEngine[Any], values: Sequence[A
         scale = getattr(type_, "scale", None) or 0
         require_fit(declared, lambda value: fits_scale(Decimal(value), scale), values)
     elif kind is ColumnKind.TEXT and (length := getattr(type_, "length", None)):
-        require_fit(declared, lambda value: len(value) <= length, values)  # excess spaces would be dropped
+        # Check the length here, because databases silently drop trailing spaces that exceed it.
+        require_fit(declared, lambda value: len(value) <= length, values)
     elif kind in _TIMES:
         if (digits := second_digits(type_)) < 6:
             require_fit(declared, lambda value: fits_precision(value, digits), values)

@@ -35,8 +35,8 @@ class SQLite(Database):
 
     def __init__(self, address: SQLiteAddress, *, writes: bool) -> None:
         def connect() -> sqlite3.Connection:
-            # The driver autocommits and SQLAlchemy begins the transactions, so that they include DDL. Only a sink
-            # creates the file, because for a source a missing file means a wrong path.
+            # Turn off the driver's own transaction handling, so that transactions can include DDL. Only a sink may
+            # create the file. For a source, a missing file means that the path is wrong.
             path = Path(address.path).absolute().as_uri() + ("" if writes else "?mode=rw")
             driver = sqlite3.connect(path, timeout=_BUSY_MS / 1000, isolation_level=None, uri=True)
             driver.execute("PRAGMA fullfsync = ON")  # without it, a commit is not durable on macOS
@@ -53,13 +53,14 @@ class SQLite(Database):
     family = "sqlite"
     has_transactional_ddl = True
     has_schemas = False
-    has_late_rows = False  # there is one writer at a time
+    has_late_rows = False  # rows commit in order, because SQLite has one writer at a time
 
     def _begin_writing(self) -> None:
         """Begin a transaction and take the write lock at once.
 
-        A transaction that reads first would fail if another one wrote in between. SQLite's own wait for a lock cannot
-        be interrupted, so this method waits in short steps.
+        If the lock were taken only at the first write, the transaction would fail whenever another connection had
+        written since its first read. SQLite's own wait for a lock cannot be interrupted, so this method waits in short
+        steps.
         """
         self._driver.execute(f"PRAGMA busy_timeout = {_BUSY_STEP_MS}")
         try:
@@ -75,7 +76,7 @@ class SQLite(Database):
 
     def interrupt(self) -> None:
         self._is_interrupted = True
-        with suppress(sqlite3.ProgrammingError):  # it is closed
+        with suppress(sqlite3.ProgrammingError):  # The connection may already be closed.
             self._driver.interrupt()
 
     def find(self, name: TableName) -> SqlTable | None:
@@ -125,7 +126,11 @@ class SQLite(Database):
         return any(row[-1].startswith("SEARCH") for row in self.driver.execute(explain))
 
     def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
-        """Convert an instant to the form of the time column: its latest text up to `at`, or milliseconds."""
+        """Convert the instant `at` to a value that can be compared with the time column.
+
+        If the column holds text, return its latest value that is not after `at`. Otherwise return milliseconds since
+        1970.
+        """
         del column
         # Text is compared literally, so use the column's own spelling of the last time that was read.
         text = _utc(at)
@@ -145,7 +150,8 @@ class SQLite(Database):
 
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
         """Return the SQL condition that a row's time is before `now`. Numeric times always pass."""
-        # CURRENT_TIMESTAMP has whole seconds, so the current second may get more rows. A number's unit is unknown.
+        # Exclude the current second, which may still get more rows because CURRENT_TIMESTAMP has whole seconds. Numeric
+        # times cannot be compared with `now`, because their unit is unknown.
         return sa.or_(sa.func.typeof(column) != "text", sa.func.strftime("%Y-%m-%d %H:%M:%f", column) < now)
 
     def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
@@ -159,7 +165,8 @@ class SQLite(Database):
         if not table.traits.is_view and len(columns) == len(table.columns):
             self._many(insert, table, columns, rows)
             return
-        # INSERT checks NOT NULL of the absent columns before it finds the conflict, and a view has no conflicts.
+        # Look up each row instead of using ON CONFLICT. Views do not support that clause. It also fails for an existing
+        # row if a NOT NULL column is omitted.
         name, places = self.quote(table.name), [columns.index(key) for key in keys]
         same = " AND ".join(f"{self.quote(key)} = ?" for key in keys)
         assigned = ", ".join(f"{other} = ?" for other in others)
@@ -203,6 +210,7 @@ class SQLite(Database):
         return f"INSERT INTO {self.quote(table.name)} ({names}) VALUES ({', '.join('?' * len(columns))})"
 
     def _many(self, statement: str, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
+        """Run the statement once for each row, with the row's values as its parameters."""
         self.driver.cursor().executemany(statement, _stored(table, columns, rows))
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
@@ -252,6 +260,7 @@ def _number(value: Decimal | int) -> str | int | float:
 
 
 def _utc(value: datetime | str) -> str:
+    """Format a timestamp as text without a zone, converting it to UTC first if it has a zone."""
     return str(value.astimezone(UTC).replace(tzinfo=None) if isinstance(value, datetime) and value.tzinfo else value)
 
 

@@ -32,7 +32,8 @@ _AFTER_MICROSECONDS = re.compile(r"(?<=[.,][0-9]{6})[0-9]+")
 _FAR_DATE = re.compile(r"-?infinity|[0-9]{5,7}-[0-9-]{5}|[0-9-]{10} BC")
 _FAR_TIMESTAMP = re.compile(r"(?:[0-9]{5,6}|9999|0001|[0-9]{4}(?=.* BC))-[0-9-]{5} [0-9:.]{8,15}([-+][0-9:]+)?( BC)?")
 _END_OF_DAY = re.compile(r"24:00:00([-+][0-9:]+)?")
-_INTEGER_DIGITS = 40  # more than any column has; int() of 1e999999999 would take minutes
+# Larger numbers fit no column and are rejected early, because int() of 1e999999999 would take minutes.
+_INTEGER_DIGITS = 40
 _JSON = msgspec.json.Encoder(decimal_format="number")
 
 
@@ -158,14 +159,17 @@ def _integer(value: Any) -> int:
         number = Decimal(str(value))  # use the printed digits, because a large float is not exact
         if number.is_finite() and number.adjusted() < _INTEGER_DIGITS and number == int(number):
             return int(number)
-    # A string such as 007 is not a number: its zeros matter.
+    # Reject a string such as 007, because converting it would lose the leading zeros.
     if isinstance(value, str) and _WHOLE.fullmatch(value):
         return int(value)
     raise _not_convertible(ColumnKind.INTEGER, value)
 
 
 def is_nearest(stored: float, number: Decimal) -> bool:
-    """Return whether the float reproduces all digits of `number`, as 0.1 does for 0.10000000000000001."""
+    """Return whether the float `stored` equals `number` when rounded to the same number of digits.
+
+    For example, the float 0.1 matches both 0.1 and 0.10000000000000001.
+    """
     if not math.isfinite(stored):
         return False
     if Decimal(repr(stored)) == number:
@@ -207,12 +211,12 @@ def text_of(value: Any) -> str:
 
 def _json_text(value: Any) -> str:
     text = _JSON.encode(value)
-    # msgspec writes null for NaN and the infinities.
+    # msgspec writes NaN and infinities as null. If the result has a null, encode again with those values as text.
     return (_JSON.encode(with_non_finite_as_text(value)) if b"null" in text else text).decode()
 
 
 def _bytes(value: Any) -> bytes:
-    # JSON without schemas has bytes as Base64, here and in Kafka Connect.
+    # Decode text as Base64, which is how JSON records represent bytes.
     if isinstance(value, bytes):
         return value
     try:
@@ -247,6 +251,7 @@ def _date(value: Any) -> date | str:
 
 
 def _require_microseconds(value: Any) -> None:
+    """Raise ValueChanged if the value is a time as text that is more precise than microseconds."""
     if isinstance(value, str) and _NANOSECONDS.search(value):
         raise ValueChanged(
             f"{abbreviate_value(value)} has nanoseconds, and a column keeps only microseconds: use a text column"
@@ -297,7 +302,8 @@ def _local_timestamp(value: Any) -> datetime | str:
             far = _FAR_TIMESTAMP.fullmatch(at)
             if far is None or not far[1].strip("+-0:"):
                 return at
-            at = datetime.fromisoformat(at)  # the database would ignore its zone
+            # Convert to UTC here, because the database would ignore the offset in the text.
+            at = datetime.fromisoformat(at)
         return at.astimezone(UTC).replace(tzinfo=None)
     except (ValueError, OverflowError):
         raise _not_convertible(ColumnKind.LOCAL_TIMESTAMP, value) from None
@@ -315,7 +321,10 @@ def _json(value: Any) -> str:
 
 
 def _any(value: Any) -> Any:
-    """Convert a value for a SQLite column without a type: to a number or bytes if exact, or else to text."""
+    """Convert a value for a SQLite column without a type.
+
+    Numbers and bytes are kept. A decimal becomes a float if no digit is lost. Anything else becomes text.
+    """
     if isinstance(value, Decimal) and value.is_finite() and is_nearest(float(value), value):
         return float(value)
     return value if isinstance(value, int | float | bytes) else text_of(value)
@@ -344,7 +353,10 @@ _CONVERSIONS: dict[ColumnKind, Callable[[Any], Any]] = {
 
 
 def column_type(schema: Schema | None, values: Sequence[Any]) -> TypeEngine[Any] | None:
-    """Return the type for a new column, from the schema or else the values. Only nulls give None."""
+    """Return the type for a new column, from the schema or else from the values.
+
+    Return None if there is no schema and all values are null.
+    """
     if schema is not None:
         return _BY_SCHEMA[schema.type]
     present = [value for value in values if value is not None]
@@ -368,7 +380,7 @@ def _is_non_finite(value: Any) -> bool:
     return isinstance(value, str) and value in NON_FINITE
 
 
-# In this order: a bool is an int, and a datetime a date.
+# The order matters, because bool is a subclass of int, and datetime is a subclass of date.
 _BY_VALUE: tuple[tuple[type, TypeEngine[Any]], ...] = (
     (bool, sa.Boolean()),
     (int, sa.BigInteger()),

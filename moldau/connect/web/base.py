@@ -6,9 +6,11 @@ The response decides what happens to a failed request:
 - An error about the request as a whole, such as 401 or 404, fails the task and skips no record.
 - After any other 4xx, the request is halved until the bad records are found. 413 also lowers the size limit.
 
-Only one request is in flight, which keeps the order. It runs in its own thread, so the task can convert the next
-records, and is never blocked by a silent server. A record leaves the queue only when it is accepted or skipped. Before
-the task fails, the accepted records are committed, so that a restart does not repeat them.
+Only one request is in flight at a time, so records stay in order. The request runs in its own thread. The task can
+therefore convert the next records meanwhile, and an unresponsive server never blocks it.
+
+A record leaves the queue only when it is accepted or skipped. Before the task fails, the accepted records are
+committed, so that a restart does not repeat them.
 """
 
 from __future__ import annotations
@@ -39,26 +41,27 @@ from moldau.connect.web.endpoint import Endpoint, NoResponse, retry_after_s
 from moldau.connect.web.settings import ConnectionSettings
 from moldau.core.base.log_limiter import LogLimiter
 
-_TICK_S = 3.0  # the longest that a slow server delays a pause
-_SLICE_S = 0.1  # between checks for an interrupt
-_DRAIN_MAX_S = 120.0  # well within max.poll.interval.ms
+_TICK_S = 3.0  # The time limit of one `tick`, so that a slow server cannot keep the task from pausing.
+_SLICE_S = 0.1  # how often to check for an interrupt while waiting
+_DRAIN_MAX_S = 120.0  # the time limit for sending the queue at a stop; well below max.poll.interval.ms
 _LOGIN = "check the credentials and their rights"
 _URL = "check the URL"
-# These statuses are about the request and not about its records, so skipping would lose them all.
+# These statuses fail the task with this advice. No record causes them, so skipping records would drop all data.
 _ADVICE = {
     **dict.fromkeys((401, 402, 403, 407, 440, 498), _LOGIN),
     **dict.fromkeys((404, 410, 414, 421, 426), _URL),
     **dict.fromkeys((405, 406, 411, 415, 417, 428, 431), "check the method, the format and the headers"),
-    **dict.fromkeys((494, 495, 496, 497), "check the headers, the client certificate and the scheme"),  # nginx's
+    # These statuses are specific to nginx.
+    **dict.fromkeys((494, 495, 496, 497), "check the headers, the client certificate and the scheme"),
     **dict.fromkeys(range(300, 400), "redirects are not followed, so configure the final URL"),
 }
-# Web servers and proxies give these causes with the status 400, before an application has seen the request.
+# Matches the 400 responses that a web server or proxy sends before the request reaches the application.
 _PROXY_ERROR = re.compile(
     rb"plain HTTP request was sent|speaking plain HTTP|sent an HTTP request to an HTTPS server"
     rb"|required SSL certificate|SSL certificate error|Invalid Hostname|Cookie Too Large|header field exceeds"
 )
-_TOPIC_RETRIES = 6  # in a row, before other topics get their turn
-_SUSPICIOUS_REJECTIONS = 10  # in a row
+_TOPIC_RETRIES = 6  # after this many consecutive retries, a failing topic is set aside for other topics
+_SUSPICIOUS_REJECTIONS = 10  # warn after this many consecutive rejected records
 
 
 class Invalid(Exception):
@@ -73,7 +76,8 @@ class Item(msgspec.Struct, gc=False):
     record: SinkRecord
     index: int  # the record's position in its call of `put`
     reject: Reject
-    error: str | None = None  # why it was rejected; the task fails when such an item is first in the queue
+    # Why the record was rejected. The task fails once this item reaches the front of the queue.
+    error: str | None = None
 
 
 class Limits(NamedTuple):
@@ -85,7 +89,8 @@ class Limits(NamedTuple):
 
 def json_line(value: Any, schema: Schema | None) -> bytes:
     """Encode a value as one line of JSON, or raise ConversionFailed."""
-    return to_json(value, True, schema).replace(b"\n", b" ")  # only pre-encoded JSON can have line breaks
+    # Line breaks can occur only as whitespace in JSON that was already encoded, so replacing them is safe.
+    return to_json(value, True, schema).replace(b"\n", b" ")
 
 
 def is_web_page(response: HttpResponse) -> bool:
@@ -124,7 +129,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     )
 
     exact_numbers = True
-    # 420 is a rate limit. With 444, 460 and 499, a proxy reports a connection that was closed.
+    # Some of these statuses are nonstandard. 420 is a rate limit, and proxies use 444, 460 and 499 for a closed
+    # connection.
     retryable: ClassVar[frozenset[int]] = frozenset({408, 420, 423, 425, 429, 444, 460, 499, *range(500, 600)})
     mixes_routes: ClassVar[bool] = True  # whether one request may have items of several routes
     sends_web_pages: ClassVar[bool] = False  # whether the target itself may reject a record with an HTML page
@@ -153,7 +159,10 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         """
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        """Process a 2xx response. Return the items to keep queued, and a reason if their retry must wait."""
+        """Process a 2xx response, and return (items to send again, error message or None).
+
+        If there is an error message, the retry waits for the backoff time.
+        """
         del items, response
         return [], None
 
@@ -191,7 +200,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._pump(_TICK_S, draining=False)
         self.gauges["queued_records"] = len(self._queue) + len(self._sent)
         if self._is_failing():
-            return True  # commit what was accepted first, or each restart would send it again
+            return True  # Commit the accepted records before failing, or each restart would send them again.
         self._report_waiting(self._is_full())
         return False
 
@@ -213,7 +222,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._fail_if_committed()
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
-        del partitions  # a rebalance takes all of them
+        del partitions  # a rebalance always revokes all partitions
         self._disconnect()
         self._reset()
 
@@ -226,7 +235,11 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             self._disconnect()
 
     def leftover(self, item: Item, why: str, *, was_sent: bool = True) -> list[Item]:
-        """Skip a bad record and return no items, or return its item with the error that will fail the task."""
+        """Handle a bad record, and return the items that must stay in the queue.
+
+        If the record may be skipped, the result is empty. Otherwise it has the item, marked with the error that will
+        fail the task.
+        """
         if self.skips(item, why, was_sent=was_sent):
             return []
         item.error = why
@@ -276,7 +289,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._sent: list[Item] = []
         self._response: Future[HttpResponse] | None = None
         self._retries = RetryPolicy(max(self.backoff_ms, 1), self.backoff_max_ms, self.max_retries)
-        self._rejections = 0  # of single records, since a request succeeded
+        self._rejections = 0  # the number of records that were rejected since the last successful request
         self._fatal = None
         self._is_committed = False  # whether everything before a failure has been committed
 
@@ -324,7 +337,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         """
         deadline = time.monotonic() + longest_s
         if draining:
-            self._retries.due_s = self._retries.allowed_s  # a stop skips the backoff, but not the server's Retry-After
+            # When stopping, skip the backoff, but still respect the server's Retry-After.
+            self._retries.due_s = self._retries.allowed_s
         while not self._is_failing():
             now_s = time.monotonic()
             is_urgent = draining or bool(self._retries.error or self._sizes) or self._is_full()
@@ -393,9 +407,10 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             self._sizes.clear()
 
     def _read(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        """Interpret a response. Return the items to keep queued, and a reason if their retry must wait.
+        """Interpret a response, and return (items to send again, error message or None).
 
-        If the server rejected some record, the next requests are made smaller to find it.
+        An error message makes the retry wait for the backoff time. If the server rejected an unknown record of the
+        request, the next requests are made smaller to find that record.
         """
         if not self.blames_records(response):
             self.require_success(response)
@@ -404,7 +419,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         if len(items) == 1:
             why, self._rejections = self.endpoint.describe(response), self._rejections + 1
             if self._rejections >= _SUSPICIOUS_REJECTIONS:
-                message = "%s: the last %d records were all rejected, so the cause may not be in them: %s"
+                message = "%s: the last %d records were all rejected, so the cause may be in the server: %s"
                 self.reminders.warn(message, self.name, self._rejections, why)
             return self.leftover(items[0], why), None
         if response.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:  # keep below the server's limit from now on
@@ -417,7 +432,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     def _wait(self, error: TargetUnavailable, *, is_partial: bool) -> None:
         """Schedule a retry, or prepare to fail if the retries are used up.
 
-        `is_partial` says that the target responds, so it may still accept the records of other topics.
+        `is_partial` says that the server is up and only some records fail, so it may still accept other topics.
         """
         may_hold = is_partial and self.has_several_topics and self.max_retries is None and not error.retry_after_s
         if may_hold and self._retries.tries >= _TOPIC_RETRIES:

@@ -19,7 +19,7 @@ from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError
 from moldau.security.redaction import Redactor
 
-_RESPONSE_BYTES = 256 << 20  # a bulk response has an item for each document
+_RESPONSE_BYTES = 256 << 20  # The limit is high, because a bulk response has an entry for each document.
 _EXCERPT = 400
 _RETRY_AFTER_MAX_S = 3600.0
 
@@ -58,7 +58,7 @@ class Endpoint:
         tls: Callable[[], ssl.SSLContext],
         *,
         compresses: bool,
-        timeouts_ms: tuple[int, int],  # to connect, and for the response; 0: no limit
+        timeouts_ms: tuple[int, int],  # the connect timeout and the read timeout; 0 means no limit
         idle_ms: int = 60_000,
         secrets: Sequence[str] = (),
     ) -> None:
@@ -125,6 +125,7 @@ class Endpoint:
                 self._used_s = time.monotonic()
 
     def rotate(self) -> None:
+        """Switch to the next server."""
         self._current = (self._current + 1) % len(self._urls)
 
     def describe(self, response: HttpResponse) -> str:

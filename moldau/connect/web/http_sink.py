@@ -20,7 +20,8 @@ from moldau.connect.web.settings import header_value, secret_text
 
 _URL = re.compile(r"(https?://[^/?#]+)([^#]*)", re.IGNORECASE)
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
-_DOCUMENT = re.compile(rb"<(?:!doctype\s+html|html|form)\b", re.IGNORECASE)  # many servers label a plain "ok" as HTML
+# Recognizes a real web page. The Content-Type is not enough, because many servers label a plain "ok" as HTML.
+_DOCUMENT = re.compile(rb"<(?:!doctype\s+html|html|form)\b", re.IGNORECASE)
 _PASSWORD_INPUT = re.compile(rb"""\btype\s*=\s*["']?password\b""", re.IGNORECASE)
 _CONTENT_TYPES = {"json": "application/json", "ndjson": "application/x-ndjson", "string": "text/plain; charset=utf-8"}
 
@@ -115,7 +116,7 @@ class HttpSink(UrlSink):
         str,
         "json",
         allowed=list(_CONTENT_TYPES),
-        doc="A JSON array, a line of JSON for each value, or a line for each with strings and bytes as they are.",
+        doc="`json` sends an array and `ndjson` a line per value. `string` is like `ndjson`, with raw text and bytes.",
     )
     as_array = Setting(
         "batch.json.as.array", bool, True, doc="With false, each request is one JSON value without an array."
@@ -174,8 +175,8 @@ class HttpSink(UrlSink):
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
         """Treat a 2xx response as success, but warn about a web page or a 207, and fail for a login page.
 
-        A web page may come from a proxy that has not passed the records on. A 207 (multi-status) has a result for each
-        record, but in a format that only its server defines.
+        A web page may come from a proxy that has not passed the records on. A 207 (multi-status) may report failures of
+        single records, but the sink cannot read them, because their format differs between servers.
         """
         if is_web_page(response) and _DOCUMENT.search(response.body):
             if _PASSWORD_INPUT.search(response.body):
@@ -185,7 +186,7 @@ class HttpSink(UrlSink):
                 )
             self.counts["web_page_responses"] += 1
             self.reminders.warn(
-                "%s: %s responds with a web page; if that is a proxy's, %d records may not have arrived",
+                "%s: %s responds with a web page; if a proxy sent it, %d records may not have arrived",
                 *(self.name, self.endpoint.name, len(items)),
             )
         if response.status == HTTPStatus.MULTI_STATUS:
@@ -199,6 +200,7 @@ class HttpSink(UrlSink):
 
 
 def _url_part(value: object) -> str:
+    """Percent-encode a record's key or topic for a URL. Raise Invalid if it cannot be part of a URL."""
     if type(value) not in (str, int) or value in ("", ".", ".."):
         raise Invalid("the URL needs a key that is a number, or a string other than '', '.' and '..'")
     return quote(str(value), safe="")

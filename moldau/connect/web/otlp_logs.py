@@ -32,10 +32,12 @@ from moldau.core.protocol.primitives import BYTES, uvarint
 _SEVERITIES = {"trace": 1, "debug": 5, "info": 9, "notice": 10, "warn": 13, "warning": 13, "error": 17}
 _SEVERITIES |= {"critical": 21, "fatal": 21}
 _IDS = {"trace_id": re.compile(r"[0-9a-fA-F]{32}"), "span_id": re.compile(r"[0-9a-fA-F]{16}")}
-_MILLIS = range(10**11, 10**13)  # 1973 to 2286; a time in another unit is outside, and stays an attribute
+# The years 1973 to 2286 in milliseconds. A `timestamp` outside this range probably has another unit, and is sent as an
+# ordinary attribute.
+_MILLIS = range(10**11, 10**13)
 _INT64 = range(-(1 << 63), 1 << 63)
-_EVENT_NAME = 12  # its number in a LogRecord
-_DEPTH_MAX = 30  # a level is three messages, and protobuf's readers stop at 100
+_EVENT_NAME = 12  # the protobuf field number of LogRecord.event_name
+_DEPTH_MAX = 30  # Protobuf parsers accept 100 nested messages, and each level of a value needs three.
 _TOO_DEEP = f"it is nested more than {_DEPTH_MAX} levels deep"
 
 
@@ -57,7 +59,7 @@ class LogEncoding(ABC):
     """Builds OTLP messages as dicts, which subclasses serialize as protobuf or JSON."""
 
     content_type: str
-    has_camel_case = False  # in the names of fields
+    has_camel_case = False  # whether field names are written in camelCase
 
     def __init__(self, resource: Mapping[str, str]) -> None:
         self._resource = resource
@@ -79,7 +81,10 @@ class LogEncoding(ABC):
 
     @abstractmethod
     def rejection(self, body: bytes) -> Rejection:
-        """Return what an ExportLogsServiceResponse rejects. Any other body counts as a full success."""
+        """Return the rejected records that an ExportLogsServiceResponse reports.
+
+        A body that cannot be parsed counts as a full success.
+        """
 
     def body(self, records: Iterable[tuple[bytes, Group]]) -> bytes:
         """Return a request body, grouping consecutive records that have the same resource and scope."""
@@ -100,7 +105,8 @@ class LogEncoding(ABC):
         if record.timestamp in range(10**13):
             log[names["observed_time_unix_nano"]] = self.scalar(record.timestamp * 1_000_000)
         severity, number = _take(rest, "severity", str), _take(rest, "severity_number", int)
-        if severity == "debug" and number in range(1, 5):  # Moldau's log records show trace as debug
+        # Restore OTLP's TRACE level, which Moldau's log records store as debug.
+        if severity == "debug" and number in range(1, 5):
             severity = "trace"
         if text := _take(rest, "severity_text", str) or (severity != "plain" and severity):
             log[names["severity_text"]] = text
@@ -122,7 +128,8 @@ class LogEncoding(ABC):
 
     def _group(self, resource: Mapping[str, Any], scope: dict[str, Any], of_scope: Mapping[str, Any]) -> Group:
         """Encode a resource and a scope, reusing the previous result if they are unchanged."""
-        key = repr((resource, scope, of_scope))  # compared as text, because 1 == True
+        # Compare as text, because Python would treat the values 1 and True as equal.
+        key = repr((resource, scope, of_scope))
         if self._last is None or self._last[0] != key:
             scope = {**scope, "attributes": self._pairs(of_scope, 0)}
             attributes = self._pairs({**self._resource, **resource}, 0)
@@ -146,7 +153,8 @@ class LogEncoding(ABC):
             return {names["int_value"]: self.scalar(value)}
         if isinstance(value, float | bytes):
             return {names["double_value" if isinstance(value, float) else "bytes_value"]: self.scalar(value)}
-        if isinstance(value, int | Decimal | date | time):  # OTLP has no type that would keep it exact
+        # Send these as strings, because OTLP has no type that represents them exactly.
+        if isinstance(value, int | Decimal | date | time):
             return {names["string_value"]: value.isoformat() if isinstance(value, date | time) else str(value)}
         if depth == _DEPTH_MAX:
             raise Invalid(_TOO_DEEP)
@@ -189,9 +197,10 @@ def _take_time(fields: dict[str, Any]) -> int | None:
 
 
 def _take_nanoseconds(fields: dict[str, Any], millis: int) -> int:
-    """Return the record's time in nanoseconds, taking the precise time out of `fields` if it matches `millis`.
+    """Return the record's time in nanoseconds.
 
-    The two can differ, because a parser or a transform may replace `timestamp`.
+    If `fields` has a nanosecond time that agrees with `millis`, remove and return it. Otherwise convert `millis`. The
+    two can disagree, because a parser or a transform may have changed `timestamp`.
     """
     precise = fields.get(PRECISE_TIME)
     return int(fields.pop(PRECISE_TIME)) if type(precise) is int and precise // 10**6 == millis else millis * 10**6
@@ -201,10 +210,13 @@ def _with_body(fields: dict[str, Any]) -> dict[str, Any]:
     """Restore `message` to the type that the original OTLP body had, such as an object or bytes."""
     if BODY_FORMAT not in fields or "message" not in fields:
         return fields
-    take_record_attributes(without_attributes := dict(fields))  # an attribute may be named like BODY_FORMAT
+    # Look for the BODY_FORMAT marker in a copy without the record's attributes, because an attribute could have the
+    # same name.
+    take_record_attributes(without_attributes := dict(fields))
     if without_attributes.get(BODY_FORMAT) == "json":
         del fields[BODY_FORMAT]
-        with suppress(TypeError, ValueError, RecursionError):  # a parser or a transform has replaced it
+        # Keep the message as it is if a parser or a transform has replaced the JSON.
+        with suppress(TypeError, ValueError, RecursionError):
             fields["message"] = msgspec.json.decode(fields["message"])
     elif (body := body_as_bytes(fields["message"], without_attributes.get(BODY_FORMAT))) is not None:
         del fields[BODY_FORMAT]
@@ -263,7 +275,7 @@ class ProtobufLogs(LogEncoding):
 
     def message(self, kind: str, fields: dict[str, Any]) -> bytes:
         try:
-            # The LogRecord of opentelemetry 1.28 lacks this field, and protobuf allows appending it.
+            # opentelemetry 1.28 does not know `event_name`, so append that field to the encoded message by hand.
             event = None if self._has_event_name else fields.pop("event_name", None)
             message = bytes(self._kinds[kind](**fields).SerializeToString())
             return message if event is None else message + _field(_EVENT_NAME, event.encode())

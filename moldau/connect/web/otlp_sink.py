@@ -23,7 +23,7 @@ _REJECTED = "rejected_log_records"
 class OtlpSink(UrlSink):
     """Exports records as OpenTelemetry logs, at least once."""
 
-    url = Setting("otlp.endpoint", str, doc="The receiver's URL. Without a path, it is /v1/logs.")
+    url = Setting("otlp.endpoint", str, doc="The receiver's URL. The default path is /v1/logs.")
     wire_format = Setting(
         "otlp.protocol",
         str,
@@ -56,7 +56,8 @@ class OtlpSink(UrlSink):
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         if self.counts[_REJECTED] and not self.skips_bad_records:
-            # A restart may begin at a rejected record. Sent with good ones, it would be lost in a partial success.
+            # After a restart, the first record may be one that the receiver rejected. Send it alone, because a partial
+            # success would not identify it, and it would be lost.
             self.send_next_alone()
         return super().open(partitions)
 
@@ -75,7 +76,8 @@ class OtlpSink(UrlSink):
         kept the other records.
         """
         if is_web_page(response):
-            why = self.endpoint.describe(response)  # such as a proxy's login page, or the receiver's user interface
+            # The page may be a proxy's login page, or the receiver's user interface.
+            why = self.endpoint.describe(response)
             raise ConnectorTaskFailed(f"{why}; that is a web page: check otlp.endpoint. No record was skipped")
         rejected, message = self._encoding.rejection(response.body)
         message = self.endpoint.excerpt(message)

@@ -36,8 +36,9 @@ def header_value(setting: str, value: str) -> str:
 class ConnectionSettings(Connector):
     """Settings of the connection to the target."""
 
-    tls_prefix: ClassVar[str] = "https."  # Confluent's connectors have it before `ssl.`
-    unsupported: ClassVar[Mapping[str, str]] = {}  # by the start of a setting's name: what to do instead
+    tls_prefix: ClassVar[str] = "https."  # the prefix that Confluent's connector puts before `ssl.` settings
+    # Maps the prefix of each unsupported setting to advice on what to do instead.
+    unsupported: ClassVar[Mapping[str, str]] = {}
 
     header_text = Setting(
         "headers",
@@ -56,13 +57,15 @@ class ConnectionSettings(Connector):
     keystore_type = Setting(
         "ssl.keystore.type", str, None, allowed=_STORE_TYPES, doc="No effect: the file's content decides."
     )
-    key_password = Setting("ssl.key.password", Secret, None, doc="The key's password, if it is not the store's.")
+    key_password = Setting(
+        "ssl.key.password", Secret, None, doc="The key's password, if it differs from the key store's password."
+    )
     identification = Setting(
         "ssl.endpoint.identification.algorithm",
         str,
         "https",
         allowed=["https", ""],
-        doc="Empty: do not compare the host name with the certificate.",
+        doc="An empty value turns off the check of the host name against the certificate.",
     )
     protocol = Setting(
         "ssl.protocol", str, "TLSv1.3", allowed=["TLS", *_VERSIONS], doc="The highest version of TLS to use."

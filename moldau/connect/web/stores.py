@@ -1,4 +1,4 @@
-"""Reads TLS trust stores and key stores in the formats PEM, PKCS12 and JKS, which it detects by content."""
+"""Reads TLS trust stores and key stores in PEM, PKCS12 or JKS format. The content determines the format."""
 
 from __future__ import annotations
 
@@ -49,7 +49,8 @@ def load_key(context: ssl.SSLContext, path: str, password: str, key_password: st
     _require_cryptography()
     from cryptography.hazmat.primitives import serialization
 
-    # OpenSSL reads a key only from a file, so it is written encrypted with a password that stays in memory.
+    # Python's ssl module can load a key only from a file. Encrypt that temporary file with a random password that stays
+    # in memory.
     file_password = secrets.token_hex().encode()
     key = serialization.load_der_private_key(store.key, None).private_bytes(
         serialization.Encoding.PEM,
@@ -95,7 +96,7 @@ def _jks(content: bytes, key_password: str | None) -> _Store:
         return int(struct.unpack(form, file.read(struct.calcsize(form)))[0])
 
     def certificate() -> bytes:
-        file.read(number(">H"))  # its type
+        file.read(number(">H"))  # skip the certificate's type
         return file.read(number(">I"))
 
     certificates: list[bytes] = []

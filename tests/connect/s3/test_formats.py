@@ -154,7 +154,7 @@ def test_a_list_or_object_without_any_value_is_kept_or_omitted_as_set(
     settings = {**PARQUET, "flush.size": "1"} | ({"parquet.empty.fields": choice} if choice else {})
     files = written(records_of([value, value]), settings)
     assert rows(files) == [{"id": 1, "pods": [{"name": "web"}]} if choice == "omit" else value] * 2
-    assert caplog.text.count("'tags' has no value inside") == (choice is None)
+    assert caplog.text.count("'tags' is empty in all records") == (choice is None)
 
 
 def any_value(random: Random, depth: int) -> Any:

@@ -1,7 +1,7 @@
 """Translates the parameters of a MySQL or MariaDB URL into connection options for PyMySQL.
 
-A URL names one host, and may have parameters of either JDBC driver or of PyMySQL. Unlike in JDBC, `useSSL=true` never
-falls back to plain text. Sessions always use utf8mb4 and UTC.
+A URL names one host. It may use the parameters of MySQL's JDBC driver, MariaDB's JDBC driver or PyMySQL. Unlike in
+JDBC, `useSSL=true` never falls back to an unencrypted connection. Sessions always use utf8mb4 and UTC.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ class MySQLAddress:
     ssl_mode: str = "preferred"
     tls_files: Mapping[str, str] = field(default_factory=dict, repr=False)
     session_variables: str = ""
-    zero_dates: str = "text"  # or null, round, exception
+    zero_dates: str = "text"  # how 0000-00-00 is read: text, null, round or exception
     has_booleans: bool = False  # whether TINYINT(1) is read as a boolean
     year_is_date: bool = True
-    tls_versions: tuple[TLSVersion, ...] = ()  # empty: any
+    tls_versions: tuple[TLSVersion, ...] = ()  # if empty, any version is allowed
 
 
 _TEXTS = {
@@ -62,9 +62,9 @@ _SSL_MODES = {
 _ZERO_DATES = {"converttonull": "null", "convert_to_null": "null", "round": "round", "exception": "exception"}
 _UTF8 = {name: name for name in ("utf8", "utf-8", "utf8mb4")}
 _BOOLEANS = {"true": True, "yes": True, "": True, "false": False, "no": False}
-# These parameters tune the Java driver, or ask for what is done anyway. The zone parameters have no effect in
-# Confluent's connectors either, because db.timezone overrides them. Those connectors also read TINYINT(1) as int8,
-# whatever tinyInt1isBit says.
+# These parameters are ignored, because they only tune the Java driver or match what Moldau already does. Confluent's
+# connectors also ignore the time zone parameters in favor of db.timezone, and read TINYINT(1) as int8 regardless of
+# tinyInt1isBit.
 _WITHOUT_EFFECT = (
     "allowMultiQueries allowLoadLocalInfile allowPublicKeyRetrieval autoReconnect autoReconnectForPools"
     " cacheCallableStmts cachePrepStmts cacheResultSetMetadata cacheServerConfiguration connectionAttributes"
@@ -98,7 +98,8 @@ def mysql_address(place: Mapping[str, str], asked: Mapping[str, str], *, mariadb
             parameters[argument] = int(text) / units
     for name in ("characterEncoding", "characterSetResults", "charset"):
         _choice(left, name, _UTF8, None)
-    _choice(left, "createDatabaseIfNotExist", _BOOLEANS, None)  # a missing database is an error with its name
+    # Accept this parameter, but ignore it. If the database is missing, the connection error says so.
+    _choice(left, "createDatabaseIfNotExist", _BOOLEANS, None)
     files = {role: left.pop(name) for name, role in _TLS_FILES.items() if name in left}
     address = MySQLAddress(
         parameters,

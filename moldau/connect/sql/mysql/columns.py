@@ -88,8 +88,8 @@ def field(
 ) -> tuple[Schema | list[Schema], Sequence[Any]]:
     """Convert a column's values from PyMySQL for records, and return their schema and the new values.
 
-    Zero dates and TIME values outside a day become text, and integers from 2^63 become decimals. In these cases the
-    result has a list with one schema for each value.
+    Some values do not fit the column's schema. Zero dates and TIME values outside a day become text, and integers of
+    2^63 or more become decimals. If there are such values, a list with one schema per value is returned.
     """
     schema = schema_of(column, address)
     if isinstance(column, mysql.BIT):
@@ -138,7 +138,7 @@ def result_columns(connection: Any, subquery: str) -> list[tuple[str, TypeEngine
     """Return the names and types of a query's columns."""
     with connection.cursor() as cursor:
         cursor.execute(f"SELECT * FROM {subquery} LIMIT 0")
-        # The public description lacks the sign and the character set.
+        # Use PyMySQL's private field list, because `cursor.description` lacks the signedness and the character set.
         return [(column.name, declared_type(_declared(column))) for column in cursor._result.fields]
 
 

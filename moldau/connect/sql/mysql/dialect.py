@@ -26,9 +26,10 @@ logger = logging.getLogger("moldau.connect")
 
 _LONGEST_NAME = 64  # characters
 _CANCEL_S = 5
-# Without NO_AUTO_VALUE_ON_ZERO, a row with the key 0 would get another key.
+# NO_AUTO_VALUE_ON_ZERO keeps a key of 0. MySQL would otherwise replace it with a generated number.
 _STRICT = "sql_mode = 'STRICT_ALL_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'"
-# A result is read only as fast as the brokers take it, and the server would give up after a minute.
+# Raise the server's one-minute timeout for sending a result. The source reads rows only as fast as the brokers accept
+# them.
 _READING = "net_write_timeout = 86400"
 _LIMIT_LOCK_WAITS = "lock_wait_timeout = 5, innodb_lock_wait_timeout = 5"
 _OFFSET = "COALESCE(TIMESTAMPDIFF(SECOND, {0}, CONVERT_TZ({0}, '+00:00', @@global.time_zone)), 0)"
@@ -41,7 +42,7 @@ class MySQL(MySQLWrites):
     data_errors = (ValueError, pymysql.DataError, pymysql.IntegrityError)
     statement_errors = (pymysql.OperationalError, pymysql.ProgrammingError)
     has_late_rows = True
-    compares_rows = False  # MySQL has the syntax, but scans the whole index for it
+    compares_rows = False  # MySQL accepts (a, b) > (1, 2), but scans the whole index to evaluate it.
 
     def __init__(self, address: MySQLAddress, *, writes: bool = True, once: bool = False) -> None:
         """Connect to the server and configure the session, or raise ConnectionError."""
@@ -62,8 +63,9 @@ class MySQL(MySQLWrites):
 
     def _open(self, **overrides: Any) -> pymysql.Connection[Any]:
         arguments = {**self._address.parameters, **_tls(self._address), "init_command": f"SET {self._session}"}
-        arguments["password"] = arguments.get("password", "").encode()  # the driver would encode it as Latin-1
-        # FOUND_ROWS: the count of an UPDATE includes the rows that already had the values.
+        # Encode the password as UTF-8, because the driver would use Latin-1.
+        arguments["password"] = arguments.get("password", "").encode()
+        # With FOUND_ROWS, an UPDATE reports the rows that it matched, even if it did not change them.
         arguments |= {"charset": "utf8mb4", "client_flag": CLIENT.FOUND_ROWS, "program_name": "moldau"}
         return connect_with_versions(self._address.tls_versions, **arguments | overrides)
 
@@ -72,7 +74,8 @@ class MySQL(MySQLWrites):
             other.cursor().execute(f"KILL QUERY {self._driver.thread_id():d}")
 
     def close(self) -> None:
-        # A rollback would first read the rest of a streamed result. The server rolls back by itself.
+        # Drop the connection without a rollback, which would first read the rest of a streamed result. The server rolls
+        # back when the connection closes.
         unread = self._driver._result
         if unread is not None:
             unread.unbuffered_active = False
@@ -157,7 +160,8 @@ class MySQL(MySQLWrites):
         return {"protocol": "1", "table": f"{name.schema or self._database}.{name.table}"}
 
     def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
-        if isinstance(table.columns[column], sa.REAL):  # the server prints only 6 digits of a FLOAT
+        # Adding 0e0 converts a FLOAT to a DOUBLE. The server would send only 6 digits of a FLOAT.
+        if isinstance(table.columns[column], sa.REAL):
             return (self.column(column) + sa.literal_column("0e0")).label(f"moldau_{list(table.columns).index(column)}")
         return self.column(column)
 
@@ -168,9 +172,12 @@ class MySQL(MySQLWrites):
         return columns.schema_of(column, self._address), self.field(column, values)[1]
 
     def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
-        """Return the ids of all running write transactions, because MySQL does not show their tables.
+        """Return the ids of all running write transactions on the server.
 
-        Without the PROCESS privilege, warn once, and return made-up ids for an incrementing column.
+        They cannot be filtered by table, because MySQL does not show which tables a transaction writes to.
+
+        If the user lacks the PROCESS privilege, warn once. For an incrementing column, placeholder ids are then
+        returned, which make the caller wait a fixed time.
         """
         del name
         with self.transaction():
@@ -192,7 +199,8 @@ class MySQL(MySQLWrites):
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
         """Return the time up to which rows are safe to read, by the server's clock and in the column's zone."""
         [(now, *offsets_s)] = self.query(_CLOCK)
-        # Stay one unit of the column's precision behind, because later rows are truncated to the current unit.
+        # Stay behind by one unit of the column's precision, such as a second. Rows that are written later can still be
+        # truncated to the current second.
         unit = timedelta(microseconds=10 ** (6 - (getattr(column, "fsp", 0) or 0)))
         until: datetime = now - timedelta(milliseconds=delay_ms) - unit
         if getattr(column, "timezone", False):
@@ -217,7 +225,8 @@ def _tls(address: MySQLAddress) -> dict[str, Any]:
     if address.ssl_mode == "preferred" and not files:
         return {}
     context = ssl.create_default_context(cafile=files.get("ca"))
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the certificates that MySQL generates do not pass it
+    # Turn off strict checking, because MySQL's auto-generated certificates fail it.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.check_hostname = address.ssl_mode == "verify_identity"
     if not address.ssl_mode.startswith("verify"):
         context.verify_mode = ssl.CERT_NONE

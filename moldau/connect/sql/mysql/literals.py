@@ -21,7 +21,8 @@ from moldau.connect.sql.values import ColumnKind, abbreviate_value, convert, kin
 _MEMBER = re.compile(r"'((?:[^']|'')*)'")
 _FLOAT_SCALE = re.compile(r"(?:float|double)\([0-9]+,([0-9]+)\)")
 _DECIMAL_DIGITS = 65
-# Text that only MySQL reads: a time outside of a day, and a date with zeros.
+# These patterns match values that MySQL accepts but Python cannot parse: times beyond 24 hours or below zero, and dates
+# with a zero year, month or day.
 _LONG_TIME = re.compile(r"-?[0-9]{2,3}:[0-5][0-9]:[0-5][0-9](\.[0-9]{1,6})?")
 _ZERO_DATE = re.compile(r"(0000-[0-9]{2}-[0-9]{2}|[0-9]{4}-(00-[0-9]{2}|[0-9]{2}-00))( [0-9:.]{8,15})?")
 _OWN_TEXT = {
@@ -56,8 +57,12 @@ def members_of(declared: str) -> list[str]:
 
 
 def _test(declared: str, name: str, type_: TypeEngine[Any]) -> Callable[[Any], bool] | None:
-    """Return a test of whether an ENUM, SET, BINARY or FLOAT(M,D) column keeps a value, or else None."""
-    if name in ("enum", "set"):  # MySQL would turn another spelling, or a number, into a member
+    """Return a function that tests whether the column stores a value unchanged.
+
+    Return None if the column is not an ENUM, SET, BINARY or FLOAT(M,D).
+    """
+    # Require an exact member. MySQL would silently map a different spelling or a number to a member.
+    if name in ("enum", "set"):
         members = set(members_of(declared))
         return members.__contains__ if name == "enum" else lambda value: not value or members >= set(value.split(","))
     if name == "binary":  # MySQL would pad a shorter value with zeros
@@ -120,7 +125,8 @@ def literal(value: Any) -> str:
     if isinstance(value, bytes):
         return f"x'{value.hex()}'"
     if isinstance(value, float) and math.isfinite(value):
-        return repr(value) if "e" in repr(value) else f"{value!r}e0"  # without e0 it is a DECIMAL, of limited length
+        # The suffix e0 makes the literal a DOUBLE. Without it, MySQL reads a DECIMAL, which has limited digits.
+        return repr(value) if "e" in repr(value) else f"{value!r}e0"
     if isinstance(value, Decimal) and value.is_finite() and abs(value.adjusted()) <= _DECIMAL_DIGITS:
         return format(value, "f")
     raise ValueError(f"MySQL cannot store {abbreviate_value(value)} in a column for numbers")

@@ -17,7 +17,8 @@ from typing import Any
 
 _TRANSACTION = re.compile(r"(\d+), (?!not started)")
 _THREAD = re.compile(r"^\w+ thread id (\d+),", re.MULTILINE)
-_READ_ONLY_IDS = 2**48  # from here on, MySQL shows the address of a transaction that has not written
+# Ids this large belong to read-only transactions, for which MySQL shows a memory address instead of an id.
+_READ_ONLY_IDS = 2**48
 _READS = re.compile(r"(?>(?:[\s(]|/\*.*?\*/)*)(select|show|explain)\b", re.IGNORECASE | re.DOTALL)
 _STATEMENTS = """
 SELECT id, {identity}, LEFT(info, 1000) FROM information_schema.processlist
@@ -48,13 +49,16 @@ class ServerWriters:
     def __init__(self, query: Callable[[str], Sequence[Sequence[Any]]], *, mariadb: bool) -> None:
         self._query = query
         self._statements = _STATEMENTS.format(identity="query_id" if mariadb else "CRC32(info)")
-        self._before_transaction: dict[int, tuple[object, str]] = {}  # statement and name, by connection
-        self._inherited: dict[int, str] = {}  # by transaction: the name of the statement that began it
+        # The statements that have no transaction yet. Maps a connection id to the statement's id and its assigned name.
+        self._before_transaction: dict[int, tuple[object, str]] = {}
+        # Maps a transaction id to the name of the statement that began the transaction.
+        self._inherited: dict[int, str] = {}
         self._numbers = count()
 
     def current(self) -> frozenset[str]:
         """Return the names of the statements and transactions that may still write. This needs PROCESS rights."""
-        # Read the statements first. If one ends before the second query, that query sees its open transaction.
+        # Read the statements before the transactions. If a statement ends in between, its open transaction is still
+        # seen.
         rows = self._query(self._statements)
         statements = {thread: identity for thread, identity, text in rows if not _READS.match(text or "")}
         status = self._query("SHOW ENGINE INNODB STATUS")[0][-1]

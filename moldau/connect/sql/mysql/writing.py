@@ -26,9 +26,12 @@ from moldau.connect.sql.mysql.literals import fitted, literal
 
 _STATEMENT_BYTES = 1 << 20  # larger statements are no faster
 _PACKET_MARGIN = 16
-_KEYS_PER_QUERY = 250  # this many of the longest keys fit in the smallest default packet
-_KEY_BYTES, _FIXED_KEY_BYTES = 3072, 32  # InnoDB's longest key, and the most bytes of a number or time in a key
-_FROZEN_S = 30  # the server ends a transaction that is idle this long, before the next task's lock wait times out
+_KEYS_PER_QUERY = 250  # chosen so that a query fits the smallest default max_allowed_packet, even with the longest keys
+# InnoDB's maximum key length, and the space that is reserved in a key for each numeric or time column.
+_KEY_BYTES, _FIXED_KEY_BYTES = 3072, 32
+# The server ends a transaction that is idle for this long. A frozen task thus releases its locks before its successor's
+# lock wait times out.
+_FROZEN_S = 30
 _COUNTER = re.compile(r" AUTO_INCREMENT=[0-9]+")
 _EXACT_COLLATION = re.compile(r"binary|.*_(nopad|0900)_bin")
 _TEXT = re.compile(r"(var)?char|(tiny|medium|long)?text")
@@ -36,15 +39,16 @@ _COMPARABLE = re.compile(r"(tiny|small|medium|big)?int|decimal|date|timestamp|va
 # Errors worth a retry: a deadlock, a row or table that is newer than the snapshot, or a concurrent ALTER TABLE.
 _CONFLICTS = (ER.LOCK_DEADLOCK, 1020, 1412, ER.DUP_FIELDNAME, 1684)
 _CHANGED_VALUE = (1264, 1265, 1292, 1366)  # warnings that the server has changed a value
-# Errors that one record causes. The driver reports most of them as OperationalError, like a lost connection.
+# These errors are caused by a bad record. They are listed by number, because the driver raises OperationalError for
+# most of them, as it does for a lost connection.
 _BAD_RECORD = frozenset(
     {
         *_CHANGED_VALUE,
-        *(1059, 1166, 1300),  # a field's name
+        *(1059, 1166, 1300),  # an invalid column name
         *(1117, 1118),  # too many columns, too large a row
-        *(1267, 1270, 1271, 3854, 3988),  # text that a column's character set does not have
+        *(1267, 1270, 1271, 3854, 3988),  # characters that the column's character set lacks
         *(1364, 1367, 1416, 1423, 1690, 3140, 3157),  # a missing or invalid value
-        *(1369, 1526, 1644, 3819, 4025),  # a view's condition, no partition, a trigger's SIGNAL, a CHECK
+        *(1369, 1526, 1644, 3819, 4025),  # rejected by a view, by partitioning, by a trigger or by a CHECK
         *(1906, 3105),  # a value for a generated column
     }
 )
@@ -66,7 +70,8 @@ WHERE unique_constraint_schema = COALESCE(%s, DATABASE()) AND referenced_table_n
 class _Description(NamedTuple):
     declared: Mapping[str, str]  # each column's type
     definition: str | None  # from SHOW CREATE TABLE; None for a view
-    charsets: Mapping[str, str]  # of the text columns whose collation treats different spellings as equal
+    # The character set of each text column whose collation treats different spellings as equal.
+    charsets: Mapping[str, str]
 
 
 class MySQLWrites(Database):
@@ -97,23 +102,28 @@ class MySQLWrites(Database):
                 yield
             return
         self._written.clear()
-        self.execute(f"SET wait_timeout = {_FROZEN_S}")  # otherwise a frozen task keeps its locks for hours
+        # Limit the idle time, so that a frozen task cannot keep its locks for hours.
+        self.execute(f"SET wait_timeout = {_FROZEN_S}")
         driver = self.driver
         try:
             with super().transaction():
                 yield
-                for name, definition in self._written.items():  # the transaction's locks now prevent changes
-                    # If the new engine cannot roll back, commit the offsets too. The next batch rejects the table.
+                # This check is final, because the transaction's locks now block any ALTER TABLE.
+                for name, definition in self._written.items():
+                    # If the table was switched to an engine without rollback, its rows are already stored. Do not raise
+                    # in that case, so that the offsets are committed too. The next batch rejects the table.
                     if self._is_altered(name, definition) and self.query(_TABLE, tuple(name))[0][2] == "YES":
                         raise TableChanged(f"the table {name} was altered meanwhile")
-        except sa.exc.InterfaceError as error:  # from the rollback on a closed connection, without any message
+        # A rollback on a closed connection raises this error with an empty message.
+        except sa.exc.InterfaceError as error:
             raise ConnectionError("the connection to MySQL was lost during a transaction") from error
         finally:
             with suppress(pymysql.Error):
                 driver.cursor().execute("SET wait_timeout = DEFAULT")
 
     def limit_lock_waits(self, timeout_ms: int) -> None:
-        self.execute(f"SET lock_wait_timeout = {max(1, timeout_ms // 1000)}")  # InnoDB limits the waits for rows
+        # This setting covers table locks. InnoDB has its own timeout for row locks.
+        self.execute(f"SET lock_wait_timeout = {max(1, timeout_ms // 1000)}")
 
     def is_transient(self, error: BaseException) -> bool:
         return isinstance(error, pymysql.OperationalError) and error.args[0] in _CONFLICTS
@@ -126,7 +136,8 @@ class MySQLWrites(Database):
         quoted = self.quote(name)
         rows = self.query(_TABLE, tuple(name))
         table_type, engine, has_transactions = rows[0] if rows else ("VIEW", None, None)
-        definition = None if table_type == "VIEW" else self._definition(name)  # first, to notice a concurrent change
+        # Read the definition before the columns, so that a concurrent change is detected later.
+        definition = None if table_type == "VIEW" else self._definition(name)
         declared, not_null, required, numbered, comparable = {}, set(), set(), set(), set()
         charsets = {}
         for column, type_, collation, nullable, _, default, extra, *_ in self.query(f"SHOW FULL COLUMNS FROM {quoted}"):
@@ -184,12 +195,12 @@ class MySQLWrites(Database):
 
     def _rules(self, name: TableName) -> str:
         """Return one searchable text with the table's checks and foreign key columns."""
-        # SQLAlchemy does not read the checks that MariaDB keeps with a column.
+        # Parse the definition directly, because SQLAlchemy misses MariaDB's column-level checks.
         return " ".join(re.findall(r"CHECK \(.*|FOREIGN KEY \([^)]*", self._definition(name)))
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
         if isinstance(column, sa.DateTime):
-            return mysql.DATETIME(fsp=6)  # TIMESTAMP ends in 2038
+            return mysql.DATETIME(fsp=6)  # not TIMESTAMP, whose range ends in 2038
         if isinstance(column, sa.Time):
             return mysql.TIME(fsp=6)
         if type(column) is sa.Numeric:
@@ -202,7 +213,7 @@ class MySQLWrites(Database):
         """Create an InnoDB table. Its text and binary key columns share the maximum key length."""
         types = {column: self._type_text(type_) for column, type_ in columns.items()}
         long = [key for key in keys if isinstance(columns[key], sa.String | sa.LargeBinary | sa.JSON)]
-        # The default collations treat "a", "A" and "a " as the same key.
+        # Use a binary collation, because the default collations treat "a", "A" and "a " as the same key.
         collation = "utf8mb4_nopad_bin" if self.is_mariadb else "utf8mb4_0900_bin"
         for key in long:
             room = (_KEY_BYTES - _FIXED_KEY_BYTES * (len(keys) - len(long))) // len(long)
@@ -223,7 +234,8 @@ class MySQLWrites(Database):
         return self.own_type(column).compile(dialect=self._engine.dialect)
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
-        if column in table.traits.not_null and None in values:  # a TIMESTAMP would silently get the present time
+        # Check here, because MySQL would silently replace NULL in a TIMESTAMP column with the current time.
+        if column in table.traits.not_null and None in values:
             raise ValueError(f"the column {column} cannot be null")
         return fitted(self._described[table.name].declared[column], table.columns[column], values)
 
@@ -235,7 +247,8 @@ class MySQLWrites(Database):
 
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         traits, absent = table.traits, table.columns.keys() - set(columns)
-        # INSERT checks the new row before it finds the conflict, so a partial row that exists needs an UPDATE.
+        # INSERT checks constraints before it detects a duplicate key. It could therefore reject a row that omits some
+        # columns, even if that row already exists. Such rows need an UPDATE.
         is_partial = absent & traits.required or (absent and (traits.has_checks or traits.row_by_row))
         if traits.unique == {frozenset(keys)} and not is_partial:
             changes = ", ".join(f"{name} = VALUES({name})" for name in map(self.quote, columns))
@@ -264,7 +277,7 @@ class MySQLWrites(Database):
         if len(keys) == 1 and not (table.traits.row_by_row or table.traits.is_ordered):
             start = f"DELETE FROM {self.quote(table.name)} WHERE {self.quote(keys[0])} IN ("
             self._run_many(table, start, (literal(key) for (key,) in rows), ",", ")")
-        else:  # some versions scan the table for (a, b) IN (...)
+        else:  # Avoid (a, b) IN (...), for which some server versions scan the whole table.
             self._delete_where(table, (" AND ".join(self._pairs(keys, row)) for row in rows))
 
     def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
@@ -273,7 +286,8 @@ class MySQLWrites(Database):
             type_ = table.columns[column]
             cast = "JSON" if isinstance(type_, sa.JSON) else "FLOAT" if isinstance(type_, sa.REAL) else None
             same.append(f"{name} <=> CAST({value} AS {cast})" if cast else f"{name} <=> {value}")
-            if _TEXT.match(self._described[table.name].declared[column]):  # its collation may ignore case
+            # Also compare the bytes, because the column's collation may ignore case.
+            if _TEXT.match(self._described[table.name].declared[column]):
                 same.append(f"CAST(CONVERT({name} USING utf8mb4) AS BINARY) <=> {value}")
         return bool(self._run(f"DELETE FROM {self.quote(table.name)} WHERE {' AND '.join(same)} LIMIT 1", table))
 
@@ -310,7 +324,8 @@ class MySQLWrites(Database):
             return
 
         def condition(row: Sequence[Any]) -> str:
-            # The plain comparison uses the index. A _bin collation ignores trailing spaces, which CHAR does not store.
+            # Each key is compared twice: normally, to use the index, and with a _bin collation, to check the spelling.
+            # That collation ignores trailing spaces, which is needed because CHAR columns strip them.
             spelled = (
                 f"{self.quote(key)} = CONVERT({literal(value)} USING {charsets[key]}) COLLATE {charsets[key]}_bin"
                 for key, value in zip(keys, row, strict=True)
@@ -342,6 +357,7 @@ class MySQLWrites(Database):
         return ", ".join(map(self.quote, columns))
 
     def _pairs(self, columns: Sequence[str], row: Sequence[Any]) -> list[str]:
+        """Return the SQL text `column = value` for each column of a row."""
         return [f"{self.quote(column)} = {literal(value)}" for column, value in zip(columns, row, strict=True)]
 
     def _into(self, table: SqlTable, columns: Sequence[str]) -> str:
@@ -367,11 +383,13 @@ class MySQLWrites(Database):
 
         Raise ValueError if a record caused an error or a value was changed, and TableChanged if `table` was altered.
         """
-        if (size := len(statement.encode())) > self._packet_bytes:  # the server would close the connection
+        # Reject the statement here, because the server would close the connection.
+        if (size := len(statement.encode())) > self._packet_bytes:
             raise ValueError(f"its statement has {size} bytes: raise the server's max_allowed_packet")
         if table is not None and table.name not in self._written:
             self._written[table.name] = self._described[table.name].definition
-            if self._is_altered(table.name, self._written[table.name]):  # its new engine may have no rollback
+            # Check before the first write, because the table may have been switched to an engine without rollback.
+            if self._is_altered(table.name, self._written[table.name]):
                 raise TableChanged(f"the table {table.name} was altered meanwhile")
         with self.driver.cursor() as cursor:
             try:

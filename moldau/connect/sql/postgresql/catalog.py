@@ -25,8 +25,8 @@ WITH RECURSIVE family(oid) AS (
         WHERE ev_class = family.oid AND refclassid = 'pg_class'::regclass
     ) AS found(member)
 )"""
-# nextval locks its sequence, and a write locks its table, until the transaction ends. If a column has no sequence of
-# its own, its numbers may come from any sequence.
+# Writers are found by their locks. A write locks its table, and nextval locks its sequence, until the transaction ends.
+# If the column has no sequence of its own, a lock on any sequence counts.
 _WRITERS = f"""{_FAMILY}, own(oid) AS (
     SELECT sequence FROM pg_attribute, LATERAL (
         SELECT refobjid FROM pg_attrdef JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = pg_attrdef.oid
@@ -44,8 +44,8 @@ AND pid IS DISTINCT FROM pg_backend_pid() AND (
     relation IN (SELECT oid FROM family UNION ALL SELECT oid FROM own)
     OR %(column)s::name IS NOT NULL AND NOT EXISTS (SELECT FROM own) AND relation IN (SELECT seqrelid FROM pg_sequence)
 )"""
-# A column without a zone may be written in UTC or in the connection's zone. The start is NULL for sessions that the
-# user may not see.
+# Each start time is selected in three forms, because a column without a zone may hold UTC or the connection's local
+# time. The start time is NULL for sessions that the user is not allowed to see.
 _STARTS = """
 SELECT xact_start::timestamptz({precision}), (xact_start AT TIME ZONE 'UTC')::timestamp({precision}),
     xact_start::timestamp({precision})
@@ -110,7 +110,7 @@ SELECT indimmediate, CASE WHEN indexprs IS NULL AND indpred IS NULL THEN ARRAY(
     WHERE attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])
 ) END FROM pg_index WHERE indisunique AND indrelid IN (SELECT oid FROM family)
 """
-# An index of a table says nothing about the rows of its inheritance children.
+# Tables with inheritance children are excluded, because a unique index does not cover the children's rows.
 _IS_UNIQUE = """
 SELECT FROM pg_index JOIN pg_class ON oid = indrelid JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[0]
 WHERE indrelid = to_regclass(%s) AND attname = %s AND indisunique AND indisvalid AND indnkeyatts = 1
@@ -156,7 +156,7 @@ _BASE_TYPES: dict[str, TypeEngine[Any]] = {
     "jsonb": postgresql.JSONB(),
     "uuid": sa.Uuid(),
 }
-# Converted values of these types are equal in PostgreSQL exactly if they are equal in Python.
+# For these types, PostgreSQL and Python always agree on whether two converted values are equal.
 _COMPARABLE = frozenset(
     {"bool", "int2", "int4", "int8", "numeric", "text", "varchar", "bytea", "date", "timestamp", "timestamptz", "uuid"}
 )
@@ -222,7 +222,7 @@ def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str,
         row_by_row=is_view or row_by_row,
         is_ordered=is_ordered,
         has_checks=has_checks,
-        # Triggers and cascades may reach the constraints of any other table.
+        # Consider the deferred constraints of all tables, because triggers and cascades can write to any table.
         defers=any_deferred and (is_view or row_by_row or is_ordered),
         can_stage=can_stage,
         unique=frozenset(frozenset(columns or ()) for _, columns in indexes),

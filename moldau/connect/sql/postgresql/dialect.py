@@ -1,8 +1,10 @@
 """The PostgreSQL dialect, on psycopg.
 
-Large batches use COPY, either directly into the table, or into a temporary table from which one statement upserts or
-deletes. Small batches get one statement per row, and the statements are sent together. Tables for which a bulk write
-could change the result (see `TableTraits`) are also written that way.
+Large batches use COPY. Inserts are copied directly into the table. Upserts and deletes are copied into a temporary
+table and then applied with one statement.
+
+Small batches use one statement per row, and the statements are sent together. Large batches also use this method if a
+bulk write could give a different result (see `TableTraits`).
 
 Nothing outlives a transaction (no prepared statement, temporary table or setting), so that poolers work.
 """
@@ -41,24 +43,27 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _LONGEST_NAME = 63  # bytes
-_COPY_ROWS = 8  # fewer rows are faster as statements
+_COPY_ROWS = 8  # the minimum batch size for COPY; INSERT is faster for fewer rows
 _KEYS_PER_QUERY = 500
-_STAGE_ROWS = 100  # fewer rows are not worth a temporary table, which also leaves dead rows in the catalog
+# The minimum batch size for a temporary table. Creating one takes time and leaves dead rows in the catalog.
+_STAGE_ROWS = 100
 _STAGING = "pg_temp.moldau_staging"
 _CHECK_DEFERRED = "SET CONSTRAINTS ALL IMMEDIATE;SET CONSTRAINTS ALL DEFERRED"
 _CANCEL_S = 5.0
 _DEFAULTS = {"fallback_application_name": "moldau", "client_encoding": "UTF8"}
-# A captured old row has only the total length of an interval, with 30.4375 days per month. PostgreSQL's `epoch` counts
-# 30 days per month.
+# Computes an interval's length in seconds as change capture does, with 30.4375 days per month. PostgreSQL's `epoch`
+# counts 30 days per month, so 37800 seconds are added for each month.
 _SECONDS = "extract(epoch FROM {0}) + extract(month FROM {0}) * 37800"
 _LIMIT_LOCK_WAITS = "SELECT set_config('lock_timeout', '{}ms', true) WHERE current_setting('lock_timeout') = '0'"
-# The server's or the user's settings could round floats, or print values in a form that another server misreads.
+# Fix the output formats. The configured defaults could round floats, or print values in a form that another server
+# misreads.
 _SNAPSHOT = """
 SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY;
 SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL extra_float_digits = 3
 """
-# A row may get the start time of its transaction, so stay before the transactions of the last two seconds. Older
-# transactions do not hold the clock back, because the poller reads their rows after they end.
+# Selects the current time, or the moment just before the oldest open transaction that began in the last two seconds.
+# Such a transaction may still write rows with its start time. Older transactions are ignored here, because the poller
+# fetches their rows separately once they end.
 _CLOCK = """
 SELECT least(clock_timestamp(), min(xact_start) - interval '1 microsecond') FROM pg_stat_activity
 WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()
@@ -94,8 +99,8 @@ class PostgreSQL(Database):
         psycopg.DataError,
         psycopg.IntegrityError,
         psycopg.errors.ProgramLimitExceeded,
-        psycopg.errors.TooManyColumns,  # dropped ones count too
-        psycopg.errors.RaiseException,  # by a trigger of the user's
+        psycopg.errors.TooManyColumns,  # dropped columns also count toward this limit
+        psycopg.errors.RaiseException,  # raised by a user-defined trigger
         psycopg.errors.WithCheckOptionViolation,
     )
     statement_errors = (psycopg.ProgrammingError,)
@@ -111,7 +116,8 @@ class PostgreSQL(Database):
         self._lock_timeout_ms = 5000 if once else 0
         self._warnings = LogLimiter(logger)
         self._copying: _PendingCopy | None = None
-        self._statements: list[str] = []  # not sent yet; never at the same time as `_copying`
+        # The statements that are not sent yet. The list is empty while a COPY is open.
+        self._statements: list[str] = []
         self._written: dict[TableName, SqlTable] = {}  # the tables of the pending COPY or statements
         self._indexed: dict[tuple[TableName, str], bool] = {}
         try:
@@ -122,7 +128,7 @@ class PostgreSQL(Database):
             self._schema = self.connection.scalar(sa.select(sa.func.current_schema()))
 
     def interrupt(self) -> None:
-        with suppress(psycopg.OperationalError):  # it is closed
+        with suppress(psycopg.OperationalError):  # The connection may already be closed.
             self._driver.cancel_safe(timeout=_CANCEL_S)
 
     def finish(self) -> None:
@@ -137,7 +143,8 @@ class PostgreSQL(Database):
             if statements:
                 self.execute(";".join(statements))
         except psycopg.errors.InsufficientPrivilege as error:
-            # A policy rejects one row, with the same code as a missing GRANT. The message may be in any language.
+            # A row-level security policy that rejects one row gives the same error code as a missing GRANT. Tell them
+            # apart by the server's function name, because the message may be translated.
             if error.diag.source_function == "ExecWithCheckOptions":
                 raise ValueError(str(error)) from error
             raise
@@ -166,7 +173,7 @@ class PostgreSQL(Database):
             self.finish()
         except BaseException as error:
             copying, self._copying, self._statements, self._written = self._copying, None, [], {}
-            if copying is not None:  # a rollback is impossible while a COPY is open
+            if copying is not None:  # End the COPY first, because an open COPY prevents the rollback.
                 copying.contexts.__exit__(type(error), error, error.__traceback__)
             raise
 
@@ -232,7 +239,8 @@ class PostgreSQL(Database):
     def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
         """Return the expression that selects a column, cast to text if the driver could lose its value."""
         clause, type_ = self.column(column), table.columns[column]
-        # The driver fails on times that Python does not have, and drops the bounds of arrays.
+        # Read times and arrays as text. The driver fails on times that Python cannot represent, and drops the index
+        # bounds of arrays.
         as_text = table.kinds[column] in _TEMPORAL or isinstance(type_, sa.ARRAY) or is_read_as_text(type_)
         # The cast gets another name, so that ORDER BY sorts by the column and not by its text.
         return sa.cast(clause, sa.Text).label(f"moldau_{list(table.columns).index(column)}") if as_text else clause
@@ -264,7 +272,8 @@ class PostgreSQL(Database):
         return catalog.is_unique(self.driver, self.quote(table.name), column)
 
     def is_indexed(self, name: TableName, column: str) -> bool:
-        # Ask the planner, which also sees through views. Without the setting it would not use a small table's index.
+        # Ask the query planner, because that also works for views. Sequential scans are disabled, because the planner
+        # would prefer them for a small table.
         if (name, column) not in self._indexed:
             table, quoted = self.quote(name), self.quote(column)
             with self.transaction():
@@ -280,7 +289,8 @@ class PostgreSQL(Database):
         """Limit `select` to rows whose column is in one of the ranges, which must be sorted and disjoint."""
         # The ranges are passed as arrays, so that the statement is the same for any number of them.
         if not indexed:
-            # One scan: a number is in a range exactly if more ranges have begun before it than have ended.
+            # Scan the table once. `width_bucket` counts the range starts and the range ends that a number has passed.
+            # The number is inside a range if it has passed more starts than ends.
             number = sa.cast(column, sa.BigInteger)
             begun, over = (
                 sa.func.width_bucket(number, sa.cast(list(bounds), sa.ARRAY(sa.BigInteger)))
@@ -317,7 +327,9 @@ class PostgreSQL(Database):
             f"SELECT ({_CLOCK}) AT TIME ZONE 'UTC', clock_timestamp() AT TIME ZONE 'UTC', {_OFFSETS}"
         ).fetchall()
         until: datetime = now - timedelta(milliseconds=delay_ms)
-        if (precision := second_digits(column)) < 6:  # later rows are rounded to the same time
+        # Stay behind by one unit of the column's precision, because future rows can be rounded down to the current
+        # time.
+        if (precision := second_digits(column)) < 6:
             until -= timedelta(microseconds=10 ** (6 - precision))
         if getattr(column, "timezone", False):
             return until.replace(tzinfo=UTC)
@@ -342,6 +354,7 @@ class PostgreSQL(Database):
         return texts
 
     def takes_all(self, table: SqlTable, column: str, type_: type) -> bool:
+        """Return whether the column stores every value of this Python type unchanged, so no check is needed."""
         assert isinstance(table, _PostgreSQLTable)
         return (type_, table.kinds[column], table.types[column].name) in _ALWAYS_FITTING
 
@@ -377,7 +390,8 @@ class PostgreSQL(Database):
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         """Insert or update rows, in bulk if that gives the same result as writing them one by one."""
         traits, absent = table.traits, table.columns.keys() - set(columns)
-        # INSERT checks the new row before it finds the conflict, so a partial row that exists needs an UPDATE.
+        # INSERT checks constraints before it detects a duplicate key. It could therefore reject a row that omits some
+        # columns, even if that row already exists. Such rows need an UPDATE.
         is_partial = bool(absent & traits.required or (absent and (traits.has_checks or traits.row_by_row)))
         update_first = not _can_conflict(table, keys) or is_partial
         in_bulk = traits.can_stage and not traits.row_by_row and traits.comparable >= set(keys)
@@ -432,7 +446,7 @@ class PostgreSQL(Database):
         """
         name, unique = self.quote(table.name), ", ".join(self._names(keys))
         select, statements = f"SELECT * FROM {_STAGING} AS staged", []
-        if last_only:  # ctid is in insertion order
+        if last_only:  # The highest ctid belongs to the row that was inserted last.
             select = f"SELECT DISTINCT ON ({unique}) * FROM {_STAGING} ORDER BY {unique}, ctid DESC"
         if update_first:
             if others := [column for column in columns if column not in keys]:
@@ -491,7 +505,7 @@ class PostgreSQL(Database):
         assert isinstance(table, _PostgreSQLTable)
         name, same = self.quote(table.name), []
         for column, value in zip(columns, row, strict=True):
-            # Types such as json and point have no equality.
+            # Compare types such as json and point as text, because they have no equality operator.
             cast = "::text" * (table.kinds[column] in (ColumnKind.JSON, ColumnKind.OTHER))
             equals = f"{cast} = {literal(value)}::{table.types[column].declared}{cast}"
             condition = self.quote(column) + (" IS NULL" if value is None else equals)
@@ -516,7 +530,8 @@ class PostgreSQL(Database):
 
     def _into(self, table: SqlTable, columns: Sequence[str]) -> str:
         names = ", ".join(self._names(columns))
-        return f"INSERT INTO {self.quote(table.name)} ({names}) OVERRIDING SYSTEM VALUE"  # as COPY does
+        # Allow explicit values for identity columns, as COPY does.
+        return f"INSERT INTO {self.quote(table.name)} ({names}) OVERRIDING SYSTEM VALUE"
 
     def _conflict(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str]) -> str:
         """Return the ON CONFLICT clause for an upsert, or an empty string if the table allows none."""
@@ -530,7 +545,8 @@ class PostgreSQL(Database):
         """Queue statements for a table, which `finish` later sends together."""
         if self._copying is not None:
             self.finish()
-        if table.traits.defers:  # check after each record, so that the result does not depend on batching
+        # Check deferred constraints after each record, so that the result does not depend on the batch size.
+        if table.traits.defers:
             statements = [f"{statement};{_CHECK_DEFERRED}" for statement in statements]
         self._statements += statements
         self._written[table.name] = table
@@ -566,7 +582,7 @@ class PostgreSQL(Database):
 
 
 def _can_conflict(table: SqlTable, keys: Sequence[str]) -> bool:
-    """Return whether an INSERT can use ON CONFLICT, which is not used for views and deferrable keys."""
+    """Return whether an INSERT can use ON CONFLICT. It cannot for a view or a deferrable key."""
     return not table.traits.is_view and frozenset(keys) not in table.traits.deferrable
 
 
@@ -592,7 +608,7 @@ def _converted(type_: TypeEngine[Any], kind: ColumnKind, values: Sequence[Any]) 
         for value in values:
             if not has_zone and isinstance(value, time) and value.utcoffset():
                 raise ValueError(f"a time column would drop the zone of {value}: use timetz")
-        if has_zone:  # otherwise a time would get the connection's zone
+        if has_zone:  # Treat a time without a zone as UTC. PostgreSQL would assume the connection's zone.
             return [at.replace(tzinfo=UTC) if isinstance(at, time) and not at.tzinfo else at for at in values]
     return values
 

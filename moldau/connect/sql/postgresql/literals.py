@@ -30,7 +30,9 @@ def _item(value: Any) -> str:
 
 
 def literal(value: Any) -> str:
-    """Format a value as an untyped literal, which takes its column's type. Raise ValueError for a NUL.
+    """Format a value as an untyped SQL literal, which PostgreSQL converts to the column's type.
+
+    Raise ValueError if the value contains a NUL character.
 
     The E'...' form is used because its meaning does not depend on `standard_conforming_strings`.
     """

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from moldau.connect.sql.precision import fits_precision, fits_real, fits_scale, require_fit
 
-_HEADER = 4  # PostgreSQL adds it to the modifiers of numeric and of texts
+_HEADER = 4  # PostgreSQL adds this number to the type modifier of numeric and varchar columns.
 _NAME_BYTES = 63
 _OCTAL_BYTE = re.compile(r"\\[23][0-7]{2}")  # how PostgreSQL prints a "char" that is not ASCII
 
@@ -21,10 +21,10 @@ class BaseType(NamedTuple):
     """A column's type with domains resolved. For an array, `name` and `modifier` describe the items."""
 
     name: str
-    modifier: int  # -1: none
+    modifier: int  # encodes the length or precision; -1 if the type has none
     is_array: bool
-    declared: str  # in SQL, with the modifier
-    unlimited: str  # in SQL, without the modifier
+    declared: str  # the type in SQL, such as numeric(10,2)
+    unlimited: str  # the type in SQL without its length or precision, such as numeric
 
 
 def require_unchanged(type_: BaseType, values: Sequence[Any]) -> None:
@@ -46,9 +46,9 @@ def _test(type_: BaseType) -> Callable[[Any], bool] | None:
     if modifier < 0:
         return None
     if name == "numeric":
-        scale = (((modifier - _HEADER) & 0x7FF) ^ 0x400) - 0x400  # 11 bits with a sign
+        scale = (((modifier - _HEADER) & 0x7FF) ^ 0x400) - 0x400  # the scale is a signed 11-bit number
         return lambda value: fits_scale(Decimal(value), scale)
-    if name == "varchar":  # spaces beyond the length are dropped, other characters are an error
+    if name == "varchar":  # Check the length here, because PostgreSQL silently drops trailing spaces that exceed it.
         return lambda value: len(value) <= modifier - _HEADER
     if name in ("timestamp", "timestamptz", "time", "timetz") and modifier < 6:
         return lambda value: fits_precision(value, modifier)

@@ -16,7 +16,7 @@ from moldau.connect.sql.postgresql.catalog import Connection
 
 logger = logging.getLogger("moldau.connect")
 
-GRACE_S = 3.0  # a task that is only slow may finish its batch
+GRACE_S = 3.0  # how long a slow task gets to finish its batch before its session is ended
 _POLL_S = 0.1
 _HOLD = "SELECT count(pg_try_advisory_xact_lock_shared(id)) FROM unnest(%s::bigint[]) AS id"
 _HOLDERS = """

@@ -20,7 +20,7 @@ class Violation(Enum):
     PRIVILEGE = auto()
 
 
-# PostgreSQL's SQLSTATEs, MySQL's numbers and SQLite's names.
+# The error codes of each kind: SQLSTATEs for PostgreSQL, numbers for MySQL, and names for SQLite.
 _CODES: dict[Violation, tuple[object, ...]] = {
     Violation.FOREIGN_KEY: ("23503", "23001", 1216, 1217, 1451, 1452, "SQLITE_CONSTRAINT_FOREIGNKEY"),
     Violation.UNIQUE: ("23505", "23P01", 1062, 1586, "SQLITE_CONSTRAINT_UNIQUE", "SQLITE_CONSTRAINT_PRIMARYKEY"),
@@ -32,7 +32,7 @@ _CODES: dict[Violation, tuple[object, ...]] = {
     Violation.PRIVILEGE: ("42501", 1044, 1142, 1143, "SQLITE_READONLY"),
 }
 _ADVICE = {
-    Violation.FOREIGN_KEY: "write the rows that it refers to first, or drop the foreign key",
+    Violation.FOREIGN_KEY: "write the referenced rows first, or drop the foreign key",
     Violation.UNIQUE: "use insert.mode=upsert if the key repeats, or drop the constraint",
     Violation.NOT_NULL: "give the column a default, or drop its NOT NULL",
     Violation.CHECK: "change the constraint, or add the partition",
@@ -77,7 +77,7 @@ def is_lock_timeout(error: BaseException) -> bool:
 
 
 def exceeds_server(error: BaseException) -> bool:
-    """Return whether the error says that a row's size, nesting, numbers or characters cannot be stored."""
+    """Return whether a row was rejected for a limit of the server, such as row size or nesting depth."""
     return _code(error) in _SERVER_LIMITS
 
 
@@ -121,13 +121,16 @@ def drop_statement(database: Database, name: TableName, error: BaseException) ->
         kind = database.driver.execute(kinds, (table, constraint)).fetchone()
         if kind is None:
             return f"DROP INDEX {quote(TableName(schema, constraint))} CASCADE"
-        cascade = " CASCADE" * (kind[0] == "u")  # foreign keys may refer to it
+        # A unique constraint needs CASCADE, because foreign keys may depend on it.
+        cascade = " CASCADE" * (kind[0] == "u")
         return None if kind[0] == "p" else f"ALTER TABLE {table} DROP CONSTRAINT {quote(constraint)}{cascade}"
     if database.family == "mysql" and (names := _MYSQL_CONSTRAINT.search(str(error.args[-1]))):
         if names[1]:
             return f"ALTER TABLE {quote(TableName(name.schema, names[1]))} DROP FOREIGN KEY {quote(names[2])}"
         return None if names[3] == "PRIMARY" else _without_uniqueness(database, name, names[3])
-    if database.family == "sqlite":  # SQLite names only columns, and cannot drop an index from CREATE TABLE
+    # SQLite's error usually names only the columns, so search for the index. Only indexes from CREATE INDEX can be
+    # dropped.
+    if database.family == "sqlite":
         indexes = """SELECT name FROM pragma_index_list(?) WHERE "unique" AND origin = 'c'"""
         for (index,) in database.driver.execute(indexes, (name.table,)).fetchall():
             columns = database.driver.execute("SELECT name FROM pragma_index_info(?)", (index,))

@@ -44,9 +44,9 @@ logger = logging.getLogger("moldau.connect")
 T = TypeVar("T")
 
 _PLACE, _OFFSET = attrgetter("topic", "original_topic", "partition"), attrgetter("offset")
-_SEQUENCE_EXHAUSTED = "2200H"  # the SQL standard classifies it as a data error
-_SUSPICIOUS_REJECTIONS = 10  # in a row
-_MIGRATIONS_MAX = 100  # for one table in one batch; a restart continues with the rest
+_SEQUENCE_EXHAUSTED = "2200H"  # This SQLSTATE is classified as a data error, although no record is at fault.
+_SUSPICIOUS_REJECTIONS = 10  # warn after this many consecutive rejected records
+_MIGRATIONS_MAX = 100  # the limit of migrations for one table in one batch
 _RETRY_LOCK_WAIT_MS = 250
 _WARNINGS = {
     "skipped_deletes": "skips deletes, because delete.enabled is false",
@@ -72,7 +72,7 @@ class _TrialEnded(Exception):
 
 
 class _Refitted(Exception):
-    """Requests a retry of a rejected batch, in which log records are adjusted to fit their tables."""
+    """Raised to retry a rejected batch after its log records were adjusted to fit their tables."""
 
 
 class BaseSqlSink(FingerprintingSink):
@@ -95,7 +95,10 @@ class BaseSqlSink(FingerprintingSink):
         "unavailable.value.placeholder", str, PLACEHOLDER, doc="The source's text for a value that did not change."
     )
     requires_log_columns = Setting(
-        "moldau.log.columns.required", bool, False, doc="Whether a log record is rejected for a field without a column."
+        "moldau.log.columns.required",
+        bool,
+        False,
+        doc="Whether to reject a log record if one of its fields has no column.",
     )
     rounding = Setting(
         "moldau.rounding",
@@ -109,21 +112,21 @@ class BaseSqlSink(FingerprintingSink):
         "moldau.reread.deletes",
         bool,
         None,
-        doc="Whether rows are deleted if a snapshot of their source lacks them. By default they are, unless the "
-        "table had rows before the sink. Set `false` for an archive.",
+        doc="Whether to delete rows that are missing from a new snapshot of the source. By default, this is done if "
+        "the table was empty when the sink began. Set `false` for an archive.",
     )
     snapshot_wait_records = Setting(
         "moldau.reread.wait.records",
         int,
         1_000_000,
         least=0,
-        doc="How many later records may come while some of a snapshot's are missing, before the rows are kept.",
+        doc="How many more records to read while a snapshot is incomplete. The sink then gives up and deletes no rows.",
     )
     reads_types_header = Setting(
         "moldau.types.header",
         bool,
         None,
-        doc="Whether the types in headers are used; true also gives them to your own transforms.",
+        doc="Whether to use the field types from record headers. With `true`, custom transforms also get typed values.",
     )
     replica_mode = Setting(
         "moldau.replica.mode",
@@ -144,14 +147,14 @@ class BaseSqlSink(FingerprintingSink):
         "moldau.shared.tables",
         bool,
         False,
-        doc="Whether source tables that share a target may replace each other's rows, without a stop or a warning.",
+        doc="Whether source tables with the same target may overwrite each other's rows without an error or a warning.",
     )
     lock_timeout_ms = Setting(
         "moldau.lock.timeout.ms",
         int,
         10_000,
         least=0,
-        doc="How long a task with several topics waits for a locked table before it writes the others. "
+        doc="How long a task with several topics waits for a locked table before it continues with other tables. "
         "A retry waits at most a second. 0 is no limit.",
     )
     exact_numbers = True
@@ -184,10 +187,10 @@ class BaseSqlSink(FingerprintingSink):
                 f"insert.mode={options.insert_mode} needs a key: kafka, record_key or record_value"
             )
         if options.deletes and options.pk_mode != "record_key":
-            problems["delete.enabled"] = f"it needs {names.pk_mode}=record_key: a record without value has only its key"
+            problems["delete.enabled"] = f"it needs {names.pk_mode}=record_key, because a tombstone has only a key"
         if options.pk_mode == "kafka" and len(options.pk_fields) not in (0, 3):
             problems[names.pk_fields] = (
-                f"for {names.pk_mode}=kafka, three names: of the topic, the partition and the offset"
+                f"for {names.pk_mode}=kafka, give three names: the columns for the topic, partition and offset"
             )
         if problem := format_problem(options.table_format):
             problems[names.table_format] = problem
@@ -215,7 +218,8 @@ class BaseSqlSink(FingerprintingSink):
         self._database = self._open_database()
         self._database.statement_rows = options.statement_rows
         is_changed = options.is_written or options.field_types or "${source." in options.table_format
-        self.takes_rows = options.pk_mode == "none" and not is_changed  # the values are the rows
+        # In this case, each record value can be written as a row without changes.
+        self.takes_rows = options.pk_mode == "none" and not is_changed
         self._offsets = SinkOffsetsTable(self._database, self.name)
         options = self._options = replace(options, reads_one_topic=self.reads_one_topic, is_new=self._offsets.is_new())
         may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
@@ -234,8 +238,8 @@ class BaseSqlSink(FingerprintingSink):
         )
         self._moved = OmissionWarnings(f"they are in its column {UNFIT}", "cannot store some values of", effect="")
         self._reminders = LogLimiter(logger, interval_ms=60_000)
-        self._lock_wait_ms = 0  # the connection's current limit
-        self._rejections = 0  # since the last commit
+        self._lock_wait_ms = 0  # the lock timeout that is currently set on the connection
+        self._rejections = 0  # the number of rejected records since the last commit
         self._rounded_columns: set[tuple[TableName, str]] = set()
 
     def interrupt(self) -> None:
@@ -389,7 +393,8 @@ class BaseSqlSink(FingerprintingSink):
         def attempt() -> ExitStack:
             with ExitStack() as transaction:
                 transaction.enter_context(self._db.transaction())
-                self._offsets.move(after, self.last_records)  # first: a task that lost its partitions gets no further
+                # Update the offsets first. That fails if the task has lost its partitions, before any row is written.
+                self._offsets.move(after, self.last_records)
                 self._write(records)
                 return transaction.pop_all()
 
@@ -500,12 +505,12 @@ class BaseSqlSink(FingerprintingSink):
         """
         self._rejections += len(reasons)
         if self._rejections >= _SUSPICIOUS_REJECTIONS:
-            message = "%s: the last %d records were all rejected, so the cause may not be in them: %s"
+            message = "%s: the last %d records were all rejected, so the cause may be in the table: %s"
             self._reminders.warn(message, self.name, self._rejections, reasons[-1])
 
     def _rejected(self, records: Sequence[SinkRecord]) -> dict[int, str]:
         """Find the bad records with trial writes that are rolled back. Return the reasons by record index."""
-        # Most records are good, so bisect first.
+        # Bisect the whole batch first, which is fast if few records are bad. If that finds none, try each record alone.
         count = len(records)
         for parts in ([range(count)], [range(index, index + 1) for index in range(count)]):
             if reasons := self._with_ddl(partial(self._bisect, records, parts)):
@@ -533,7 +538,8 @@ class BaseSqlSink(FingerprintingSink):
                     if getattr(error, "sqlstate", None) == _SEQUENCE_EXHAUSTED:
                         advice = "give the column and its sequence a wider type. No record was skipped"
                         raise UnusableTable(f"{self._reason(error)}: {advice}") from None
-                    if tables.has_altered:  # the DDL was rolled back; otherwise keep the cache, as lookups are slow
+                    # The rollback has undone a schema change, so the cached table descriptions are stale.
+                    if tables.has_altered:
                         tables.forget()
                     if len(part) == 1 and self._writer.rows.logs.unfit.pack(records[part.start], error):
                         left.append(part)

@@ -4,8 +4,8 @@ Change events come from Moldau's capture or from Debezium. They are normally app
 other metadata records are skipped. A table that logs changes stores the events themselves as rows instead.
 
 A source sends a placeholder for a large value that did not change. Such a field is left out of the write, so that its
-column keeps its value. In a table without a key, an update or a delete removes one row that has all the values of
-`before`.
+column keeps its value. If a table has no key, the row to update or delete is found by comparing all columns with the
+event's `before` values.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class BatchWriter:
 
     def __init__(self, database: Database, options: SinkOptions, connector: str, *, may_round: bool) -> None:
         self.tables = TargetTables(database, options)
-        self.counts: Counter[str] = Counter()  # of the last `write`
+        self.counts: Counter[str] = Counter()  # the counters of the last call of `write`
         self._options = options
         self._placeholder = Placeholder(options.placeholder)
         wrong = WrongCopies(database, connector, self.counts)
@@ -69,8 +69,8 @@ class BatchWriter:
     def _without_lost_keys(self, name: TableName, records: list[SinkRecord]) -> list[SinkRecord]:
         """Filter out the captured records that cannot be copied because they have no key, and count them.
 
-        A source table may lack a key only while its key is being replaced. Skipping its records is then safe, because
-        the source reads the table again once it has the new key.
+        A source table can be without a key temporarily, while its primary key is being replaced. Skipping its records
+        is then safe, because the source reads the whole table again once it has the new key.
         """
         options = self._options
         if options.pk_mode != "record_key" or None not in map(attrgetter("key"), records):
@@ -79,7 +79,8 @@ class BatchWriter:
             kept = [record for record in records if not _is_keyless(record)]
             self.counts["excluded_keyless_records"] += len(records) - len(kept)
             return kept
-        if not self._is_keyed(name, records[0]):  # a tombstone without a key only repeats its delete event
+        # Drop only the tombstones. Without a key, they add nothing to the preceding delete event.
+        if not self._is_keyed(name, records[0]):
             return [record for record in records if record.value is not None or not _is_keyless(record)]
         if options.insert_mode == "insert":
             return records
@@ -87,7 +88,7 @@ class BatchWriter:
         last = max(filter(_has_lost_key, reversed(records)), key=attrgetter("timestamp"), default=None)
         if last is not None and not self.gone.is_late(name, last):
             self.rows.wrong.add(name, "skipped_keyless_records", last, len(records) - len(kept))
-        else:  # the source already has its next key
+        else:  # The copy is still correct, because a newer snapshot covers the skipped records.
             self.counts["skipped_keyless_records"] += len(records) - len(kept)
         return kept
 
@@ -134,7 +135,9 @@ class BatchWriter:
             yield self.tables.name(of_table[0]), of_table
 
     def _is_stored(self, name: TableName, record: SinkRecord, kind: EventKind) -> bool:
-        """Return whether events like this one are stored as rows, as in an audit table, rather than applied.
+        """Return whether events like this one are stored as rows instead of being applied to the table.
+
+        An audit table, for example, stores the events themselves.
 
         With `moldau.envelopes=auto`, the whitelist or the table's columns decide. For a new table, the key mode
         decides.
@@ -179,7 +182,8 @@ class BatchWriter:
             if not is_retraction(record.headers) or (options.deletes and change_of(options, record).fields is None):
                 pending.append(record)
                 continue
-            if options.deletes and pending:  # they may write or replace the retracted result
+            # Write the pending records first, because they may change the row that is checked next.
+            if options.deletes and pending:
                 self.rows.write(name, pending)
                 pending = []
             if options.deletes and self.rows.holds(name, record):
@@ -192,8 +196,8 @@ class BatchWriter:
     def _without_placeholders(self, record: SinkRecord) -> SinkRecord:
         """Remove the fields that hold the placeholder for an unchanged value from a flattened record.
 
-        ExtractNewRecordState leaves placeholders in the row. A record without a Debezium schema is changed only if it
-        contains the placeholder's plain text.
+        The ExtractNewRecordState transform leaves such placeholders in the row. If a record has no Debezium schema,
+        fields are removed only if at least one of them equals the placeholder's text.
         """
         value, schema = record.value, record.value_schema
         if not isinstance(value, dict):
@@ -229,7 +233,8 @@ class BatchWriter:
                     self.rows.truncate(name, record.origin.topic)
                 continue
             if by_key and record.key is None:
-                if kind is not None and (not pending or pending[-1].key is not None):  # it may query the catalog
+                # Check only the first of consecutive records without a key, because the check may query the catalog.
+                if kind is not None and (not pending or pending[-1].key is not None):
                     self._require_keyless(name, record)
                 pending += self._keyless_rows(record, operation) if kind is not None else ()
                 continue
@@ -265,7 +270,7 @@ class BatchWriter:
         if self._is_keyed(name, event) or self._options.insert_mode == "update":
             raise ValueError(
                 f"it has no key, but {name} is written by key: capture its source again with message.key.columns, or "
-                "set moldau.keyless.tables=skip. If the source has got a key since, Moldau's capture has read it again"
+                "set moldau.keyless.tables=skip. Moldau's capture reads a table again once the table gets a key"
             )
 
     def _keyless_rows(self, event: SinkRecord, operation: str) -> Iterator[SinkRecord]:
@@ -279,12 +284,14 @@ class BatchWriter:
         if isinstance(after, dict):
             after = after | {field: before[field] for field in self._placeholder.fields(after) if field in before}
         if operation != "d":
-            yield structs.replace(flat, value=after or ())  # anything but a row is rejected
+            # An empty tuple makes the writer reject an event that has no new row.
+            yield structs.replace(flat, value=after or ())
 
     def _note_keyless_update(self, name: TableName) -> None:
         """Count an update that is appended as a second row because its table has no key.
 
-        Raise UnusableTable if truncates are enabled. The table is then meant as a copy, in which a second row is wrong.
+        Raise UnusableTable if truncates are enabled. That setting shows that the table should mirror its source, so a
+        second row would be wrong.
         """
         if self._options.truncates:
             raise UnusableTable(
@@ -331,13 +338,14 @@ def _is_keyless(record: SinkRecord) -> bool:
     """Return whether a record is from a captured table without a key."""
     if record.key is not None or (kind := event_kind(record)) is EventKind.METADATA:
         return False
-    if kind is EventKind.CHANGE and record.value["op"] == "t":  # a real truncate never has a key
+    # Truncate events have no key in any table. Count one only if it was sent just to carry a snapshot mark.
+    if kind is EventKind.CHANGE and record.value["op"] == "t":
         return (mark := find_mark(record.headers)) is not None and mark.carrier
     return is_captured(record) or AWAITS_SNAPSHOT in record.headers
 
 
 def _has_lost_key(record: SinkRecord) -> bool:
-    """Return whether a captured record has no key, and is part of a snapshot or will be followed by one."""
+    """Return whether a captured record has no key and belongs to, or waits for, a snapshot of its table."""
     return _is_keyless(record) and (find_mark(record.headers) is not None or AWAITS_SNAPSHOT in record.headers)
 
 
@@ -354,7 +362,10 @@ def _with_flatness(events: _Events, stored: set[EventKind]) -> Iterator[tuple[bo
 
 
 def _key_change_lsn(record: SinkRecord, operation: str) -> object:
-    """Return the event's LSN if it is the delete or the create of a key change in PostgreSQL, or else None."""
+    """Return the event's PostgreSQL LSN if the event is part of a primary key change, or else None.
+
+    A key change arrives as a delete event and a create event with the same LSN.
+    """
     wanted = NEW_KEY if operation == "d" else OLD_KEY
     for name, value in record.headers:
         if name == wanted and value is not None:
@@ -364,6 +375,7 @@ def _key_change_lsn(record: SinkRecord, operation: str) -> object:
 
 
 def _row(envelope: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a change event's new row, or else its old row, or else an empty dict."""
     row = envelope.get("after") or envelope.get("before")
     return row if isinstance(row, dict) else {}
 

@@ -1,6 +1,7 @@
-"""Classifies the child tables that a target table's cascading foreign keys can change.
+"""Classifies the child tables that change through cascading foreign keys when a target table changes.
 
-A child that is a copy of a captured table gets its own change events. Any other child depends on the cascades.
+A child table that is itself a copy of a captured table gets its own change events. Any other child table relies on the
+cascades to stay consistent.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class Children(NamedTuple):
 
     has_copies: bool
     has_own: bool  # whether a child has rows but is not a copy of a captured table
-    lose_gone_rows: bool  # whether a snapshot would delete the rows that the source lacks, in every copy
+    lose_gone_rows: bool  # whether a new snapshot would remove the stale rows from all children that are copies
 
 
 class ChildTables:
@@ -45,7 +46,7 @@ class ChildTables:
         self._children: dict[TableName, Children] = {}
 
     def forget(self) -> None:
-        """Clear the cached results. Call this for each transaction, because an empty child may have got rows."""
+        """Clear the cached results. Call this for each transaction, because a child may no longer be empty."""
         self._children.clear()
 
     def of(self, table: SqlTable) -> Children:
@@ -71,12 +72,13 @@ class ChildTables:
         return self._names[table.name][1]
 
     def _may_have_rows(self, name: TableName) -> bool:
-        """Return whether the table has rows. Assume that it has if it cannot be read."""
-        connection = self._db.connection  # waits for earlier statements, whose errors are not caught here
+        """Return True if the table has rows or cannot be read."""
+        # This waits for pending statements. It is outside the `try`, so that their errors are not swallowed.
+        connection = self._db.connection
         try:
             with connection.begin_nested():
                 return self._db.has_rows(name)
         except sa.exc.DBAPIError as error:
             if self._db.is_transient(error.orig or error):
                 raise
-            return True  # a cascade needs no privilege on the child
+            return True  # Cascades can change a child table even if the user may not read it.

@@ -41,7 +41,8 @@ class ColumnMeanings:
     def check(self, table: SqlTable, schemas: Mapping[str, Schema], keys: Sequence[str], binary_mode: str) -> None:
         """Warn once about each field whose column has a misleading type.
 
-        Raise UnusableTable if a key column holds Base64 from an earlier release, because changes would miss their rows.
+        Raise UnusableTable if an earlier release stored a numeric key as Base64 text. Updates and deletes would no
+        longer find those rows.
         """
         for field, schema in schemas.items():
             form = table.name, field, schema.type, schema.name
@@ -70,7 +71,10 @@ class ColumnMeanings:
         return is_number and not self._options.is_new and bool(_BASE64.fullmatch(first_text(self._db, table, column)))
 
     def _advice(self, table: SqlTable, column: str, schema: Schema, binary_mode: str) -> str | None:
-        """Return the end of a warning with the effect of a type mismatch and its fix, or None if the type fits."""
+        """Describe the effect of a column's wrong type and how to fix it. Return None if the type fits.
+
+        The caller appends the text to a warning.
+        """
         kind, wanted = table.kinds[column], debezium_types.new_column(schema, self._db.family, captured=True)
         if kind is ColumnKind.BYTES and schema.type == "string" and binary_mode == "bytes":
             effect = "text is decoded as Base64"

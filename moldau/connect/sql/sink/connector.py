@@ -31,15 +31,15 @@ class SqlSink(JdbcSettings, BaseSqlSink):
         str,
         "none",
         allowed=("none", "kafka", "record_key", "record_value"),
-        doc="Where the columns of the primary key come from. `kafka` means topic, partition and offset. Unless "
-        "`topics` has only one name, that is the topic before any router.",
+        doc="Where the columns of the primary key come from. `kafka` means topic, partition and offset. If the "
+        "sink can read several topics, the original topic is used, even if a transform has rerouted the record.",
     )
     pk_fields = Setting(
         "pk.fields",
         list[str],
         [],
-        doc="The columns of the primary key; by default, all of its fields. For a record key that is a single value, "
-        "name its column. For a JSON array, as stream programs write it, name a column for each part.",
+        doc="The primary key's columns; by default, all fields of the key or value. If the record key is one value, "
+        "name its column. If it is a JSON array, as from a stream program, name one column per element.",
     )
     whitelist = Setting("fields.whitelist", list[str], [], doc="The fields of the value to write; by default, all.")
     auto_create = Setting("auto.create", bool, False, doc="Whether to create a missing table.")
@@ -51,7 +51,10 @@ class SqlSink(JdbcSettings, BaseSqlSink):
         "records get new columns, and only with `auto.create`.",
     )
     truncates = Setting(
-        "truncate.enabled", bool, None, doc="Whether a truncate event empties its table; by default as delete.enabled."
+        "truncate.enabled",
+        bool,
+        None,
+        doc="Whether a truncate event empties its table. Defaults to the value of delete.enabled.",
     )
     envelopes = Setting(
         "moldau.envelopes",
@@ -76,7 +79,7 @@ class SqlSink(JdbcSettings, BaseSqlSink):
     )
     retry_backoff_ms = Setting("retry.backoff.ms", int, 3000, least=0, doc="The wait before each of these retries.")
     timestamp_fields = Setting(
-        "timestamp.fields.list", list[str], [], doc="Fields with text or numbers since 1970 to write as timestamps."
+        "timestamp.fields.list", list[str], [], doc="Fields to write as timestamps. They may hold text or Unix times."
     )
     timestamp_unit = Setting(
         "timestamp.precision.mode",
@@ -90,7 +93,7 @@ class SqlSink(JdbcSettings, BaseSqlSink):
         str,
         "UTC",
         allowed=("UTC", "DB_TIMEZONE"),
-        doc="Dates and times of day are never moved, so `DB_TIMEZONE` is rejected for zones west of UTC.",
+        doc="Dates and times of day are never converted between zones. `DB_TIMEZONE` is rejected west of UTC.",
     )
     replaces_nulls = Setting(
         "replace.null.with.default",

@@ -52,10 +52,13 @@ class DebeziumSqlSink(BaseSqlSink):
         doc="Where the columns of the primary key come from.",
     )
     pk_fields = Setting(
-        "primary.key.fields", list[str], [], doc="The columns of the primary key; by default, all of its fields."
+        "primary.key.fields",
+        list[str],
+        [],
+        doc="The columns of the primary key; by default, all fields of the key or value.",
     )
     truncates = Setting(
-        "truncate.enabled", bool, None, doc="Whether a truncate event empties its table; by default not."
+        "truncate.enabled", bool, None, doc="Whether a truncate event empties its table. The default is false."
     )
     evolution = Setting(
         "schema.evolution",
@@ -74,7 +77,7 @@ class DebeziumSqlSink(BaseSqlSink):
     quotes = Setting(
         "quote.identifiers", bool, False, doc="Whether the names of new tables and columns keep their case."
     )
-    _zone = Setting("use.time.zone", str, None, doc="The zone of timestamps without one; by default, UTC.")
+    _zone = Setting("use.time.zone", str, None, doc="The zone for timestamps that have none; by default, UTC.")
     _former_zone = Setting("database.time_zone", str, None, doc="The former name of use.time.zone.")
     included = Setting("field.include.list", list[str], [], doc="The fields to write, as FIELD or TOPIC:FIELD.")
     excluded = Setting(
@@ -130,7 +133,7 @@ class DebeziumSqlSink(BaseSqlSink):
     def start(self) -> None:
         for name, instead in _INSTEAD.items():
             if self.settings[name] is not None:
-                logger.warning("%s: %s has no effect in Debezium's sink; it follows %s", self.name, name, instead)
+                logger.warning("%s: %s has no effect in Debezium's sink; use %s", self.name, name, instead)
         super().start()
 
     def _given_name(self, name: str) -> str:
@@ -176,6 +179,7 @@ def _field_filter(included: Sequence[str], excluded: Sequence[str]) -> Callable[
     @lru_cache(_FIELD_CACHE)
     def is_written(topic: str, field: str) -> bool:
         listed = {name for of_topic, _, name in entries if of_topic in ("", topic)}
-        return (field in listed) is bool(included) if listed else True  # no entry is about this topic
+        # If no entry applies to this topic, all of its fields are written.
+        return (field in listed) is bool(included) if listed else True
 
     return is_written if entries else None

@@ -41,14 +41,14 @@ _SIGNED_YEAR = re.compile(r"([-+][0-9]{4,}|0000)(-[0-9]{2}-[0-9]{2})(?:T([0-9:.]
 _NUMBER_KINDS = (ColumnKind.INTEGER, ColumnKind.DECIMAL, ColumnKind.FLOAT)
 _SQLITE_DIGITS = 15
 _MYSQL_BITS = 64
-_SRID_FLAG = 0x20000000  # of the type in PostGIS's extended WKB
+_SRID_FLAG = 0x20000000  # In PostGIS's extended WKB, this bit of the type code says that an SRID follows.
 
 _TIME, _DATA = "io.debezium.time.", "io.debezium.data."
 _DECIMAL, _BITS, _POINT = f"{_DATA}VariableScaleDecimal", f"{_DATA}Bits", f"{_DATA}geometry.Point"
 _LINE, _CIRCLE = f"{_DATA}geometry.Line", f"{_DATA}geometry.Circle"
 _GEOMETRIES = (_POINT, _LINE, _CIRCLE, f"{_DATA}geometry.Geometry", f"{_DATA}geometry.Geography")
 _ISO_TEXTS = tuple(_TIME + name for name in ("ZonedTimestamp", "IsoDate", "IsoTime", "IsoTimestamp"))
-# Numbers since 1970 in UTC, for fields that a setting declares to be timestamps.
+# The schemas for Unix times in fields that a setting declares to be timestamps.
 INSTANTS = {
     "microseconds": Schema("int64", name="moldau.connect.EpochMicros"),
     "nanoseconds": Schema("int64", name="moldau.connect.EpochNanos"),
@@ -130,10 +130,11 @@ def new_column(schema: Schema, family: str, *, captured: bool) -> TypeEngine[Any
     if family == "mysql" and schema.name == _BITS and 0 < _bit_length(schema) <= _MYSQL_BITS:
         return mysql.BIT(_bit_length(schema))
     if family in ("mysql", "generic") and schema.type == "decimal" and schema.scale is not None:
-        return sa.Numeric(scale=max(schema.scale, 0))  # the dialect gives it the most digits that it can
+        return sa.Numeric(scale=max(schema.scale, 0))  # the dialect adds its maximum precision
     if family == "sqlite":
         is_wide = captured and schema.type == "decimal" and int(schema.parameters.get(PRECISION, 99)) > _SQLITE_DIGITS
-        if is_wide or schema.name in (_DECIMAL, f"{_DATA}Json"):  # SQLite would turn their text into floats
+        # Use a text column, because SQLite would convert these values to floats in a numeric column.
+        if is_wide or schema.name in (_DECIMAL, f"{_DATA}Json"):
             return sa.Text()
     type_ = _COLUMNS.get(schema.name) or column_type(schema, ())
     assert type_ is not None
@@ -151,9 +152,11 @@ def reader(
 ) -> Reader | None:
     """Return a function that converts a field's values for a column, or None if none is needed.
 
-    The function raises ValueError for an invalid value, and passes on a value that does not have the schema's type.
-    `captured` says that the field is in a change event, and `is_flattened` that it was extracted from one.
-    `binary_mode` is the source's encoding of bytes.
+    The returned function raises ValueError for an invalid value. It leaves a value unchanged if the value does not have
+    the schema's type.
+
+    `captured` says that the field is in a change event. `is_flattened` says that a transform extracted the field from a
+    change event. `binary_mode` is the source's encoding of bytes.
     """
     kind, name, is_captured = kind_of(column), schema.name or "", captured or is_flattened
     if schema.type == "array" and schema.items is not None:
@@ -191,7 +194,8 @@ def reader(
         return partial(_bits_value, None if as_number else _bit_length(schema))
     if schema.type == "boolean" and isinstance(column, postgresql.BIT):  # Debezium's type for a single bit
         return _only(bool, lambda value: str(int(value)))
-    if schema.type == "bytes" and kind is ColumnKind.TEXT and is_captured:  # the same as without a schema
+    # Store Base64, as for a JSON record without a schema.
+    if schema.type == "bytes" and kind is ColumnKind.TEXT and is_captured:
         return _only(bytes, lambda value: base64.b64encode(value).decode())
     if name in _GEOMETRIES and kind is ColumnKind.BYTES:
         return _only(dict, _mysql_geometry if family == "mysql" else lambda value: _wkb(value)[0])
@@ -213,14 +217,14 @@ def has_constant_default(schema: Schema) -> bool:
 
 
 def _only(kind: type, read: Reader) -> Reader:
-    """Return a function that applies `read` to values of the type `kind`, and passes on all other values."""
+    """Return a function that applies `read` to values of the type `kind`, and leaves other values unchanged."""
     return lambda value: read(value) if type(value) is kind else value
 
 
 def _time_number(schema: Schema, value: Any) -> Any:
     """Convert a date or time to days or milliseconds, as in JSON.
 
-    A sink that received the field without its type has created a numeric column for it.
+    This is needed for numeric columns that the sink created when the field still arrived without its type.
     """
     return to_payload(value, False, schema) if isinstance(value, date | time) else value
 
@@ -261,7 +265,7 @@ def _temporal(name: str, meaning: str, unit_ns: int, value: Any) -> Any:
     if meaning == "time":
         if 0 <= micros < _DAY_US:
             return (_EPOCH + timedelta(0, 0, micros)).time()
-        # PostgreSQL has 24:00:00, and MySQL has times of up to 838 hours with a sign.
+        # Use text for times outside a day. PostgreSQL allows 24:00:00, and MySQL allows -838 to 838 hours.
         return clock_text(micros).removesuffix(".000000")
     try:
         at = _EPOCH + timedelta(0, 0, micros)
@@ -283,7 +287,7 @@ def _iso_text(is_zoned: bool, value: str) -> str:
         return _INFINITIES[value]
     if far := _SIGNED_YEAR.fullmatch(value):
         return _far(int(far[1]), far[2] + (f" {far[3]}{'+00' * is_zoned}" if far[3] else ""))
-    return value if is_zoned else value.removesuffix("Z")  # the other types have no zone, whatever the Z says
+    return value if is_zoned else value.removesuffix("Z")  # Debezium appends Z even to types that have no zone.
 
 
 def _decimal(value: dict[str, Any]) -> Decimal:
@@ -333,7 +337,10 @@ def _extended_wkb(value: dict[str, Any]) -> str:
 
 
 def _shape_text(value: dict[str, Any]) -> str:
-    """Return a geometry as the input text of a built-in PostgreSQL shape, or else of PostGIS."""
+    """Format a geometry as text for PostgreSQL.
+
+    Built-in shapes, such as points and boxes, use their own syntax. Other geometries use PostGIS's format.
+    """
     try:
         if "x" in value:
             return f"({value['x']},{value['y']})"
@@ -346,11 +353,12 @@ def _shape_text(value: dict[str, Any]) -> str:
         if shape not in ("lseg", "path", "box", "polygon"):
             return _extended_wkb(value)
         wkb, is_ring = _wkb(value)[0], shape in ("box", "polygon")
-        pairs = struct.iter_unpack("<dd" if wkb[0] else ">dd", wkb[13 if is_ring else 9 :])  # after type and counts
+        # The slice skips the WKB header, which has the type and the counts.
+        pairs = struct.iter_unpack("<dd" if wkb[0] else ">dd", wkb[13 if is_ring else 9 :])
         points = [f"({x},{y})" for x, y in pairs]
     except (KeyError, TypeError, struct.error):
         raise ValueError(f"{abbreviate_value(value)} is not a geometry") from None
-    if is_ring:  # its first point is repeated at the end
+    if is_ring:  # WKB repeats a ring's first point at the end, but PostgreSQL does not.
         return ",".join(points[0:3:2] if shape == "box" else points[:-1])
     return f"({','.join(points)})" if extensions.get("closed") == "true" else f"[{','.join(points)}]"
 

@@ -19,7 +19,8 @@ _METADATA_SCHEMAS = (
 )
 
 
-class EventKind(IntEnum):  # an Enum is hashed in Python, which is slow for each record
+# This is an IntEnum for speed. Hashing a plain Enum runs Python code, and happens for each record.
+class EventKind(IntEnum):
     CHANGE = 1  # an envelope with a row's change, or a truncate
     METADATA = 2  # a heartbeat, schema change, transaction boundary or logical message
 
@@ -31,7 +32,7 @@ def may_be_events(fields: Sequence[str]) -> bool:
 
 
 def event_kind(record: SinkRecord) -> EventKind | None:
-    """Return whether a record is a Debezium change or Debezium metadata, or None for any other record.
+    """Classify a record as a Debezium change or as Debezium metadata. Return None for other records.
 
     An event that a transform has flattened counts as an ordinary record.
     """
@@ -51,9 +52,9 @@ def event_kind(record: SinkRecord) -> EventKind | None:
 
 
 def with_carrier_source(record: SinkRecord) -> SinkRecord:
-    """Turn a tombstone that only carries a snapshot mark into a delete event, which names its source table.
+    """Convert a tombstone that carries a snapshot marker to a delete event. Leave other records unchanged.
 
-    Return any other record unchanged.
+    Unlike a tombstone, a delete event names its source table, which the sink needs to choose the target table.
     """
     if record.value is None and (mark := find_mark(record.headers)) is not None and mark.source:
         return msgspec.structs.replace(record, value={"op": "d", "before": None, "source": dict(mark.source)})

@@ -32,7 +32,7 @@ _TEMPORAL_KINDS = (ColumnKind.DATE, ColumnKind.TIME, ColumnKind.TIMESTAMP, Colum
 
 class ExactRow(NamedTuple):
     fields: Mapping[str, Any]
-    schemas: Mapping[str, Schema]  # of the exact values for which a column may have to be widened
+    schemas: Mapping[str, Schema]  # The schemas of exact values that may need a wider column.
     unfit: Mapping[str, str]  # the source's dates and times that their columns cannot hold, by field
 
 
@@ -45,7 +45,8 @@ def exact_row(family: str, table: SqlTable, record: SinkRecord, change: RowChang
     for field, (nearest, text) in find_texts(record.headers).items():
         if field not in fields or header_form(fields[field]) != nearest or (column := table.column(field)) is None:
             continue
-        if field in change.key:  # keys stay approximate, because a later delete has no such header
+        # Do not restore key fields. A later delete has only the approximate key, and must still find the row.
+        if field in change.key:
             continue
         kind = table.kinds[column]
         if _UNSIGNED.fullmatch(text):

@@ -31,7 +31,7 @@ class Explanations:
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, replica: ReplicaMode) -> None:
         self.table: TableName | None = None
-        self.schemas: Mapping[str, Schema] = {}  # of the fields of the last record for that table
+        self.schemas: Mapping[str, Schema] = {}  # the field schemas of the last record for `table`
         self._db = database
         self._options = options
         self._tables = tables
@@ -41,7 +41,8 @@ class Explanations:
     def enter(self, name: TableName) -> None:
         """Note that the following writes, and thus their errors, belong to this table."""
         if name != self.table:
-            self._db.finish()  # the errors of earlier statements belong to the earlier table
+            # Finish pending statements first, so that their errors are attributed to the previous table.
+            self._db.finish()
             self.table, self.schemas = name, {}
 
     def reason(self, error: BaseException) -> str:
@@ -73,12 +74,13 @@ class Explanations:
     def _step_for_type(self, name: TableName, error: BaseException) -> str | None:
         """Return advice if a captured value was rejected because of its column's type, and otherwise None."""
         line = advice.first_line(error)
-        fields = [field for field in self.schemas if line.startswith(f"{field}: ")]  # the sink has rejected its value
+        # The sink's own conversion errors begin with the field's name.
+        fields = [field for field in self.schemas if line.startswith(f"{field}: ")]
         if not (fields or advice.violation(error) is Violation.TYPE) or (table := self._db.find(name)) is None:
             return None
         if not fields and (column := advice.named_column(error, table.columns)):
             fields = [field for field in self.schemas if table.column(field) == column]
-        elif not fields:  # the server parses the values of the types that the sink does not convert
+        elif not fields:  # The error names no column. Suspect the fields that are sent as text for the server to parse.
             fields = [field for field in self.schemas if table.kinds.get(table.column(field) or "") is ColumnKind.OTHER]
         return self._retyped.step_for_rejected(table, {field: self.schemas[field] for field in fields})
 
@@ -110,7 +112,7 @@ class Explanations:
         statements = [statement] if statement else self._without_sqlite_constraints(name, error)
         if not statements:
             return None
-        # Either row may be the outdated one, so deleting the other could lose it for good.
+        # Do not advise deleting one of the conflicting rows, because it is unknown which of them is outdated.
         cause = "rows can arrive in another order than the source changed them"
         return f"{cause}, so drop the constraint: {script(statements)}"
 

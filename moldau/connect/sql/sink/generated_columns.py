@@ -15,7 +15,7 @@ from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
-# Equal values of the other kinds can have several forms.
+# Only these kinds of column are compared. In other kinds, equal values can have different representations.
 _COMPARABLE = (ColumnKind.BOOLEAN, ColumnKind.INTEGER, ColumnKind.DECIMAL, ColumnKind.TEXT, ColumnKind.DATE)
 
 
@@ -33,7 +33,8 @@ def without_generated(table: SqlTable, fields: Iterable[str], changes: Sequence[
 class GeneratedColumns:
     """Warns if the target computes other values for a generated column than the source did.
 
-    A difference is not an error, because older records also differ if the user migrated the target ahead of the sink.
+    A difference is not an error, because it can be temporary. If the user has already changed the target's expression,
+    records from before the source's change also differ.
     """
 
     def __init__(self, database: Database) -> None:
@@ -53,7 +54,7 @@ class GeneratedColumns:
                 continue
             their_keys, values = zip(*((key, row[field]) for key, row in latest if field in row), strict=True)
             stored = [value for (value,) in self._db.lookup_all(table, [column], key_columns, their_keys)]
-            with suppress(ValueError):  # the column's type cannot hold the source's value
+            with suppress(ValueError):  # Skip the comparison if the source's value does not fit the column's type.
                 if Counter(self._db.fitted(table, column, stored)) - Counter(self._db.fitted(table, column, values)):
                     self._warnings.warn(
                         "the generated column %s of %s differs from its source: make sure that it has the "

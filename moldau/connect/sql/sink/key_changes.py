@@ -1,8 +1,11 @@
 """Carries a row's large values across a change of its key.
 
-PostgreSQL does not log a TOAST value that an UPDATE left unchanged. If the UPDATE changed the key, Debezium sends a
-delete and a create, and the value is only in the row that the delete removes. The two events may be in different
-batches or partitions, so the delete stores the values in the target, and the create takes them out:
+PostgreSQL does not log a large (TOAST) value that an UPDATE left unchanged. If the UPDATE changed the key, Debezium
+sends a delete event and a create event, and neither has the value. It exists only in the target row that is about to be
+deleted.
+
+The two events may be in different batches or partitions. The sink therefore saves the values in this table when it
+applies the delete event, and retrieves them for the create event:
 
     moldau_connect_key_changes   id | content
 
@@ -28,7 +31,8 @@ from moldau.connect.sql.sink.tables import TargetTables
 from moldau.connect.sql.values import ColumnKind
 from moldau.serialization.changes.wrappers import unwrapped_key
 
-NEW_KEY, OLD_KEY = "__debezium.newkey", "__debezium.oldkey"  # headers of the delete, and of the create
+# The delete event has the new key in a header, and the create event has the old key.
+NEW_KEY, OLD_KEY = "__debezium.newkey", "__debezium.oldkey"
 
 _NAME = TableName(None, KEY_CHANGES_TABLE)
 _COLUMNS: dict[str, sa.types.TypeEngine[Any]] = {"id": sa.String(64), "content": sa.LargeBinary()}
@@ -40,7 +44,7 @@ def header(record: SinkRecord, name: str) -> bytes | None:
 
 
 class KeyChanges:
-    """Carries unchanged large values from the delete to the create of a key change.
+    """Carries unchanged large values from the deleted row to the new row when a key changes.
 
     Methods take the flattened record of an event. All earlier records must have been written.
     """
@@ -54,7 +58,8 @@ class KeyChanges:
     def save(self, name: TableName, lsn: object, delete: SinkRecord) -> None:
         """Save the large values of the row that a key change deletes, so that the new row can get them."""
         table = self._tables.get(name)
-        if table is None or self._other_row(table, delete, NEW_KEY) is not None:  # the create came first
+        # Nothing needs to be saved if the row with the new key already exists.
+        if table is None or self._other_row(table, delete, NEW_KEY) is not None:
             return
         if values := self._row(table, delete):
             saved = self._tables.get(_NAME) or self._tables.created(_NAME, _COLUMNS, ["id"])
@@ -72,7 +77,7 @@ class KeyChanges:
         if saved is not None and (row := self._db.lookup(saved, ["content"], ["id"], key)):
             self._db.delete(saved, ["id"], [key])
             values = msgspec.msgpack.decode(row[0])
-        elif fields:  # the delete is in another partition, and has not come yet
+        elif fields:  # The delete event has not arrived yet, so read the values from the old row.
             values = self._other_row(table, create, OLD_KEY)
         return {field: values[column] for field in fields if values and (column := table.column(field)) in values}
 

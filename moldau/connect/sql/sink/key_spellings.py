@@ -15,7 +15,8 @@ logger = logging.getLogger("moldau.connect")
 class KeySpellings:
     """Warns about keys such as `a` and `A` that collide in the target.
 
-    A collision is not an error, because a key that only changed its case also collides until its delete arrives.
+    A collision is not an error, because it can be harmless. If a key changes from `a` to `A`, the new row may arrive
+    before the old row is deleted.
     """
 
     def __init__(self, database: Database) -> None:
@@ -34,14 +35,14 @@ class KeySpellings:
         def spellings(rows: Rows) -> set[tuple[str, ...]]:
             return {tuple(str(row[at]).rstrip(" ") for at in places) for row in rows}
 
-        # Of two keys that differ only in case, the later one stays.
+        # Find collisions within the batch. If two keys differ only in case, the later row overwrites the earlier row.
         latest = {str(key).lower(): key for key in keys}
         earlier = [key for key in keys if key != latest[str(key).lower()]]
         stored = self._db.lookup_all(table, key_columns, key_columns, keys)
         if replaced := spellings(earlier) or spellings(stored) - spellings(keys):
             self._warnings.warn(
                 "a row of %s replaces the one whose key has %s, because the collation of %s treats both spellings "
-                "as equal. That is right if the key has only changed its case. If the source has both rows, give the "
+                "as equal. That is fine if the key has only changed its case. If the source has both rows, give the "
                 "key an exact or _bin collation, and %s",
                 *(table.name, ", ".join(map(repr, min(replaced))), ", ".join(key_columns[at] for at in places)),
                 READ_AGAIN if is_captured else "reset the connector's offsets",

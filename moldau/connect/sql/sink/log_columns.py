@@ -1,11 +1,12 @@
 """Adapts log records to their table, so that an unexpected field does not stop the sink.
 
-Log parsers gain fields in new releases, and log lines can have any fields. Depending on the settings, a field without a
-column gets a typed column, gets a text column, or is left out with a warning. Other records are rejected instead. If
-two field names differ only in case, one gets an underscore, as in `Message_`.
+Log lines can have any fields, and new releases of the log parsers add more. If a log field has no column, the settings
+decide whether it gets a typed column, gets a text column, or is left out with a warning. If two field names differ only
+in case, one gets an underscore, as in `Message_`. None of this applies to records that are not logs.
 
-A "repeated" field is one from which the parser has read `severity`, `timestamp` or `message`, such as `level` or
-`time`. It may also be left out if its column cannot store it, or has another purpose (see `own_columns`).
+Fields such as `level` and `time` are called "repeated", because the parser has copied their content to `severity`,
+`timestamp` or `message`. A repeated field is also left out if its column cannot store the value, or is used for
+something else (see `own_columns`).
 """
 
 from __future__ import annotations
@@ -32,10 +33,10 @@ from moldau.connect.sql.values import ColumnKind, ValueChanged, in_zone
 
 _GAINED_FIELDS = REPEATED_FIELDS | {"timestamp_missing", PRECISE_TIME, BODY_FORMAT, BYTES_PATHS}
 _TIME_FIELDS = frozenset(field for field in REPEATED_FIELDS if SOURCE_OF[field] == "timestamp")
-# Parsers keep a time that is finer than milliseconds. A coarser time may be unrelated data that happens to differ from
-# `timestamp` by whole hours.
+# Matches only times that are more precise than milliseconds, because the parsers keep the original field for such
+# times. A less precise time could be unrelated data that differs from `timestamp` by whole hours by chance.
 _PRECISE_LOCAL_TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]{4,9}")
-_ValuesOf = Callable[[str], Sequence[Any]]  # a field's value in each row
+_ValuesOf = Callable[[str], Sequence[Any]]  # Takes a field name, and returns that field's value in each row.
 
 
 class LogColumns:
@@ -62,7 +63,8 @@ class LogColumns:
     ) -> Collection[str]:
         """Return the fields that must have a column, and try to add columns for the optional ones.
 
-        A field is optional only if it occurs in log records alone. `types_of` returns the column types for some fields.
+        A field is optional if all the records that have it are log records. `types_of` takes field names and returns
+        their column types.
         """
         table = self._tables.get(name)
         missing = _without_column(table, fields)
@@ -79,22 +81,25 @@ class LogColumns:
             reserved = table is None and self.unfit.may_alter
             room = max(0, self._tables.room(table) - reserved - (len(missing) - len(of_logs)))
             surplus = sorted(of_logs, key=lambda field: (field not in COMMON, -len(of_logs[field])))[room:]
-            # A job that has never needed a new column may lack the privilege to add one.
+            # Fields that newer parsers add are optional. After an upgrade, the sink may lack the privilege to add their
+            # columns.
             optional = [field for field in of_logs if field in gained and field not in surplus]
             if table is not None and not self._options.requires_log_columns:
                 self._tables.add_if_possible(table, types_of(optional))
             of_logs = {field: of_logs[field] for field in (*surplus, *optional)}
         elif table is not None and self._options.adds_log_columns:
-            # Text takes every value. A type inferred from this batch could make a later line stop the sink.
+            # Use text columns, which accept any value. A type inferred from this batch could reject a later record and
+            # stop the sink.
             with_values = (field for field, values in of_logs.items() if values)
             types = {field: sa.Boolean() if field == "timestamp_missing" else sa.Text() for field in with_values}
             self._tables.add_if_possible(table, types)
         return [field for field in fields if field not in of_logs or self._options.requires_log_columns]
 
     def with_table_key(self, name: TableName, change: RowChange, record: SinkRecord) -> RowChange:
-        """Remove the fields that newer log parsers add from a change's key, if the primary key lacks them.
+        """Remove fields from a log record's key so that the key matches the table's primary key.
 
-        This applies when the whole value is the key. The key changes only if it then matches the table's primary key.
+        This is needed if the whole value is used as the key, because newer log parsers add fields to the value. Only
+        those added fields are removed. If the key would still not match, the change is returned unmodified.
         """
         gained = _GAINED_FIELDS.intersection(change.key)
         if not gained or (table := self._tables.get(name)) is None or not is_log_record(record):
@@ -126,7 +131,8 @@ class LogColumns:
         left_out: dict[int, dict[str, Any]] = {}
         table, result = self._tables.get(name), list(changes)
         rows: dict[int, dict[str, Any]] = {}
-        names: dict[str, str] = {}  # for the whole batch, so that a field gets the same column in every row
+        # The renames apply to the whole batch, so that a field gets the same column in every row.
+        names: dict[str, str] = {}
         for index, (change, record) in enumerate(zip(changes, records, strict=True)):
             if change.fields is not None and is_log_record(record):
                 row, misfits = self._storable(name, table, change.fields, change.key)
@@ -168,7 +174,8 @@ class LogColumns:
     ) -> tuple[dict[str, Any], dict[str, Any]]:
         """Split a log row into the fields to write and the values that the table cannot store.
 
-        A field such as `level` is in neither part if its column has another purpose. All omissions are counted.
+        A field such as `level` is dropped entirely if the table uses its column for something else. All omitted values
+        are counted.
         """
         misfits = self._misfitting(table, row, lambda field: [row[field]]).difference(keys)
         lost = {field: row[field] for field in sorted(misfits) if row[field] is not None}
@@ -179,7 +186,10 @@ class LogColumns:
         return {field: value for field, value in row.items() if field not in misfits and field not in kept_out}, lost
 
     def _own_fields(self, table: SqlTable | None, fields: Collection[str]) -> frozenset[str]:
-        """Return the log fields whose column has another purpose, except fields that a setting names."""
+        """Return the log fields whose column the table uses for something else.
+
+        Fields that the user has listed in the settings are never included.
+        """
         return self.own.fields(table, fields).difference(self._options.whitelist, self._options.field_types)
 
     def _misfitting(self, table: SqlTable | None, fields: Collection[str], values_of: _ValuesOf) -> set[str]:
@@ -192,7 +202,8 @@ class LogColumns:
         if table is not None:
             if table.generated:
                 misfits.update(field for field in fields if table.column(field) in table.generated)
-            if table.always_numbered:  # a log line's `id` is not a row number, unless a setting names it
+            # Do not write a log field such as `id` to an identity column, unless the user has whitelisted the field.
+            if table.always_numbered:
                 numbered = (field for field in fields if table.column(field) in table.always_numbered)
                 misfits.update(field for field in numbered if field not in self._options.whitelist)
             repeated = REPEATED_FIELDS.intersection(fields)
@@ -226,6 +237,7 @@ class LogColumns:
         """Map the fields to distinct column names. Names that collide by case get trailing underscores."""
 
         def rank(field: str) -> tuple[bool | str, ...]:
+            """Return a sort key. Among colliding fields, the field that sorts first keeps its name."""
             is_exact = table is not None and table.column(field) == field
             return field not in keys, field in REPEATED_FIELDS, field not in COMMON, not is_exact, field.swapcase()
 
@@ -271,7 +283,10 @@ def _offset_text(offset_ms: int) -> str:
 
 
 def _stored_apart(table: SqlTable | None, fields: Iterable[str]) -> dict[str, str]:
-    """Map fields to the underscored columns that they got earlier, such as `ID` to `ID_` beside `id`."""
+    """Map each field to the column with a trailing underscore that was created for it earlier.
+
+    For example, `ID` maps to `ID_` if the table has the columns `id` and `ID_`.
+    """
     if table is None:
         return {}
     inexact = (field for field in fields if field not in table.columns and table.column(field) is not None)

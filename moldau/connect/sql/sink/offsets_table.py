@@ -5,16 +5,18 @@
 An update succeeds only if the row has the offset that this task last saw. A worker that has lost a partition without
 noticing therefore cannot write duplicates.
 
-`topic_id` detects a recreated topic. It is NULL until a sink has opened the partition, and earlier releases had no such
-column. `last_record` is `OFFSET:FINGERPRINT` of the record before `next_offset`, or `OFFSET:lost`. It is ignored if its
-offset does not match, because earlier releases update only `next_offset`.
+`topic_id` is used to detect a recreated topic. It is NULL until a sink has opened the partition. Earlier releases had
+no such column.
+
+`last_record` identifies the record before `next_offset`, as `OFFSET:FINGERPRINT` or `OFFSET:lost`. It is ignored unless
+OFFSET is `next_offset - 1`, because earlier releases advance `next_offset` without updating it.
 
 Rows whose topic begins with `moldau:` hold other state. No real topic can have such a name.
 
 - `moldau:rounds` marks a sink from a release that let columns round values. Such a sink keeps rounding. The rows are
   inserted when the column `topic_id` is added.
-- `moldau:new` is 1 if the sink had no offsets at its start, and otherwise 0. It is stored when the sink first meets
-  captured rows, or a constrained column such as `level` (see `own_columns`).
+- `moldau:new` is 1 if the sink had no offsets at its start, and otherwise 0. It tells a new sink from an upgraded
+  sink. It is stored only once that matters: for captured rows, or for the checks in `own_columns`.
 - The modules `table_writers` and `wrong_copies` add further rows.
 """
 
@@ -39,7 +41,7 @@ TOPIC_WRITER = "moldau:topic "
 WRITERS = (TOPIC_WRITER, "moldau:server ", "moldau:table ")  # the prefixes of the rows of `table_writers`
 OLDER_ROWS = "moldau:rows "  # the prefix of the rows that say whether a table had rows before the sink
 _IS_NEW = TopicPartition("moldau:new", 0)
-# MySQL's default collations would treat the topics Orders and orders as equal.
+# Use a binary collation, because MySQL's default collations would treat the topics Orders and orders as equal.
 _TEXT = sa.String(250).with_variant(mysql.VARCHAR(250, charset="utf8mb4", collation="utf8mb4_bin"), "mysql", "mariadb")
 OFFSETS = sa.Table(
     OFFSETS_TABLE,
@@ -54,7 +56,7 @@ OFFSETS = sa.Table(
     mariadb_engine="InnoDB",
 )
 _IS_WRITER = sa.or_(*map(OFFSETS.c.topic.startswith, (*WRITERS, OLDER_ROWS)))
-_MOVE = (  # built once: SQLAlchemy takes longer to build it than to run it
+_MOVE = (  # This statement is built only once, because building it takes longer than running it.
     OFFSETS.update()
     .where(
         OFFSETS.c.connector == sa.bindparam("name"),
@@ -77,13 +79,13 @@ class SinkOffsetsTable:
 
     def __init__(self, database: Database, connector: str) -> None:
         self.known: dict[TopicPartition, int] = {}
-        self.fingerprints: dict[TopicPartition, str] = {}  # as of the last `open`
+        self.fingerprints: dict[TopicPartition, str] = {}  # the stored fingerprints that the last call of `open` read
         self._db = database
         self._connector = connector
         self._is_own = OFFSETS.c.connector == connector
         self._ids: Mapping[str, str] = {}
         self._opened: set[TopicPartition] = set()
-        self._reopened: set[TopicPartition] = set()  # since the last batch
+        self._reopened: set[TopicPartition] = set()  # The partitions that were lost and regained since the last batch.
         self._is_age_noted = False
         self._create_table()
         self._has_ids = self._has_column("topic_id") or self._add_column("topic_id")
@@ -94,7 +96,8 @@ class SinkOffsetsTable:
             with self._db.transaction():
                 OFFSETS.create(self._db.connection, checkfirst=True)
         except (sa.exc.IntegrityError, sa.exc.ProgrammingError, sa.exc.OperationalError) as error:
-            if error.connection_invalidated or not self._has_column("topic_id"):  # else another task just created it
+            # Ignore the error if another task has just created the table.
+            if error.connection_invalidated or not self._has_column("topic_id"):
                 raise
 
     def _has_column(self, column: str) -> bool:
@@ -110,7 +113,7 @@ class SinkOffsetsTable:
                 if column == "topic_id":
                     self._note_rounding_sinks()
         except self._db.statement_errors as error:
-            if not self._has_column(column):  # else another task has just added it
+            if not self._has_column(column):  # If the column exists now, another task has just added it.
                 logger.warning(
                     "%s cannot notice %s (%s); as the table's owner, run: ALTER TABLE %s ADD COLUMN %s %s",
                     *(self._connector, _NOTICED_BY[column], str(error).partition("\n")[0]),
@@ -142,9 +145,13 @@ class SinkOffsetsTable:
         return bool(offsets.get(_IS_NEW.topic, not offsets))
 
     def note_age(self, *, is_new: bool) -> None:
-        """Store once whether the connector is new, which its offsets no longer show after a batch or a reset."""
+        """Store whether the connector is new or was upgraded from an earlier release, unless that is stored.
+
+        This cannot be worked out later, because it depends on whether the connector had offsets at its first start.
+        """
         if not self._is_age_noted:
-            with suppress(sa.exc.IntegrityError), self._db.transaction():  # another task was first
+            # Another task may have inserted the row already.
+            with suppress(sa.exc.IntegrityError), self._db.transaction():
                 self._insert(_IS_NEW, int(is_new), None)
             self._is_age_noted = True
 
@@ -184,7 +191,7 @@ class SinkOffsetsTable:
                     check_restart(place, offset)
                     logger.warning(
                         "%s reads %s-%d from its start: the stored offset %d is that of another topic (id %s, now %s). "
-                        "Its rows stay; for a database copy, a snapshot signal removes those that are gone",
+                        "Existing rows stay; for a database copy, send a snapshot signal to remove stale rows",
                         *(self._connector, topic, number, offset, topic_id, current),
                     )
                     offsets[place] = 0
@@ -197,7 +204,7 @@ class SinkOffsetsTable:
         return offsets
 
     def mark_lost(self, offsets: Offsets) -> None:
-        """Store that the records before these offsets are lost, if the table has the column for it."""
+        """Mark the record just before each offset as lost. Do nothing if the column `last_record` is missing."""
         with self._db.transaction():
             for place, offset in sorted(offsets.items()):
                 if lost := self._last_record_column(LastRecord(offset - 1, LOST)):
@@ -239,7 +246,8 @@ class SinkOffsetsTable:
     def move(self, after: Offsets, last_records: Mapping[TopicPartition, LastRecord]) -> None:
         """Advance the offsets in the current transaction. Raise OffsetsMoved if another task has changed them."""
         self.hold(after)
-        for place, offset in sorted(after.items()):  # in one order, or two tasks could deadlock
+        # Update the rows in a fixed order, so that two tasks cannot deadlock.
+        for place, offset in sorted(after.items()):
             known, topic_id = self.known.get(place), self._ids.get(place.topic)
             columns = self._last_record_column(last_records.get(place))
             if known is None:
@@ -257,7 +265,7 @@ class SinkOffsetsTable:
         connection = self._db.connection
         values: dict[str, object] = {"name": self._connector, "of_topic": place.topic, "of_partition": place.partition}
         values |= {"known": known, "after": offset, **({"of_id": topic_id} if topic_id else {})}
-        values |= columns  # a parameter with a column's name is added to SET
+        values |= columns  # SQLAlchemy adds each parameter that is named after a column to the SET clause.
         move = _MOVE_IN_TOPIC if topic_id else _MOVE
         if connection.dialect.supports_sane_rowcount:
             return connection.execute(move, values).rowcount == 1

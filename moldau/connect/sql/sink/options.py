@@ -11,7 +11,7 @@ from moldau.connect.records import Schema
 
 
 class SettingNames(NamedTuple):
-    """How messages name the settings that the two connectors spell differently."""
+    """The names of settings for error messages. They differ between JdbcSink and DebeziumJdbcSink."""
 
     table_format: str = "table.name.format"
     pk_mode: str = "pk.mode"
@@ -36,26 +36,30 @@ class SinkOptions:
     retry_backoff_ms: int
     statement_rows: int
     names: SettingNames = field(default_factory=SettingNames)
-    envelopes: str = "apply"  # or store, or auto
+    envelopes: str = "apply"  # how change events are handled: apply, store or auto
     whitelist: Sequence[str] = ()
-    is_written: Callable[[str, str], bool] | None = None  # by topic and field; None: all fields
+    # Takes a topic and a field name, and returns whether to write the field. If None, all fields are written.
+    is_written: Callable[[str, str], bool] | None = None
     skips_disabled: bool = False  # whether disabled deletes and truncates are skipped instead of rejected
-    topic_dot: str = "."  # what a dot of a topic becomes in the name of a table
-    quotes: bool = True  # False: names are folded as the database folds unquoted ones
-    zone: tzinfo = UTC  # of timestamps without one
-    field_types: Mapping[str, Schema] = field(default_factory=dict)  # they override the records' schemas
+    topic_dot: str = "."  # the text that replaces each dot when a topic name becomes a table name
+    quotes: bool = True  # if False, names get the case that the database gives to unquoted names
+    zone: tzinfo = UTC  # the time zone for timestamps that have none
+    # Schemas by field name. They override the schemas in the records.
+    field_types: Mapping[str, Schema] = field(default_factory=dict)
     adds_log_columns: bool = False  # whether the fields of log records get columns even without `evolves`
     requires_log_columns: bool = False  # whether a log record with a field that has no column is rejected
-    is_new: bool = True  # whether no earlier release has run the sink
+    is_new: bool = True  # False if the sink was upgraded from an earlier release
     reads_one_topic: bool = False
-    replica_mode: str = "auto"  # or always, or never
+    replica_mode: str = "auto"  # when foreign key checks are turned off: auto, always or never
     skips_bad_records: bool = True
-    removes_gone_rows: bool = True  # whether the rows that a snapshot did not find are deleted
-    keeps_truncated_rows: bool = False  # the user has turned truncates off, so the table may have more than its source
-    removes_older_rows: bool = False  # whether such rows are also deleted from a table that had rows before the sink
+    removes_gone_rows: bool = True  # whether rows that are missing from a new snapshot are deleted
+    # Whether the user explicitly disabled truncates. The table may then have rows that its source no longer has.
+    keeps_truncated_rows: bool = False
+    # Whether `removes_gone_rows` also applies to a table that already had rows when the sink first wrote to it.
+    removes_older_rows: bool = False
     snapshot_wait_records: int = 1_000_000
-    copies_keyless: bool = True  # whether captured tables without a key are copied; else skipped
-    shares_tables: bool = False  # the user has declared that source tables share their targets
+    copies_keyless: bool = True  # whether captured tables without a key are copied rather than skipped
+    shares_tables: bool = False  # whether the user allows several source tables to write to one target table
     replaces_nulls: bool = False
     reads_json_strings_header: bool = True
     hides_values: bool = False  # whether errors must not show the values of records

@@ -1,7 +1,10 @@
 """Keeps log fields such as `level` or `time` out of columns that have the same name but another purpose.
 
-The parsers of releases 0.2 and 0.3 removed these fields, so an existing table may use such a column for its own data.
-An upgraded sink assumes so if the column has a default or a constraint, and a sample of its rows has no log values.
+The parsers of releases 0.2 and 0.3 removed these fields from the records. An existing table may therefore use a column
+such as `time` for something else, for example the time of loading.
+
+A sink that was upgraded from those releases does not write to such a column if two conditions hold: the column has a
+default or a constraint, and a sample of the rows shows no log values in it.
 """
 
 from __future__ import annotations
@@ -29,11 +32,14 @@ class OwnColumns:
     """
 
     def __init__(self, database: Database, *, is_new_sink: bool) -> None:
-        self.has_met_constraint = False  # whether it has ever mattered that the sink is new or upgraded
+        # Whether a column with a log field's name had a default or a constraint. Only then do new and upgraded sinks
+        # behave differently.
+        self.has_met_constraint = False
         self._db = database
         self._is_new_sink = is_new_sink
         self._times = TimestampParser(UTC, lambda: time.time_ns() // 1_000_000)
-        self._known: dict[TableName, tuple[object, frozenset[str]]] = {}  # with the table's fingerprint
+        # By table: the table's fingerprint, and the fields to keep out.
+        self._known: dict[TableName, tuple[object, frozenset[str]]] = {}
 
     def fields(self, table: SqlTable | None, fields: Collection[str]) -> frozenset[str]:
         """Return the log fields among `fields` whose column the table uses for another purpose."""
@@ -44,9 +50,9 @@ class OwnColumns:
         return self._known[table.name][1].intersection(fields)
 
     def is_repeated(self, field: str, row: Mapping[str, Any]) -> bool:
-        """Return whether the field's value is the one behind the row's `severity`, `message` or `timestamp`.
+        """Return whether the row's `severity`, `message` or `timestamp` was parsed from this field's value.
 
-        Earlier releases removed only such values, and wrote all others.
+        Earlier releases removed a field only in that case.
         """
         value, common = row[field], SOURCE_OF[field]
         if common == "severity":
@@ -54,7 +60,8 @@ class OwnColumns:
         if common == "message":
             return value is not None and value == row.get("message")
         own_ms, common_ms = self._millis(value), self._millis(row.get("timestamp"))
-        if own_ms is None or common_ms is None:  # a transform has renamed the timestamp
+        # There is nothing to compare, perhaps because a transform renamed `timestamp`. Judge by the value's format.
+        if own_ms is None or common_ms is None:
             return own_ms is not None and type(value) is str and ":" in value and "." in value
         return zone_offset_ms(own_ms, common_ms) is not None
 
@@ -87,7 +94,8 @@ class OwnColumns:
             return False
         rows = (dict(zip(names, row, strict=True)) for row in sample if row[0] is not None and str(row[0]) != default)
         repeats = [self.is_repeated(field, row) for row in rows]
-        # For a time, all rows must match, because a column with the load time can match some by chance.
+        # For a time field, require all rows to match. A column that stores the time of insertion can match a few rows
+        # by chance.
         return any(repeats) and (SOURCE_OF[field] != "timestamp" or all(repeats))
 
     def _millis(self, value: Any) -> int | None:

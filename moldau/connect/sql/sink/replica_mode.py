@@ -5,10 +5,10 @@ it refers to. A changed key arrives as a delete, which must not cascade.
 
 There are three exceptions:
 
-- Real deletes from MySQL cascade, because its log lacks the cascaded rows. They do not cascade if capture reads the
-  child tables again.
-- Cascades still run for child tables that are not copies.
-- By default, a PostgreSQL table with triggers keeps its foreign keys, because the switch would also turn off the
+- Deletes from MySQL still cascade, because MySQL's binlog omits the rows that a cascade deletes. This is not needed
+  if the source connector takes a new snapshot of the child tables.
+- Cascades still run for child tables that are not copies of captured tables.
+- By default, a PostgreSQL table with triggers keeps its foreign keys, because turning them off also turns off the
   triggers.
 """
 
@@ -51,7 +51,8 @@ class ReplicaMode:
     def __init__(self, database: Database, options: SinkOptions) -> None:
         self.is_captured = False  # whether the present records are captured changes
         self.logs_cascades = False  # whether their source is known to send the rows that a cascade changes
-        self.missing_grant: str | None = None  # the statement that would let the user switch
+        # Advice on how to get the privilege to turn off foreign keys, if it is missing.
+        self.missing_grant: str | None = None
         self._db = database
         self._setting = options.replica_mode
         self._removes_rows = options.removes_gone_rows and options.insert_mode == "upsert"
@@ -97,7 +98,8 @@ class ReplicaMode:
             return children.has_copies or not children.has_own
         if self.logs_cascades:
             return not self._children.of(table).has_own
-        # The cascade could come after the child's later rows, and delete them for good.
+        # Avoid the cascade if a snapshot will clean up the child tables. The cascade could run after newer child rows
+        # have arrived, and would delete them permanently.
         is_read_again = self._removes_rows and READS_CASCADES in record.headers
         return is_read_again and (children := self._children.of(table)).lose_gone_rows and not children.has_own
 
@@ -124,15 +126,18 @@ class ReplicaMode:
     def _applies(self, table: SqlTable) -> bool:
         """Return whether the sink should turn off foreign keys to write the current records to this table."""
         if self._db.family not in _SWITCHES or self._setting == "never" or table.traits.is_view:
-            return False  # a view may need its triggers
+            return False  # replica mode would disable the triggers that make a view writable
         if self._setting == "auto" and table.traits.has_triggers and self._db.family == "postgresql":
-            return False  # the switch would turn them off
+            return False  # replica mode would disable the triggers too
         is_wanted = self._setting == "always" or (self.is_captured and table.traits.depends_on_order)
         return is_wanted and not self._is_replica_session
 
     @cached_property
     def _is_replica_session(self) -> bool:
-        """Whether the URL or the user's settings already turn off foreign keys. Read this before any switch."""
+        """Whether the connection began with foreign keys turned off, through its URL or the user's defaults.
+
+        The first access must happen before the sink changes the mode.
+        """
         return bool(self._db.connection.exec_driver_sql(_IS_REPLICA[self._db.family]).scalar())
 
     def _may_switch(self, table: SqlTable) -> bool:
@@ -141,7 +146,8 @@ class ReplicaMode:
         Without the privilege, warn, or raise UnusableTable if the mode is `always`.
         """
         if not self._has_switched and self.missing_grant is None:
-            connection = self._db.connection  # waits for earlier statements, whose errors are not caught here
+            # This waits for pending statements. It is outside the `try`, so that their errors are not swallowed.
+            connection = self._db.connection
             try:
                 with connection.begin_nested():
                     connection.exec_driver_sql(_SWITCHES[self._db.family][True])

@@ -21,7 +21,8 @@ from moldau.serialization.retractions import is_retraction
 
 KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
 _REGROUPED = "If a program's group_by was edited, the topic mixes old and new keys: use a new topic and table"
-_NULL_GROUP = re.compile(r"\\+N")  # a stream program's key for null, and for a text that looks like that key
+# A stream program writes \N for a null key, and adds a backslash to a real key that looks like this marker.
+_NULL_GROUP = re.compile(r"\\+N")
 _WITHOUT_NULL = "If a SQL view wrote it, replace the NULL with coalesce(), and write the view to a new topic"
 _NO_FIELDS = "its value has no fields; is value.converter the one that wrote it?"
 
@@ -39,7 +40,8 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
         if not options.deletes:
             raise ValueError("it has no value; with delete.enabled=true it would delete the row of its key")
         return RowChange(None, key)
-    # A retraction deletes by key only if the key has the window. Otherwise the row may be another window's result.
+    # A retraction deletes its row only if the key includes the window. Otherwise the row could hold the result of
+    # another window.
     if options.deletes and "window_start" in key and is_retraction(record.headers):
         return RowChange(None, key)
     if not isinstance(fields, dict):
@@ -61,7 +63,9 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
 def with_json_texts(
     options: SinkOptions, database: Database, table: SqlTable, record: SinkRecord, change: RowChange
 ) -> RowChange:
-    """Return the change with the strings that `moldau.json.strings` names quoted for their JSON columns.
+    """Return the change with its plain strings encoded as JSON strings where the column has a JSON type.
+
+    The record's header `moldau.json.strings` lists the fields to encode.
 
     Raise ValueError if that header is invalid.
     """
@@ -95,7 +99,8 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
     if mode == "none":
         return {}
     if mode == "kafka":
-        # A router may give two topics one name. With one topic, the routed name stays: existing rows have it.
+        # Use the original topic, because a router may give two topics the same name. A sink with a single topic keeps
+        # using the routed name, which its existing rows already have.
         topic = record.topic if options.reads_one_topic else record.original_topic or record.topic
         return dict(zip(names or KAFKA_COLUMNS, (topic, record.partition, record.offset), strict=True))
     part, which = (record.key, "key") if mode == "record_key" else (record.value, "value")
@@ -142,7 +147,7 @@ def _named_parts(options: SinkOptions, key: Any, value: Any) -> dict[str, Any]:
             f"its key has {len(key)} parts: {setting} must name a column for each, in the same order. {_REGROUPED}"
         )
     if is_swapped:
-        raise ValueError(f"{setting} names the columns in another order than its key has them. {_REGROUPED}")
+        raise ValueError(f"{setting} names the columns in another order than the record's key. {_REGROUPED}")
     return parts
 
 
@@ -157,7 +162,10 @@ def key_replaces_its_part(record: SinkRecord, column: str) -> bool:
 
 
 def other_key_field(record: SinkRecord, column: str) -> str | None:
-    """Return the name of a field that equals the record's key if the field `column` does not, or else None."""
+    """Return the name of the value's field that equals the record's key.
+
+    Return None if no field does, or if the expected field `column` is absent or equals the key.
+    """
     key, fields = record.key, record.value
     if not isinstance(key, str | int) or not isinstance(fields, dict) or column not in fields:
         return None

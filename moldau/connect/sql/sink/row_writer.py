@@ -64,8 +64,10 @@ logger = logging.getLogger("moldau.connect")
 OLD_ROW = ("moldau.old.row", b"")  # the header that tells `write_keyless` to delete the record's row
 
 _Rows = Sequence[tuple[Any, ...]]
-_CHUNK_ROWS = 500  # the database stores one chunk while the next is checked
-_WITHOUT_CASCADES = (None, "mysql", "mariadb")  # connectors whose logs lack the rows that a cascade changes
+# Rows are sent in chunks of this size, so that the database stores one chunk while the sink checks the next.
+_CHUNK_ROWS = 500
+# These sources send no events for rows that a cascade changes. None stands for an unknown source.
+_WITHOUT_CASCADES = (None, "mysql", "mariadb")
 
 
 class RowWriter:
@@ -77,16 +79,19 @@ class RowWriter:
     def __init__(
         self, database: Database, options: SinkOptions, tables: TargetTables, wrong: WrongCopies, *, may_round: bool
     ) -> None:
-        self.omitted: Counter[tuple[TableName, str]] = Counter()  # the values of log records without a column
-        self.crowded_out: Counter[tuple[TableName, str]] = Counter()  # omitted values whose table has no room
+        # Counts log values that were omitted for lack of a column.
+        self.omitted: Counter[tuple[TableName, str]] = Counter()
+        # Counts log values that were omitted because the table has the maximum number of columns.
+        self.crowded_out: Counter[tuple[TableName, str]] = Counter()
         self.rounded: Counter[tuple[TableName, str]] = Counter()  # by table and column
         self.wrong = wrong
         self.has_met_captured_rows = False
         self._may_round = may_round
         self._warnings = LogLimiter(logger)
-        self._is_flattened = False  # whether the current records are captured rows with the types of a header
+        self._is_flattened = False  # whether the current records are captured rows whose types come from a header
         self._is_from_mysql = False
-        self._partial_keys: dict[TableName, list[str]] = {}  # the omitted fields that were warned of
+        # By table: the omitted key fields for which a warning was logged.
+        self._partial_keys: dict[TableName, list[str]] = {}
         self.logs = LogColumns(database, options, tables, may_round=may_round)
         self._db = database
         self._options = options
@@ -96,7 +101,7 @@ class RowWriter:
         self._generated = GeneratedColumns(database)
         self._defaults = TargetDefaults(database)
         self._meanings = ColumnMeanings(database, options)
-        self._binary_mode = "bytes"  # of the current records
+        self._binary_mode = "bytes"  # how the source of the current records encodes bytes
         self._spellings = KeySpellings(database)
         self._untyped = UntypedValues(options)
         self._text_keys = TextKeys(database, options)
@@ -106,7 +111,8 @@ class RowWriter:
         self._widening = Widening(database, options, tables, may_round=may_round)
         self._replica = ReplicaMode(database, options)
         self.errors = Explanations(database, options, tables, self._replica)
-        self.on_written: Callable[[SqlTable, list[str], _Rows], None] | None = None  # gets the keys of written rows
+        # Called with the keys of the rows that were just written.
+        self.on_written: Callable[[SqlTable, list[str], _Rows], None] | None = None
 
     def begin(self) -> None:
         """Reset the state and the counters before writing a batch, or a part of a batch."""
@@ -121,8 +127,8 @@ class RowWriter:
     def follow(self, name: TableName, records: Sequence[SinkRecord], *, are_envelopes: bool) -> Sequence[SinkRecord]:
         """Apply the source's column renames to the table, and return the records with the current names.
 
-        Call this before writing the records, because it also notes whether and where they were captured. It can raise
-        NeedsDdl even in a database with transactional DDL.
+        Call this before writing the records. It also remembers whether they come from change capture, and from which
+        kind of database. It can raise NeedsDdl even in a database with transactional DDL.
         """
         if not records:
             return records
@@ -130,7 +136,7 @@ class RowWriter:
         options, replica = self._options, self._replica
         sample = next((record for record in records if record.value is not None), records[0])
         is_copy = options.insert_mode != "insert" and options.pk_mode in ("record_key", "record_value")
-        is_copy = is_copy and event_kind(sample) is None  # else the table stores events
+        is_copy = is_copy and event_kind(sample) is None  # A table that stores whole change events is not a copy.
         replica.is_captured = are_envelopes or (is_copy and _is_flattened(sample))
         self._is_flattened = any(name == TYPES_HEADER for name, _ in sample.headers)
         self._is_from_mysql = replica.is_captured and _connector(sample) in ("mysql", "mariadb")
@@ -143,7 +149,7 @@ class RowWriter:
 
     @contextmanager
     def as_replica(self, table: SqlTable) -> Iterator[None]:
-        """Prepare for deleting captured rows in the block, without foreign key checks or cascades to copies."""
+        """Prepare to delete captured rows in the block, by turning off foreign keys where that is safe."""
         self.errors.enter(table.name)
         self._replica.is_captured = True
         self._replica.enter_for_removal(table)
@@ -222,7 +228,10 @@ class RowWriter:
         self._write_changes(name, records, [change_of(options, record) for record in records], True)
 
     def _apply_keyless(self, table: SqlTable, records: Sequence[SinkRecord], changes: Sequence[RowChange]) -> None:
-        """Insert and delete rows of a table without a key. If a row to delete is missing, report a wrong copy."""
+        """Insert and delete rows of a table without a key.
+
+        If a row to delete is missing, record that the table differs from its source.
+        """
         pairs = ((record, change.fields or {}) for record, change in zip(records, changes, strict=True))
         for (headers, fields), run in groupby(pairs, lambda pair: (pair[0].headers, tuple(pair[1]))):
             of_run, values = zip(*run, strict=True)
@@ -230,7 +239,7 @@ class RowWriter:
             if OLD_ROW not in headers:
                 self._db.insert(table, columns, rows)
             elif missing := sum(not self._db.delete_one(table, columns, row) for row in rows):
-                # Do not stop the task, because it must go on to the snapshot that repairs the copy.
+                # Do not stop the task. A later snapshot in the topic can repair the table.
                 self.wrong.add(table.name, "unmatched_rows", of_run[-1], missing)
 
     def holds(self, name: TableName, record: SinkRecord) -> bool:
@@ -242,7 +251,7 @@ class RowWriter:
         for field in (field for field, value in fields.items() if value is not None):
             kind = table.kinds.get(table.column(field) or field)
             if kind is None or (field not in key and kind in (ColumnKind.JSON, ColumnKind.OTHER)):
-                return False  # the database may have no equality for its type
+                return False  # the value cannot be compared, because its column is missing or may not support `=`
         return self._has_row(table, fields)
 
     def differs(self, name: TableName, record: SinkRecord) -> bool:
@@ -251,7 +260,8 @@ class RowWriter:
         if table is None or not fields or None in key.values() or not all(map(table.column, key)):
             return False
         fields = _read(self._readers(table, fields, field_schemas(self._options, record, key), True), fields)
-        inexact = (None, ColumnKind.JSON, ColumnKind.OTHER)  # the database may have no equality for them
+        # These are not compared, because the column is missing or may not support `=`.
+        inexact = (None, ColumnKind.JSON, ColumnKind.OTHER)
         names = [field for field in fields if field in key or table.kinds.get(table.column(field) or "") not in inexact]
         has_key = self._has_row(table, {field: fields[field] for field in key})
         return has_key and not self._has_row(table, {field: fields[field] for field in names})
@@ -283,7 +293,7 @@ class RowWriter:
         elif last is not None and (field := other_key_field(last, options.pk_fields[0])):
             self._reminders.warn(
                 "%s gets the record key in its column %s, instead of the value's field of that name. The key seems to "
-                "be the field %s: name that in %s, with a new table",
+                "be the field %s: name that field in %s, and use a new table",
                 *(name, options.pk_fields[0], field, options.names.pk_fields),
             )
 
@@ -308,8 +318,8 @@ class RowWriter:
     ) -> None:
         """Write captured changes that have the same key fields, and handle a change of the source's key.
 
-        Changes with a former key are applied by lookup. For a new key, raise NeedsMigration to change the table's
-        primary key.
+        Changes that still have an old primary key are applied one by one. For a new key, raise NeedsMigration to change
+        the table's primary key.
         """
         table, keys, primary_keys = self._tables.get(name), tuple(changes[0].key), self.primary_keys
         if table is None or not primary_keys.differs(table, keys, records[-1]):
@@ -385,7 +395,7 @@ class RowWriter:
                 *(name, records[0].offset, records[0].origin.topic, READ_AGAIN),
             )
         table = self._tables.fitted(name, required, keys, types_of, fill)
-        if self._replica.is_captured:  # the warning above covers it
+        if self._replica.is_captured:  # Avoid a second warning about the new table.
             self._tables.new_tables.discard(name)
         if not captured and (times := self.logs.zoneless_times(table, fields, values_of)):
             changes = [self.logs.with_zones(*pair, times) for pair in zip(changes, records, strict=True)]
@@ -449,14 +459,16 @@ class RowWriter:
         return exact_changes, schemas
 
     def _admit_substitute(self, table: SqlTable, field: str, text: str, substitute: Any) -> None:
-        """Decide whether `substitute` may be stored for the source's date `text`, which its column cannot hold.
+        """Check that `substitute` may be stored instead of a source date that the column cannot hold.
 
-        The substitute is accepted with a warning if it is a null for a zero date, or if the sink was upgraded.
-        Otherwise it counts as rounded, or raises ValueError if rounding is not allowed.
+        `text` is the source's date, such as 0000-00-00.
+
+        The substitute is accepted with a warning in two cases: NULL replaces a zero date, or the sink was upgraded from
+        an earlier release. Otherwise the value is counted as rounded. Raise ValueError if rounding is not allowed.
         """
         column = table.column(field) or field
         stored = "null" if substitute is None else "the source column's default or 1970-01-01"
-        means_same = substitute is None and not text.strip("0-:. ")  # both say that there is no date
+        means_same = substitute is None and not text.strip("0-:. ")  # NULL and a zero date both mean "no date".
         if means_same or not self._options.is_new:  # earlier releases always stored the substitute
             if (table.name, column) not in self._warnings.logged:
                 message = "the column %s of %s cannot hold the date %s, and gets %s"
@@ -497,7 +509,8 @@ class RowWriter:
         if len(groups) > 1 and table.traits.is_independent(key_columns):
             identities = table.identities(*self._keys(table, keys, changes)) if is_keyed else None
             groups = statement_groups.by_key(changes, identities)
-        # The check reads keys. In MySQL, only a sink that deletes is sure to have that privilege.
+        # Checking spellings needs the SELECT privilege. In MySQL, the sink is known to have it only if deletes are
+        # enabled.
         checks_spellings = self._options.insert_mode == "upsert" and (self._options.deletes or table.traits.loose)
         for group in groups:
             if group[0].fields is None:
@@ -511,19 +524,21 @@ class RowWriter:
     def _delete(self, table: SqlTable, key_columns: Sequence[str], keys: _Rows) -> None:
         """Delete rows by key. A captured delete must match the key's exact spelling.
 
-        If a key changes only its case, the new row may arrive first from another partition, and must not be deleted.
+        Suppose that a key changes from `a` to `A`. The row `A` may arrive first, from another partition. Deleting `a`
+        must then not remove that row.
         """
         delete = self._db.delete_exactly if self._replica.is_captured else self._db.delete
         delete(table, key_columns, keys)
 
     def truncate(self, name: TableName, topic: str) -> None:
         """Delete all rows of the table. Warn if other source tables also write to it."""
-        # TRUNCATE would commit on some databases, and needs a privilege of its own on others.
+        # Use DELETE, because TRUNCATE commits the transaction in some databases and needs an extra privilege in others.
         if (table := self._tables.get(name)) is not None:
-            if self.renamed.is_shared(name, topic):  # its rows do not say which source they are from
+            # All rows are deleted, because a row does not record which source table it came from.
+            if self.renamed.is_shared(name, topic):
                 logger.warning(
-                    "one of the source tables of %s was truncated, and the sink deletes the rows of all. Send a "
-                    "snapshot signal for each that still has rows; truncate.enabled=false prevents this",
+                    "one of the source tables of %s was truncated, and the sink deletes the rows of all sources. "
+                    "Send a snapshot signal for each source that still has rows; truncate.enabled=false prevents this",
                     name,
                 )
             self._replica.enter_for_removal(table)
@@ -557,14 +572,18 @@ class RowWriter:
             if (schema := _first(schemas, field)) is not None:
                 types[field] = debezium_types.new_column(schema, self._db.family, captured=captured)
             elif (inferred := column_type(None, [row.get(field) for row in rows])) is not None:
-                is_lost = self._db.family == "sqlite" and any(row.get(field) == "NaN" for row in rows)  # it has no NaN
+                # SQLite cannot store NaN as a number, so use a text column.
+                is_lost = self._db.family == "sqlite" and any(row.get(field) == "NaN" for row in rows)
                 types[field] = sa.Text() if is_lost else inferred
         return types
 
     def _fill(
         self, schemas: Sequence[Mapping[str, Schema]], topic: str, table: SqlTable, fields: Sequence[str]
     ) -> None:
-        """Fill new required columns with their defaults, as the source did without any change events."""
+        """Set newly added NOT NULL columns to their defaults in all existing rows.
+
+        The source has done the same, but sends no change events for it.
+        """
         for field in fields:
             schema = _first(schemas, field)
             if schema is None or not debezium_types.has_constant_default(schema):
@@ -694,10 +713,12 @@ def _have_header(records: Sequence[SinkRecord], name: str) -> bool:
 
 
 def _first(schemas: Sequence[Mapping[str, Schema]], field: str) -> Schema | None:
+    """Return the field's schema from the first mapping that has the field, or None."""
     return next((by_field[field] for by_field in schemas if field in by_field), None)
 
 
 def _read_change(readers: Mapping[str, Reader], change: RowChange) -> RowChange:
+    """Return the change with its fields and its key converted by the functions in `readers`."""
     fields, key = change
     return RowChange(fields and _read(readers, fields), key if readers.keys().isdisjoint(key) else _read(readers, key))
 

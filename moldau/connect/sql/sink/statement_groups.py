@@ -15,9 +15,10 @@ class RowChange(NamedTuple):
 
 
 def _form(change: RowChange) -> tuple[str, ...] | None:
-    """Return the change's field names, or None for a delete. Changes with equal results share a statement.
+    """Return the change's field names, or None for a delete.
 
-    An absent field is different from a field that is null.
+    Two changes can share a statement if this function returns the same for both. An absent field is different from a
+    field that is null.
     """
     return None if change.fields is None else tuple(change.fields)
 

@@ -39,9 +39,10 @@ class UnusableTable(ConnectorTaskFailed):
 
 
 class NeedsDdl(Exception):
-    """Requests DDL outside the batch's transaction, which the DDL would commit too early.
+    """Requests that a DDL statement be run outside the batch's transaction.
 
-    The caller rolls back, calls `TargetTables.run`, and tries the batch again.
+    Some databases commit the open transaction when they run DDL. The caller therefore rolls back, calls
+    `TargetTables.run`, and tries the batch again.
     """
 
     def __init__(self, what: Hashable, ddl: Callable[[], None]) -> None:
@@ -66,7 +67,8 @@ def format_problem(table_format: str) -> str | None:
 
 def read_value(database: Database, select: sa.Select[Any], *, if_denied: object) -> object:
     """Return the query's first value, or `if_denied` if the user lacks the privilege to read the table."""
-    connection = database.connection  # waits for earlier statements, whose errors are not caught here
+    # This waits for pending statements. It is outside the `try`, so that their errors are not swallowed.
+    connection = database.connection
     try:
         with connection.begin_nested() if database.family == "postgresql" else nullcontext():
             return connection.scalar(select)
@@ -86,7 +88,8 @@ class TargetTables:
         self._db = database
         self._options = options
         self._known: dict[TableName, SqlTable] = {}
-        self._outcomes: dict[Hashable, Exception | None] = {}  # of the DDL that was run for this batch
+        # The result of each DDL request of this batch: its error, or None if it succeeded.
+        self._outcomes: dict[Hashable, Exception | None] = {}
         self._unaddable: set[tuple[TableName, str]] = set()  # the optional columns that the database has denied
         self._narrow: set[tuple[TableName, str]] = set()  # the columns that could not be widened
         *qualifiers, table = _SEPARATOR.split(options.table_format) if database.has_schemas else [options.table_format]
@@ -135,7 +138,8 @@ class TargetTables:
         except ValueError as error:
             return str(error)
         is_reserved = not name or "\0" in name or name in _SYSTEM_COLUMNS.get(self._db.family, ())
-        is_reserved |= self._db.family == "mysql" and max(name) > "\uffff"  # it would store an emoji as "?"
+        # MySQL would replace a character such as an emoji with "?".
+        is_reserved |= self._db.family == "mysql" and max(name) > "\uffff"
         return f"no column can have the name {name!r}: rename the field" if is_reserved else None
 
     def room(self, table: SqlTable | None) -> int:
@@ -193,7 +197,8 @@ class TargetTables:
         if table is not None and not missing:
             return table
         types = types_of(missing)
-        if table is not None and types and options.evolves:  # another task may have added them
+        # Read the table again, because another task may have added the columns.
+        if table is not None and types and options.evolves:
             table = self._find(name) or table
             types = {field: type_ for field, type_ in types.items() if table.column(field) is None}
         if table is None:
@@ -209,7 +214,8 @@ class TargetTables:
             )
         if problem := next(filter(None, map(self.column_name_problem, types)), None):
             raise ValueError(problem)
-        # Names that differ only in case may share a column. A record that has both is rejected later.
+        # Create only one column for names that the database treats as equal, such as `id` and `ID`. A record that has
+        # both fields is rejected later.
         firsts = set({self.comparable_name(field): field for field in reversed(list(types))}.values())
         columns = {self.identifier(field): type_ for field, type_ in types.items() if field in firsts}
         if len(columns) > self.room(table):
@@ -240,14 +246,16 @@ class TargetTables:
             if len(self._unaddable) > _UNADDABLE_MAX:
                 self._unaddable.clear()
             for column, type_ in columns.items():
-                connection = database.connection  # waits for earlier statements, whose errors are not caught here
+                # This waits for pending statements. It is outside the `try`, so that their errors are not caught.
+                connection = database.connection
                 try:
                     with connection.begin_nested() if database.has_transactional_ddl else nullcontext():
                         database.add_columns(name, {column: type_})
                 except (ValueError, database.driver_error, sa.exc.DBAPIError) as error:
                     if database.is_transient(error) or is_lock_timeout(error):
                         raise
-                    self._unaddable.add((name, column))  # harmless if another task has just added it
+                    # This entry is harmless if the cause was that another task added the column first.
+                    self._unaddable.add((name, column))
 
         self._altered(name, columns, add_each)
 
@@ -266,7 +274,8 @@ class TargetTables:
                 self._narrow.add((table.name, column))
                 logger.warning("%s", denied)
 
-        table = self.current(table)  # SQLite copies only the columns that are described
+        # Use an up-to-date description, because rebuilding a SQLite table copies only the known columns.
+        table = self.current(table)
         return table if (table.name, column) in self._narrow else self._altered(table.name, [column, "wider"], retype)
 
     def created(self, name: TableName, columns: Types, keys: Sequence[str]) -> SqlTable:
@@ -286,7 +295,8 @@ class TargetTables:
             raise ValueError(f"{cause}: set {self._options.names.evolves}, or run: {script(statements)}")
 
         def alter() -> None:
-            # Statements that were chosen for an older table could narrow what another task has widened.
+            # Skip the statements if the table has changed. They could narrow a column that another task has just
+            # widened.
             if self._db.shape(name) == table.shape:
                 self.execute(cause, statements)
 
@@ -301,7 +311,8 @@ class TargetTables:
 
     def execute(self, cause: str, statements: Sequence[str]) -> None:
         """Run DDL. If it is rejected, raise UnusableTable with the statements, and keep the transaction usable."""
-        connection = self._db.connection  # waits for earlier statements, whose errors are not caught here
+        # This waits for pending statements. It is outside the `try`, so that their errors are not caught.
+        connection = self._db.connection
         try:
             with connection.begin_nested() if self._db.has_transactional_ddl else nullcontext():
                 for statement in statements:
@@ -334,7 +345,10 @@ class TargetTables:
         return table
 
     def run(self, needed: NeedsDdl) -> None:
-        """Run requested DDL outside the batch's transaction. A data error is saved for the batch's next attempt."""
+        """Run requested DDL outside the batch's transaction.
+
+        If the DDL fails with a data error, the error is saved and raised when the batch is retried.
+        """
         self._known.clear()
         if isinstance(needed, NeedsMigration):
             needed.ddl()

@@ -1,6 +1,7 @@
 """Keeps writing keys as JSON text, such as `{"id":7}`, to tables that already have such keys.
 
-Releases up to 0.3 stored a captured key like that if StringConverter had read it and one key column was named.
+Releases up to 0.3 stored captured keys in this form if the sink used StringConverter for keys and had exactly one key
+column.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ from moldau.connect.sql.values import ColumnKind
 
 
 class TextKeys:
-    """Converts keys to JSON text for tables that store them so. Methods run in the sink's transaction."""
+    """Converts keys to JSON text for tables that already have such keys.
+
+    Methods run in the sink's transaction.
+    """
 
     def __init__(self, database: Database, options: SinkOptions) -> None:
         self._db = database
@@ -36,7 +40,10 @@ class TextKeys:
 
 
 def first_text(database: Database, table: SqlTable, field: str) -> str:
-    """Return one value of the field's text column, or "" if there is none or it may not be read."""
+    """Return a sample value from the field's text column.
+
+    Return "" if there is no such column or value, or if the user may not read the table.
+    """
     if (column := table.column(field)) is None or table.kinds[column] is not ColumnKind.TEXT:
         return ""
     select = sa.select(database.column(column)).select_from(database.clause(table.name)).limit(1)

@@ -1,8 +1,10 @@
 """Stores a log record even if one of its values does not fit its column.
 
-An integer column is widened for a fraction or a larger number. Any other such value moves into the text column
-`moldau_unfit`, as JSON. If the server rejects a whole row for its size, nesting or character set, the row is "packed":
-all fields except the key, `timestamp` and `severity` move into that column.
+If the value is a fraction or is too large for an integer column, the column is widened. Any other value that does not
+fit moves into the text column `moldau_unfit`, as JSON.
+
+If the server rejects a whole row for its size, nesting or character set, the row is "packed": all fields except the
+key, `timestamp` and `severity` move into `moldau_unfit`.
 
 Checking each value would slow down every batch. The checks therefore begin when a batch is rejected, and end with the
 first batch that does not need them.
@@ -30,7 +32,9 @@ from moldau.connect.sql.values import ColumnKind, ValueChanged, convert, in_zone
 
 UNFIT = "moldau_unfit"
 
-_WIDE_COLUMNS = 100  # MySQL's limit on the size of a row may deny further columns from about 200 on
+# A table with more columns gets `moldau_unfit` in advance. At about 200 columns, MySQL's row size limit may prevent
+# adding it.
+_WIDE_COLUMNS = 100
 _MARIADB_DEPTH = 31
 _NOT_ASCII = re.compile(r"[^\x00-\x7f]+")
 _ESCAPED_NUL = re.compile(r"(?<!\\)(\\\\)*\\u0000")
@@ -70,7 +74,10 @@ class UnfitValues:
         self.packed.clear()
 
     def reserve(self, table: SqlTable, new_columns: int) -> SqlTable:
-        """Add the column `moldau_unfit` if the table is getting wide, while there is room. Return the table."""
+        """Add the column `moldau_unfit` early if the table has many columns, and return the table.
+
+        The database might refuse the column later, when it is needed.
+        """
         return self._with_column(table) if len(table.columns) + new_columns > _WIDE_COLUMNS else table
 
     def is_needed(self, table: SqlTable, fields: Collection[str]) -> bool:
@@ -90,7 +97,8 @@ class UnfitValues:
             return change
         kept = {field: value for field, value in row.items() if field in key or field in ("timestamp", "severity")}
         moved = {field: value for field, value in row.items() if field not in kept}
-        kept |= {field: None for field in moved if table and table.column(field)}  # an upsert keeps absent fields
+        # Set the moved fields to NULL explicitly, or an upsert would keep their old values.
+        kept |= {field: None for field in moved if table and table.column(field)}
         return RowChange(kept | {UNFIT: self._text(name, moved)}, key)
 
     def fitted(
@@ -141,17 +149,21 @@ class UnfitValues:
         return _NOT_ASCII.sub(lambda match: json.dumps(match[0])[1:-1], text_of(values))
 
     def _fit(self, table: SqlTable, field: str, values: Sequence[Any]) -> bool:
-        """Return whether the values can stay in the field's column. In a NOT NULL column, they always stay."""
+        """Return whether the values fit the field's column.
+
+        For a NOT NULL column the result is always True, because moving a value out would leave a NULL.
+        """
         if (column := table.column(field)) is None or column in table.traits.not_null:
             return column is not None
         kind, family = table.kinds[column], self._db.family
-        is_checked_json = kind is ColumnKind.TEXT and self._db.is_json(table, column)  # as in MariaDB
+        # MariaDB's JSON type is a text column with a check.
+        is_checked_json = kind is ColumnKind.TEXT and self._db.is_json(table, column)
         try:
             values = convert(ColumnKind.JSON, values) if is_checked_json else values
             values = self._db.fitted(table, column, in_zone(kind, values, self._options.zone))
         except ValueError as error:
             return self._may_round and isinstance(error, ValueChanged) and len(values) == 1
-        # The dialects leave these limits to the driver or the server.
+        # Check the remaining limits here, because `fitted` leaves them to the driver or the server.
         if is_checked_json:
             nested = (text for text in values if text.count("[") + text.count("{") >= _MARIADB_DEPTH)
             return all(self._db.connection.scalar(sa.select(sa.func.json_valid(text))) for text in nested)
@@ -181,6 +193,9 @@ class UnfitValues:
 
 
 def _readable(table: SqlTable, field: str, value: Any) -> str | None:
-    """Return the substitute for a value that does not fit: its text with NULs replaced, or else None."""
+    """Return what to store in a field's own column after its value has moved to `moldau_unfit`.
+
+    For text with NUL characters, this is the text with those characters replaced. Otherwise it is None.
+    """
     has_nul = type(value) is str and "\0" in value and table.kinds.get(table.column(field) or "") is ColumnKind.TEXT
     return value.replace("\0", "\ufffd") if has_nul else None

@@ -38,7 +38,8 @@ _BASE64 = re.compile(
 _NUMBER = re.compile(r"[-+]?[0-9]*\.?[0-9]+([eE][-+]?[0-9]+)?|Infinity")
 _METADATA = re.compile(r"^__|(^|_)ts_[mun]s$")  # the fields that ExtractNewRecordState adds
 _DAY_MS = 86_400_000
-_PLAUSIBLE_MS = range(-25_567 * _DAY_MS, 84_006 * _DAY_MS)  # 1900 to 2199; as microseconds, 80 days around 1970
+# The years 1900 to 2199 in milliseconds. As microseconds, these numbers would all be within three months of 1970-01-01.
+_PLAUSIBLE_MS = range(-25_567 * _DAY_MS, 84_006 * _DAY_MS)
 _ADVICE = (
     "Its key.converter and value.converter wrote no types. Capture the table again into a new topic, with Moldau's "
     "capture and moldau.types.header=true, or with JsonConverter and schemas.enable=true, or with AvroConverter"
@@ -59,9 +60,9 @@ class UntypedValues:
 
         Args:
             name: The name of the table.
-            table: The table before it is fitted to the records, or None if it is missing.
-            records: Flat records.
-            captured: Whether they are the rows of envelopes.
+            table: The table before any columns are added for the records, or None if it is missing.
+            records: Records whose values are plain rows.
+            captured: Whether the sink has taken these rows out of change events.
         """
         if not captured and not any(record.headers for record in records):
             return records
@@ -101,7 +102,8 @@ class UntypedValues:
             if table is not None and column is not None:
                 type_ = table.columns[column]
                 doubt, alternative = _doubt_for_column(value, type_), ""
-                # In a flattened record, the number counts as milliseconds if its size or its column confirms that.
+                # In a flattened record, accept a number as milliseconds if it gives a plausible date, or if the column
+                # has millisecond precision.
                 if doubt and not captured and type(value) is int:
                     is_plausible = isinstance(type_, sa.DateTime) and value in _PLAUSIBLE_MS
                     doubt = None if is_plausible or _has_milliseconds(table, column, record) else doubt
@@ -131,7 +133,8 @@ class UntypedValues:
 def _is_flattened(record: SinkRecord) -> bool:
     """Return whether the record is a flattened change event without a types header.
 
-    An untyped record that does have the header did not match its types, so it is no longer a captured row.
+    If a record has that header but no schema, its values did not match the header's types. It is then not treated as a
+    captured row.
     """
     names = {name for name, _ in record.headers}
     return CAPTURE_HEADER in names and TYPES_HEADER not in names and event_kind(record) is None
@@ -167,8 +170,8 @@ def _is_binary(value: Any) -> bool:
 def _doubt_for_new_column(value: Any, *, has_bytes: bool) -> str | None:
     """Return why a value is too ambiguous to choose a column type for it, or None.
 
-    Only clear cases count. Any number could be a time, and `John` is valid Base64, but rejecting such values would stop
-    ordinary tables.
+    Only values that strongly suggest another type are reported. Any number could be a time, and even `John` is valid
+    Base64, but rejecting such values would break ordinary tables.
     """
     for item in _items(value):
         if type(item) is str and not has_bytes and item.endswith("=") and _BASE64.fullmatch(item):
@@ -194,13 +197,13 @@ def _doubt_for_column(value: Any, column: TypeEngine[Any]) -> str | None:
 
 
 def _has_milliseconds(table: SqlTable, column: str, record: SinkRecord) -> bool:
-    """Return whether capture sends the values of a column with this type as milliseconds.
+    """Return whether change capture encodes times in milliseconds for a column of this type.
 
-    It never does so for MySQL's TIME.
+    MySQL's TIME is never encoded in milliseconds.
     """
     type_ = table.columns[column]
     if isinstance(type_, mysql.DATETIME):
         return (type_.fsp or 0) <= 3
-    declared = getattr(table, "types", {}).get(column)  # PostgreSQL's
+    declared = getattr(table, "types", {}).get(column)  # only PostgreSQL tables have `types`
     is_postgresql = (CAPTURE_HEADER, b"postgresql") in record.headers
     return declared is not None and is_postgresql and declared.name != "interval" and 0 <= declared.modifier <= 3

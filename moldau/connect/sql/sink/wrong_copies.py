@@ -2,8 +2,8 @@
 
 The entries are rows of `moldau_connect_offsets`, so they are committed with the batch and survive a restart:
 
-    topic                       partition       next_offset
-    moldau:wrong CAUSE TABLE    of the change   the id of the last snapshot that began before the change, or 0
+    topic                       partition                next_offset
+    moldau:wrong CAUSE TABLE    the change's partition   the id of the last snapshot that began before the change, or 0
 
 The partition is part of the key, so that tasks that share a topic never insert the same row.
 """
@@ -23,7 +23,7 @@ from moldau.serialization.changes.snapshot_marks import find_mark
 logger = logging.getLogger("moldau.connect")
 
 _PREFIX = "moldau:wrong"
-_MESSAGES = {  # by cause, which is also the name of a counter
+_MESSAGES = {  # The warning for each cause. The cause is also the name of a metric.
     "skipped_keyless_records": "The copy of %s is wrong: the source has lost its key, so changes are skipped. Give it "
     "a primary key again. Or drop the copy's key, restart this sink, and send a signal for a blocking snapshot.",
     "unmatched_rows": "The copy of %s is wrong: a changed row is missing. If capture does not read the table again, "
@@ -58,14 +58,14 @@ class WrongCopies:
         """Forget the changes that a table has missed before this snapshot began."""
         is_of_table = OFFSETS.c.topic.in_([f"{_PREFIX} {cause} {table}" for cause in _MESSAGES])
         is_repaired = sa.and_(self._is_own, is_of_table, OFFSETS.c.next_offset < snapshot)
-        # In MySQL, even a DELETE that finds nothing would lock a range of the table.
+        # Look before deleting, because in MySQL even a DELETE that matches nothing locks a range of the table.
         if self._db.connection.scalar(sa.select(OFFSETS.c.topic).where(is_repaired)):
             self._db.connection.execute(OFFSETS.delete().where(is_repaired))
 
     def describe(self) -> str:
         """Return a message about the tables that differ from their source, or "" if there are none.
 
-        While any exist, each call queries the database, because another task may have repaired them.
+        As long as there are such tables, each call queries the database, because another task may have repaired them.
         """
         tables: dict[str, list[str]] = {}
         if self._may_exist:

@@ -22,7 +22,7 @@ from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
-_WAITING_MS = 50  # between checks of open transactions
+_WAITING_MS = 50  # the polling interval while rows are waiting for open transactions
 _LEAST_MS = 10
 _DIVIDE_MS, _LEAST_DIVIDE_MS = 60_000, 1000
 _INEXACT_TIMES = {
@@ -60,7 +60,9 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         self._positions = positions
         self._reached: dict[TableName, Position] = {}  # the positions of the batches that were returned
         self._warnings = LogLimiter(logger)
-        self._unusable: dict[TableName, tuple[object, ValueError]] = {}  # with their fingerprint, to retry
+        # The tables that cannot be polled, with their fingerprint and the error. A table is tried again when its
+        # fingerprint changes.
+        self._unusable: dict[TableName, tuple[object, ValueError]] = {}
         self._failures = 0
         self._due_s = time.monotonic()
         self._open()
@@ -119,7 +121,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
             except (sa.exc.DBAPIError, driver_error) as error:
                 self._failures += 1
                 reason: object = getattr(error, "orig", error)
-                if self.masked_query:  # errors quote parts of the statement, which no redaction would recognize
+                if self.masked_query:  # Hide the whole message, because it may quote fragments of the secret query.
                     reason = f"{type(reason).__name__} (query.masked hides the details)"
                 if self._failures <= self.retries:
                     logger.warning("%s: a query failed, retrying: %s", self.name, reason)
@@ -135,13 +137,19 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                 return batch
 
     def _rounds(self) -> Iterator[SourceBatch | None]:
-        """Yield a batch from each table in turn. Yield None after an empty round, and after each bulk round."""
+        """Yield a batch from each table in turn, without end.
+
+        Yield None to request a pause: after a pass over all tables that found no rows, and after every pass in bulk
+        mode.
+        """
         quiet: dict[TablePoller, float] = {}  # idle tables, and when to poll them again
         while True:
             has_rows = False
             for name, reader in self._current().items():
                 if time.monotonic() < quiet.get(reader, 0.0) and not self.once:
-                    continue  # otherwise each batch of one table would cost a query of all others
+                    # Skip idle tables for a while. Otherwise each batch from a busy table would cause a query of every
+                    # other table.
+                    continue
                 while (batch := reader.read()) is not None:
                     has_rows = True
                     self._report_inexact(name, reader)

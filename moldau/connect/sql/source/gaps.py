@@ -1,7 +1,8 @@
 """Tracks the gaps in an incrementing column: numbers that were allocated but have no visible row yet.
 
-Transactions commit out of order: the one that got 7 may commit after the one that got 8, or never. A reader at 8 keeps
-7 as a gap, queries it again, and drops it once no running transaction could fill it.
+Transactions commit out of order. The transaction that got the number 7 may commit after the one that got 8, or never. A
+poller that has read 8 therefore remembers 7 as a gap. It keeps querying for 7 until no running transaction could still
+commit that row.
 
 Gaps are part of the stored position, as text: "3,7:9" means 3, 7, 8 and 9.
 """
@@ -39,7 +40,11 @@ class SequenceGaps:
         return len(self.ranges)
 
     def skip(self, after: int | None, numbers: Iterable[int], settled: int | None) -> None:
-        """Add the gaps that lie after `after` and between the sorted `numbers`. Ignore gaps up to `settled`."""
+        """Record a gap for each number that the sorted `numbers` skip.
+
+        `after` is the last number that was read before them. Numbers up to `settled` can no longer appear, and get no
+        gap.
+        """
         begin = LOWEST if after is None else after + 1
         if settled is not None:
             begin = max(begin, settled + 1)
@@ -62,9 +67,10 @@ class SequenceGaps:
 
 
 class WriterBarrier(Generic[T]):
-    """Tells when every row up to `number`, which may be a time, has been committed or rolled back.
+    """Detects when every row up to a limit has been committed or rolled back.
 
-    `writers` are the transactions that were running when `number` was read. Later transactions get higher numbers.
+    The limit `number` is an id or a time. `writers` are the transactions that were running when the limit was read.
+    Transactions that begin later can write only higher values.
     """
 
     def __init__(self, number: T, writers: Set[str], now_s: float) -> None:
@@ -78,6 +84,7 @@ class WriterBarrier(Generic[T]):
         `writers` are the transactions that run now. The minimum wait allows for applications that take numbers in
         advance.
         """
-        # A prepared transaction continues under another id, which begins with -1.
+        # Also wait for all prepared transactions. PostgreSQL gives them new ids that begin with -1, so any of them
+        # could be an awaited transaction.
         self._writers = (self._writers & writers) | {writer for writer in writers if writer.startswith("-1/")}
         return not self._writers and now_s - self._since_s >= least_s

@@ -36,7 +36,7 @@ def mapped(
 def _narrowed(mapping: str, schema: Schema) -> Schema:
     """Return the integer or double schema that `numeric.mapping` gives a decimal, or else the same schema."""
     if schema.type == "decimal" and mapping == EAGER_DOUBLE and schema.scale != 0:
-        return _DOUBLE  # the user has asked for rounding
+        return _DOUBLE  # this mode allows rounding
     if schema.type != "decimal" or schema.scale is None or PRECISION not in schema.parameters:
         return schema
     digits = int(schema.parameters[PRECISION])

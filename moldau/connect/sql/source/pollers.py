@@ -1,11 +1,11 @@
 """The pollers of the SQL source, which read a table in bulk, by an incrementing column, or by time.
 
 Each batch carries the poller's position, from which a new poller can resume. Transactions do not commit in the order of
-their ids or times, so a row can appear before that position. The pollers therefore wait for the transactions that may
-still commit such a row, also across restarts:
+their ids or times, so a new row can appear at a position that the poller has already passed. The pollers avoid missing
+such rows, even across restarts:
 
 - The incrementing poller tracks each gap in the ids until all transactions that could fill it have ended.
-- The timestamp poller reads up to a time only after the transactions that were then writing to the table have ended.
+- The timestamp poller notes the current time, waits for the table's running writers, and then reads up to that time.
 """
 
 from __future__ import annotations
@@ -47,12 +47,12 @@ class PollerSettings(NamedTuple):
     delay_ms: int
     gap_ms: int
     gaps: int
-    once: bool = False  # whether to end with the rows that were there at the start
-    granularity: str = MILLISECONDS  # of times and timestamps
+    once: bool = False  # whether to stop after reading the rows that existed at the start
+    granularity: str = MILLISECONDS  # the value of `timestamp.granularity`
     fixed_schemas: bool = False  # whether a column has one schema, even if a value does not fit it
     numeric_mapping: str = NONE
-    zone: tzinfo = UTC  # of timestamps without one
-    initial_ms: int | None = None  # the time to begin after; -1 is the present
+    zone: tzinfo = UTC  # the time zone for timestamps that have none
+    initial_ms: int | None = None  # only rows after this time are read; -1 means the current time
     suffix: str = ""
     validates: bool = False  # whether to reject columns that can be NULL
 
@@ -151,7 +151,8 @@ class TablePoller(ABC):
         if key not in self._schemas:
             if len(self._schemas) >= _SCHEMAS_MAX:
                 self._schemas.clear()
-            # Confluent's source names the schema after the table, and Avro records of another name are incompatible.
+            # Name the schema after the table, as Confluent's source does. With another name, it would be incompatible
+            # with Avro schemas that are already registered.
             is_named = self._asked.fixed_schemas and not isinstance(self._table.name, QueryText)
             name = self._table.name.table if is_named else None
             self._schemas[key] = Schema("struct", name=name, fields=dict(zip(self._names, columns, strict=True)))
@@ -188,7 +189,7 @@ class BulkPoller(TablePoller):
             name, streamed = self._table.name, {"stream_results": True}
             is_plain = all(isinstance(column, sa.ColumnClause) for column in self._select.selected_columns)
             if isinstance(name, QueryText) and is_plain:
-                # Not as a subquery, whose ORDER BY some databases ignore.
+                # Run the query directly, because some databases ignore ORDER BY in a subquery.
                 verbatim = streamed | {"no_parameters": True}
                 result = self._db.connection.exec_driver_sql(name.table, execution_options=verbatim)
             else:
@@ -259,7 +260,7 @@ class IncrementingPoller(TablePoller):
         return self._batch(new, self._position())
 
     def _whole(self, select: Selected, rows: Sequence[Any], limit: int) -> Sequence[Any]:
-        """Complete a result that its limit may have cut, so that it has all rows with its last number."""
+        """Extend a result with any rows that LIMIT cut off and that have the same number as its last row."""
         if self._is_unique or len(rows) < limit:
             return rows
         end = rows[-1][-1]
@@ -277,7 +278,8 @@ class IncrementingPoller(TablePoller):
         if self._db.has_late_rows and self._settling is None:
             top = self._top()
             if not self._gaps and (top is None or (self._last is not None and top <= self._last)):
-                return None  # the usual case with many tables: skip the remaining queries
+                # There is nothing new. Skip the remaining queries, which add up if there are many idle tables.
+                return None
             self._begin_to_settle(top)
         over = self._db.has_late_rows and self._is_settled()
         limit = self._asked.rows
@@ -335,7 +337,7 @@ class IncrementingPoller(TablePoller):
 
     def _begin_to_settle(self, top: int | None) -> None:
         """Start waiting for the transactions that could still commit a row up to the highest known number."""
-        # The last rows read may be deleted by now.
+        # Also consider the last number that was read. It can exceed `top` if rows have been deleted since.
         seen = [number for number in (top, self._last) if number is not None]
         if seen:
             writers = self._from.writers(self._name)  # must be read after the highest number
@@ -356,9 +358,10 @@ def _digest(row: Sequence[Any]) -> int:
 class TimestampPoller(TablePoller):
     """Reads rows by their modification time, with an optional incrementing column to break ties.
 
-    In PostgreSQL, now() is the start time of a transaction, which may write to the table much later. Waiting for every
-    transaction would let work on other tables delay this one. Instead, the poller skips the start times of running
-    transactions, stores them in the position, and reads their rows after the transactions end.
+    In PostgreSQL, now() returns the start time of the transaction, so a row that is written late can have an old time.
+    Waiting for every open transaction would let work on unrelated tables block the poller. Instead, the poller leaves
+    out the rows whose time equals the start of an open transaction. It stores these times in its position, and reads
+    their rows after the transactions end.
     """
 
     def __init__(
@@ -374,7 +377,8 @@ class TimestampPoller(TablePoller):
         self._type = table.columns[names[0]]
         is_local = table.kinds[names[0]] is ColumnKind.LOCAL_TIMESTAMP and asked.zone is not UTC
         self._zone = asked.zone if is_local else None
-        # For a column in local time, the database's clock is read as an instant, and converted here.
+        # If the column holds local times, ask the database for times with a zone, and convert them to `db.timezone`
+        # here.
         self._clock_type = self._type.adapt(type(self._type), timezone=True) if is_local else self._type
         self._time = database.time_column(table, names)
         self._number = None if counting is None else database.column(self._column_name(counting))
@@ -387,7 +391,8 @@ class TimestampPoller(TablePoller):
             at = datetime.now(UTC) if self._begins_now else EPOCH + timedelta(milliseconds=asked.initial_ms)
             self._last = self._as_stored(at)
         self._skipped = _parse_skipped(str((stored or {}).get(_SKIPPED) or ""))
-        self._open: frozenset[datetime] = frozenset()  # start times of the transactions that ran at `_until`
+        # The start times of the transactions that were open when `_until` was set.
+        self._open: frozenset[datetime] = frozenset()
         self._until: Any = None
         self._settling: WriterBarrier[Any] | None = None
         self._indexed_by = names[0] if len(names) == 1 else None
@@ -401,7 +406,8 @@ class TimestampPoller(TablePoller):
 
     def read(self) -> SourceBatch | None:
         """Return the next batch of changed rows, or None. Rows of previously skipped times come first."""
-        if self._begins_now:  # store the position at once, or a restart would begin later
+        # Store the starting time at once. Otherwise a restart would begin at a later time and miss rows.
+        if self._begins_now:
             self._begins_now = False
             return SourceBatch([], self._from.partition, self._position())
         if self._ahead:
@@ -438,7 +444,7 @@ class TimestampPoller(TablePoller):
         """Return the next rows with the time `start`, which was skipped until its transaction ended."""
         after = self._skipped.pop(start)
         if not self._has_passed(start):
-            return ()  # the normal query will read them
+            return ()  # the regular query has not reached this time yet, and will read these rows
         with self._db.snapshot():
             self._refresh_columns()
             select = self._select.add_columns(*order).order_by(*order)
@@ -485,7 +491,10 @@ class TimestampPoller(TablePoller):
         return [sa.tuple_(*order) > sa.tuple_(last, sa.literal(self._last_number)), *known]
 
     def _advance_time_limit(self) -> None:
-        """Advance the time limit once the transactions that were writing at that time have ended."""
+        """Move forward the time up to which rows may be read.
+
+        A new limit takes effect only after the transactions that were writing when it was chosen have ended.
+        """
         if self._asked.once and self._until is not None:
             return
         if self._settling is None:
@@ -494,7 +503,8 @@ class TimestampPoller(TablePoller):
             if self._zone is not None:
                 until = local_limit(until, self._zone)
             self._settling = WriterBarrier(until, self._from.writers(), 0.0)
-        # Read the start times before the writers, because a prepared transaction has no session but still writes.
+        # Read the start times before the writers. A transaction that is prepared in between no longer shows a start
+        # time, but is still listed as a writer.
         starts = self._db.open_starts(self._clock_type)
         if self._zone is not None:
             starts = frozenset(start.astimezone(self._zone).replace(tzinfo=None) for start in starts)
@@ -520,7 +530,7 @@ def _parse_skipped(text: str) -> dict[datetime, int | None]:
 def _jdbc_time(stored: Position) -> datetime:
     """Return the time in an offset of Confluent's JDBC source.
 
-    That offset has milliseconds since 1970, and repeats the whole fraction of the second in nanoseconds.
+    That offset has two fields: the milliseconds since 1970, and the fractional part of the second in nanoseconds.
     """
     seconds, millis = divmod(int(stored["timestamp"] or 0), 1000)
     nanos = int(stored.get(_NANOS) or millis * 1_000_000)

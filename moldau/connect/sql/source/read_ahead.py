@@ -20,11 +20,11 @@ Rows = Sequence[Sequence[Any]]
 class ReadAheadBuffer:
     """Holds the rows of a query and hands them out in batches. `batch` is the smallest query limit.
 
-    Rows whose last `together` values are equal are never split across batches.
+    Rows that are equal in their last `together` columns always stay in the same batch.
     """
 
     def __init__(self, batch: int, *, together: int = 0) -> None:
-        self.limit = batch  # of the next query
+        self.limit = batch  # the LIMIT for the next query
         self._batch = batch
         self._together = together
         self._rows: Rows = ()
@@ -38,14 +38,14 @@ class ReadAheadBuffer:
         self._rows, self._taken = rows, 0
 
     def raise_limit(self) -> None:
-        """Raise the next query's limit, as far as the size of these rows allows."""
+        """Raise the next query's limit, as far as memory allows for rows of the current size."""
         sample = self._rows[:_SAMPLE]
         texts = (value for row in sample for value in row if isinstance(value, str | bytes))
         size = sum(map(len, texts)) + sum(map(len, sample)) * _VALUE_BYTES
         self.limit = max(self._batch, min(_TIMES_MORE * self.limit, _BYTES * len(sample) // size))
 
     def take(self, most: int) -> Rows:
-        """Remove and return up to `most` rows, or more if that many rows must stay together."""
+        """Remove and return up to `most` rows. A larger group of rows that must stay together is returned whole."""
         rows, first = self._rows, self._taken
         end = min(first + most, len(rows))
         if self._together and end < len(rows):

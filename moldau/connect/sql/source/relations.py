@@ -19,7 +19,7 @@ from moldau.connect.sql.values import column_type
 
 QUERY_PARTITION: Partition = {"query": "query"}  # as in Confluent's source
 _SAMPLE_ROWS = 1000
-# A query locks every table that it reads, also through views, until its transaction ends.
+# Finds the tables that the user's query has read, including tables behind views, from the locks that it still holds.
 _LOCKED_TABLES = """
 SELECT DISTINCT nspname, relname FROM pg_locks JOIN pg_class ON relation = pg_class.oid
 JOIN pg_namespace ON relnamespace = pg_namespace.oid
@@ -48,7 +48,10 @@ class Relation:
         return self._db.partition(self.table.name)
 
     def refresh(self) -> bool:
-        """Reload the table's description if it was altered, and return whether it was. This needs a transaction."""
+        """Reload the table's description if the table was altered, and return whether it was altered.
+
+        Call this method in a transaction.
+        """
         if self._db.shape(self.table.name) == self.table.shape:
             return False
         table = self._db.find(self.table.name)
@@ -79,7 +82,8 @@ class _Query(Relation):
 
     def refresh(self) -> bool:
         """Describe the query again, and return whether its columns have changed."""
-        if isinstance(self._db, GenericDatabase):  # its types come from a sample, which would vary
+        # The generic dialect guesses types from sample rows, so a second guess could differ without any real change.
+        if isinstance(self._db, GenericDatabase):
             return False
         before, self.table = self.table, describe(self._db, QueryText(None, self.table.name.table), {})
         return self.table.shape != before.shape
@@ -115,7 +119,7 @@ def describe(database: Database, query: QueryText, expected: Mapping[str, TypeEn
     elif dialect == "sqlite":
         columns = _of_sqlite(database, query)
     else:
-        from moldau.connect.sql.mysql.columns import result_columns  # needs the driver
+        from moldau.connect.sql.mysql.columns import result_columns  # imported here, because it needs PyMySQL
 
         columns = result_columns(database.driver, query.subquery)
     names = [name for name, _ in columns]
@@ -141,9 +145,9 @@ def _sampled(database: Database, select: sa.Select[Any], expected: Mapping[str, 
 
 
 def _of_sqlite(database: Database, query: QueryText) -> Columns:
-    """Return the columns of a SQLite query, by way of a temporary view, which shows their declared types.
+    """Return the names and types of a SQLite query's columns.
 
-    A computed column has no type.
+    The types are read from a temporary view of the query. A computed column has no type.
     """
     database.execute(f"CREATE TEMPORARY VIEW moldau_query AS {query.table}")
     try:

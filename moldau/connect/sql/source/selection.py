@@ -49,7 +49,7 @@ def _spellings(database: Database, name: TableName) -> list[str]:
 
 def _matches(any_of: Sequence[re.Pattern[str]], database: Database, name: TableName) -> bool:
     """Return whether any of the patterns matches the table's qualified or bare name."""
-    # A bare name means the default schema: `orders` must not select the orders of every database on the server.
+    # Match the unqualified name only in the default schema. Otherwise `orders` would select that table in every schema.
     spellings = _spellings(database, name)[: None if name.schema in (None, database.default_schema) else -1]
     return any(pattern.fullmatch(text) for pattern in any_of for text in spellings)
 
@@ -79,8 +79,8 @@ class TableSelection(NamedTuple):
     def tables(self, database: Database, is_readable: Callable[[TableName], bool] = lambda _: True) -> list[TableName]:
         """Return the tables that the settings select. Call this in a transaction.
 
-        A partition is left out if its partitioned table is selected and `is_readable`. Raise ValueError if a table in
-        the whitelist does not exist.
+        A table partition is left out if its parent table is selected and passes `is_readable`, because the parent
+        returns the same rows. Raise ValueError if a table in the whitelist does not exist.
         """
         if not _is_like(self.catalog_pattern, database.catalog):
             raise ValueError(f"catalog.pattern does not match {database.catalog}, the database of connection.url")
@@ -138,7 +138,7 @@ class TableSelection(NamedTuple):
             for name in exact:
                 if database.find(name) is not None:
                     return [name]
-        # In MySQL the other schemas are other databases, which a bare name must not reach by accident.
+        # In MySQL, other schemas are separate databases. Do not search them for an unqualified name by default.
         is_wide = dot or database.catalog or self._pattern(database) or database.default_schema is None
         every = self._listed(database, self._schemas(database) if is_wide else [None], ALL_TYPES)
         matches = [name for name in every if self._is_called(text, database, name)]

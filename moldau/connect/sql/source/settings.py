@@ -42,7 +42,7 @@ class SqlSourceSettings(JdbcSettings):
         "timestamp.column.name",
         list[str],
         [],
-        doc="The modification time column; of several, the first that is not NULL.",
+        doc="The column with the modification time. If several are listed, the first non-NULL value is used.",
     )
     counting_by_table = Setting(
         "incrementing.column.mapping",
@@ -67,7 +67,7 @@ class SqlSourceSettings(JdbcSettings):
         int,
         None,
         least=-1,
-        doc="Without a stored offset, the time to begin after, in ms since 1970. -1 is the time of the first start.",
+        doc="At the first start, read only rows after this time, in ms since 1970. -1 means the current time.",
     )
 
     tables = Setting(
@@ -86,23 +86,23 @@ class SqlSourceSettings(JdbcSettings):
     )
     exclude = Setting("table.exclude.list", list[str], [], doc="Regular expressions for the SCHEMA.TABLE not to read.")
     schema_pattern = Setting(
-        "schema.pattern", str, None, doc="The schemas, as a pattern of LIKE. It has no effect in MySQL."
+        "schema.pattern", str, None, doc="A LIKE pattern for the schemas to read. It has no effect in MySQL."
     )
-    catalog_pattern = Setting("catalog.pattern", str, None, doc="MySQL's databases, as a pattern of LIKE.")
+    catalog_pattern = Setting("catalog.pattern", str, None, doc="A LIKE pattern for the MySQL databases to read.")
     types = Setting(
         "table.types",
         list[str],
         ["TABLE"],
         allowed=ALL_TYPES,
-        doc="What is read without a whitelist. `TABLE` includes partitioned tables.",
+        doc="The kinds of table to read if there is no whitelist. `TABLE` includes partitioned tables.",
     )
     tables_interval_ms = Setting(
         "table.poll.interval.ms",
         int,
         None,
         least=0,
-        doc="How often to look for new tables. By default, one task looks at every poll, and several tasks every 60 "
-        "seconds.",
+        doc="How often to look for new tables. The default is at every poll with a single task, and every 60 "
+        "seconds with several tasks.",
     )
     query_text = Setting("query", str, "", doc="A SELECT to read instead of tables. topic.prefix is its topic.")
     masked_query = Setting(
@@ -124,7 +124,11 @@ class SqlSourceSettings(JdbcSettings):
     )
     rows = Setting("batch.max.rows", int, 1000, least=1, doc="The maximum number of rows in a batch.")
     delay_ms = Setting(
-        "timestamp.delay.interval.ms", int, 0, least=0, doc="How old a row must be to be read by its time, in ms."
+        "timestamp.delay.interval.ms",
+        int,
+        0,
+        least=0,
+        doc="In the timestamp modes, how old a row must be before it is read, in ms.",
     )
     gap_ms = Setting("incrementing.gap.ms", int, 0, least=0, doc="The minimum wait for a skipped number, in ms.")
     gaps = Setting(
@@ -132,7 +136,7 @@ class SqlSourceSettings(JdbcSettings):
         int,
         2000,
         least=1,
-        doc="The maximum number of gaps to wait for. Beyond it, new rows wait too.",
+        doc="The maximum number of gaps to wait for. At this limit, reading of new rows pauses.",
     )
     retries = Setting(
         "query.retry.attempts", int, -1, least=-1, doc="Retries of a failed query before the task fails and restarts."
@@ -152,7 +156,7 @@ class SqlSourceSettings(JdbcSettings):
         allowed=(NONE, PRECISION_ONLY, BEST_FIT, EAGER_DOUBLE),
         doc="`precision_only` reads `numeric(p,0)` as an integer if p is at most 18. `best_fit` also reads "
         "`numeric(p,s)` as a double if p is at most 15, which loses no digit. `best_fit_eager_double` reads all "
-        "with a fraction as doubles, and rounds.",
+        "decimals with a fraction as doubles, even if that rounds them.",
     )
     maps_precision = Setting("numeric.precision.mapping", bool, False, doc="Means numeric.mapping=precision_only.")
     _isolation = Setting(
@@ -190,7 +194,7 @@ class SqlSourceSettings(JdbcSettings):
         if "timestamp" in self.mode and self.zone is not UTC and self.url.removeprefix("jdbc:").startswith("sqlite:"):
             problems["db.timezone"] = "polling SQLite by time needs times in UTC"
         if self.query and "incrementing" in self.mode and not self.counting:
-            problems["incrementing.column.name"] = "a query has no primary key, so it is needed"
+            problems["incrementing.column.name"] = "it is needed, because a query has no primary key"
         if self.query and not self.prefix:
             problems["topic.prefix"] = "it is the name of the query's topic, so it is needed"
         if self.prefix and not TOPIC_NAME.fullmatch(self.prefix):
@@ -225,7 +229,8 @@ class SqlSourceSettings(JdbcSettings):
         rows, suffix = self.rows, self.suffix.strip("; ")
         if self.mode == "bulk":
             suffix = "" if self.query else suffix
-        elif limit := _ROW_LIMIT.fullmatch(suffix):  # these queries have a limit already
+        # Polling queries already have a LIMIT clause, so use the suffix's limit as the batch size.
+        elif limit := _ROW_LIMIT.fullmatch(suffix):
             rows, suffix = min(rows, int(limit[1] or limit[2])), ""
         return PollerSettings(
             *(self.mode, counting, timestamps, self.key, rows, self.delay_ms, self.gap_ms, self.gaps, self.once),

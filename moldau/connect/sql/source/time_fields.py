@@ -1,8 +1,10 @@
 """Applies `timestamp.granularity` and `db.timezone` to the times that the SQL source reads.
 
-The granularity decides whether a time becomes a logical type, a number or text. A column without a zone is in
-`db.timezone`. When daylight saving time ends, one hour occurs twice. Its rows are delayed until the second pass, and
-their times are read as the first pass.
+The granularity decides whether a time becomes a logical type, a number or text. Values in a column without a zone are
+interpreted in `db.timezone`.
+
+When daylight saving time ends, one local hour occurs twice. Rows with times in that hour are not read until it occurs
+for the second time. Their times are ambiguous, and are interpreted as the first occurrence.
 """
 
 from __future__ import annotations
@@ -15,7 +17,8 @@ from moldau.connect.records import Schema
 
 MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT = "connect_logical", "micros_logical", "micros_iso_datetime_string"
 _NANOSECONDS_TEXT = "nanos_iso_datetime_string"
-_SINCE_EPOCH = {"micros_long": 1, "micros_string": 1, "nanos_long": 1000, "nanos_string": 1000}  # per microsecond
+# The number of units per microsecond, for each granularity that counts from 1970.
+_SINCE_EPOCH = {"micros_long": 1, "micros_string": 1, "nanos_long": 1000, "nanos_string": 1000}
 GRANULARITIES = (MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT, _NANOSECONDS_TEXT, *_SINCE_EPOCH)
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -25,7 +28,7 @@ _MICROS = {
     schema.type: schema for schema in (Schema("time", True, micros=True), Schema("timestamp", True, micros=True))
 }
 
-Schemas = Schema | list[Schema]  # of a column, or of each of its values
+Schemas = Schema | list[Schema]  # one schema for a whole column, or one for each of its values
 
 
 def read_in(zone: tzinfo, values: Sequence[Any]) -> list[Any]:
@@ -43,14 +46,16 @@ def _moved(at: datetime, zone: tzinfo) -> datetime:
     """Convert a time to another zone. If that would overflow the calendar, only replace its zone."""
     try:
         return at.astimezone(zone)
-    except OverflowError:  # the first or last day of the calendar, which stands for "always"
+    # Dates such as 0001-01-01 and 9999-12-31 are usually placeholders, so their exact time does not matter.
+    except OverflowError:
         return at.replace(tzinfo=zone)
 
 
 def local_limit(until: datetime, zone: tzinfo) -> datetime:
-    """Convert the instant `until` to a local time that the clock will not show again.
+    """Convert the instant `until` to the latest local time up to which rows are safe to read.
 
-    In the hour before clocks are set back, the result is earlier than the actual local time.
+    This is normally the local time of `until`. In the hour before clocks are set back, it is an hour earlier, because
+    rows with the current local times can still be written.
     """
     offsets = ((until + timedelta(hours=hours)).astimezone(zone).utcoffset() or timedelta() for hours in (0, 1))
     return (until.astimezone(UTC) + min(offsets)).replace(tzinfo=None)

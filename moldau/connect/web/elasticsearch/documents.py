@@ -27,14 +27,15 @@ from moldau.connect.web.elasticsearch.settings import ElasticsearchSettings
 
 _ID_BYTES, _NAME_BYTES = 512, 255  # Elasticsearch's limits. A longer id fails the whole request.
 _TOPIC_ID_CHARACTERS = 8
-_MILLIS = range(10**11, 10**13)  # 1973 to 2286; a time in another unit is outside
+# The years 1973 to 2286 in milliseconds. Times in seconds or microseconds fall outside this range.
+_MILLIS = range(10**11, 10**13)
 _LOG_FIELDS = frozenset({"timestamp", "severity", "message"})
 _ZONED_ISO = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:]{8}[.][0-9]{1,9}(?:Z|[+-][0-9]{2}:[0-9]{2})")
 _VERSION = re.compile(rb"\s*[0-9]{1,19}\s*")
 
 
 class Action(msgspec.Struct, frozen=True, gc=False):
-    """The operation of one bulk item, with the facts about its document that creating an index needs."""
+    """The operation of one bulk item. It also describes the document, in case its index must be created."""
 
     kind: str
     index: str
@@ -53,7 +54,7 @@ class Documents:
     """Encodes records as bulk actions. A retry always writes the same document to the same place."""
 
     def __init__(self, settings: ElasticsearchSettings) -> None:
-        # Copies, because reading a setting is a call, and these are read for each record.
+        # Copy the settings that are needed for each record, because plain attributes are faster to read.
         self._settings = settings
         self._is_stream = settings.is_stream
         self._is_dated = "${timestamp}" in settings.name_format
@@ -65,7 +66,7 @@ class Documents:
         self._time_fields = ("@timestamp", *settings.time_fields)
         self._precise_times = PreciseTimes()
         self._cached_name = lru_cache(10_000)(self._name)  # bounded, as a router may give each record a topic
-        self.id_ends: Mapping[str, str] = {}  # by topic
+        self.id_ends: Mapping[str, str] = {}  # by topic: the suffix for document ids that are made from offsets
 
     def use_topic_ids(self, topic_ids: Mapping[str, str]) -> None:
         """Add the topic's id to document ids that come from offsets, if the settings ask for that.
@@ -116,7 +117,7 @@ class Documents:
     def _with_readable_times(self, record: SinkRecord, value: dict[str, Any]) -> dict[str, Any]:
         """Rewrite a log record's time fields as ISO 8601 in UTC, keeping all their digits.
 
-        A parser keeps a precise time as the log line wrote it, which the cluster could reject or misread.
+        The log parsers leave such fields in the log line's original format, which the cluster could reject or misread.
         """
         for field in self._time_fields:
             text = value.get(field)
@@ -134,13 +135,15 @@ class Documents:
             return False
         if self._ignores_keys is False:
             return True
-        # A data stream keeps only the first document of an id, and the key of a log record is only its file or host.
+        # By default, keys are not used for data streams or logs, because records would be lost. A data stream keeps
+        # only the first document with an id, and many log records share one key.
         key, value = record.key, record.value
         if key is None or self._is_stream or (isinstance(value, dict) and value.keys() >= _LOG_FIELDS):
             return False
         return not is_log_line(key, value, record.headers)
 
     def _offset_id(self, record: SinkRecord, part: int) -> str:
+        """Return a document id made from the record's topic, partition and offset."""
         topic = record.original_topic or record.topic
         name = f"{topic}+{record.partition}+{record.offset}{self.id_ends.get(topic, '')}"
         return f"{name}+{part}" if part else name
@@ -155,7 +158,8 @@ class Documents:
         elif action.is_keyed and self._kind == "index" and self._settings.has_versions:
             if header := self._settings.version_header:
                 fields |= {"version": _version(record, header), "version_type": "external"}
-            else:  # an equal version is a retry, or the next record made of the same message
+            # Allow an equal version. It occurs in a retry, and if a transform splits one message into several records.
+            else:
                 fields |= {"version": record.offset, "version_type": "external_gte"}
         return msgspec.json.encode({action.kind: fields})
 
@@ -246,7 +250,7 @@ def _for_mapping(value: Any, schema: Schema | None, compact: bool, *, is_root: b
         return _for_mapping(item, of, compact, is_root=False)
 
     if schema.type == "date":
-        return _iso(value)  # a number would be read as milliseconds, not days
+        return _iso(value)  # Send ISO text, because Elasticsearch would read a number of days as milliseconds.
     if isinstance(value, list):
         return [inner(item, schema.items) for item in value]
     if not isinstance(value, dict):

@@ -42,15 +42,19 @@ _TYPES = {
     "timestamp": "date",
 }
 _TEXT = {"type": "text", "fields": {"keyword": {"type": "keyword", "ignore_above": 256}}}
-# A dynamic template yields to an index template that maps the field.
+# Map `timestamp` as a date. This is a dynamic template, so that an explicit mapping in the user's index template takes
+# precedence.
 _MILLIS = {"moldau_timestamp": {"path_match": "timestamp", "match_mapping_type": "long", "mapping": {"type": "date"}}}
-# Otherwise a first message that looks like a date makes the index reject all other messages.
+# Map `message` as text even if the first message looks like a date. The index would otherwise reject ordinary messages.
 _MESSAGE = {"moldau_message": {"path_match": "message", "match_mapping_type": "date", "mapping": _TEXT}}
 
 
 @dataclass
 class Indices:
-    """Prepares indices and data streams. If the user lacks the rights, the cluster creates them by itself."""
+    """Creates indices and data streams with their mappings.
+
+    If the user lacks the privilege, the cluster creates them automatically when documents arrive.
+    """
 
     settings: ElasticsearchSettings
     endpoint: Endpoint
@@ -96,7 +100,8 @@ class Indices:
         mapping.get("properties", {}).pop("@timestamp", None)
         template = {"index_patterns": [stream], "data_stream": {}, "template": {"mappings": mapping}}
         response = self._request("PUT", f"/_index_template/moldau-{name}", template)
-        if response.status != HTTPStatus.OK:  # the documents would create an ordinary index of that name
+        # Fail here, because sending documents would create an ordinary index instead of a data stream.
+        if response.status != HTTPStatus.OK:
             raise ConnectorTaskFailed(
                 f"the data stream {stream} needs an index template with `data_stream`; create one, because "
                 f"{self.endpoint.describe(response)}"
@@ -108,7 +113,8 @@ class Indices:
         response = self.endpoint.request(method, path, None if content is None else msgspec.json.encode(content))
         if response.status in (401, 408, 429, 502, 503, 504):
             self.require_success(response)
-        # Documents can still be written despite a block on metadata, or OpenSearch's block on new indices.
+        # Two kinds of block are not outages, because documents can still be written: a block on metadata, and
+        # OpenSearch's block on creating indices.
         lets_documents_pass = response.status == HTTPStatus.FORBIDDEN and (
             path.endswith("/_mapping") or b"index_create_block_exception" in response.body
         )

@@ -1,6 +1,7 @@
 """Classifies Elasticsearch's errors as an outage, a wrong setup or a bad document.
 
-An outage is retried, a wrong setup fails the task without skipping anything, and a bad document is a bad record.
+After an outage, the request is retried. A wrong setup fails the task without skipping any record. A bad document is
+handled like any other bad record.
 
 The status alone is not enough: a full cluster responds with 400, and an ingest pipeline rejects a document with 500. An
 error's reason may quote the document, so the rules match only error types and the beginnings of reasons.
@@ -34,7 +35,8 @@ _LIMIT_REACHED = re.compile(
     r"Validation Failed: \d+: this action would add \[\d+\] [\w ]*shards"
     r"|\[script\] Too many dynamic script compilations"
 )
-# Errors of ingest processors and scripts, which repeat for the same document although their status is 500.
+# Ingest processors and scripts raise these errors with status 500. They are not retried, because the same document
+# would fail again.
 _DOCUMENT_TYPES = frozenset(
     {
         *("fail_processor_exception", "ingest_processor_exception", "script_exception"),
@@ -42,7 +44,7 @@ _DOCUMENT_TYPES = frozenset(
         *("illegal_argument_exception", "number_format_exception", "json_parse_exception"),
     }
 )
-# Advice for errors that every document of the index would get, by the beginning of "TYPE: REASON".
+# Advice for errors that every document of the index would get. Each pattern matches the beginning of "TYPE: REASON".
 _SETUP = {
     re.compile(pattern): advice
     for pattern, advice in {
@@ -99,8 +101,8 @@ class Verdict(Enum):
     """The outcome of one item of a bulk request."""
 
     DONE = auto()
-    FAILURE_STORE = auto()  # it is rejected, but the cluster keeps it beside the data stream
-    CONFLICT = auto()  # the same or a newer document is there
+    FAILURE_STORE = auto()  # the document was rejected, but the cluster kept it in the failure store
+    CONFLICT = auto()  # the index already has this version of the document, or a newer one
     RETRY = auto()
     MALFORMED = auto()
     SETUP = auto()  # the cluster or the connector is set up wrongly, so every document would fail
@@ -155,7 +157,8 @@ def verdict_of(kind: str, result: Result) -> Verdict:
 def _blames_document(result: Result) -> bool:
     """Return whether the error is caused by the document, as with a failed parser or ingest processor.
 
-    Only the outermost error counts, because a failed shard or node may have any inner cause.
+    Only the outermost error is examined, because the failure of a shard or node can have the same error types as its
+    inner cause.
     """
     error = result.error
     return isinstance(error, Cause) and (

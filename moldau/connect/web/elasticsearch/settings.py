@@ -27,13 +27,13 @@ class ElasticsearchSettings(ConnectionSettings):
     urls = Setting(
         "connection.url",
         list[str],
-        doc="The URLs of the cluster's nodes. A task uses one until it fails. If one is https, all are.",
+        doc="The URLs of the cluster's nodes. A task switches nodes on failure. If any URL has https, all use https.",
     )
     user = Setting("connection.username", str, None, doc="The user for basic authentication.")
     password = Setting("connection.password", Secret, None, doc="The user's password.")
     api_key = Setting("connection.api.key", Secret, None, doc="An API key, encoded or as ID:KEY.")
     security = Setting(
-        "elastic.security.protocol", str, "PLAINTEXT", allowed=["PLAINTEXT", "SSL"], doc="SSL: https for all URLs."
+        "elastic.security.protocol", str, "PLAINTEXT", allowed=["PLAINTEXT", "SSL"], doc="With SSL, all URLs use https."
     )
     compresses = Setting("connection.compression", bool, False, doc="Whether to compress requests with gzip.")
     connect_ms = Setting("connection.timeout.ms", int, 10_000, least=0, doc="How long to wait for a connection.")
@@ -43,7 +43,7 @@ class ElasticsearchSettings(ConnectionSettings):
         "moldau.log.fields.required",
         bool,
         False,
-        doc="Whether a log record with a field that its mapping cannot take is bad.",
+        doc="Whether to reject a log record if the index's mapping does not accept one of its fields.",
     )
     batch_size = Setting("batch.size", int, 2000, least=1, most=1_000_000, doc="The most documents in a request.")
     batch_bytes = Setting("bulk.size.bytes", int, 5 << 20, least=-1, doc="The most bytes in a request; -1: no limit.")
@@ -77,7 +77,11 @@ class ElasticsearchSettings(ConnectionSettings):
         doc="The first of these fields that exists is copied to @timestamp.",
     )
     resource_usage = Setting(
-        "external.resource.usage", str, "DISABLED", allowed=_RESOURCES, doc="What the mapped resources are."
+        "external.resource.usage",
+        str,
+        "DISABLED",
+        allowed=_RESOURCES,
+        doc="The kind of resource that `topic.to.external.resource.mapping` names.",
     )
     resource_mapping = Setting(
         "topic.to.external.resource.mapping",
@@ -121,7 +125,12 @@ class ElasticsearchSettings(ConnectionSettings):
         doc="Whether an insert or delete by key has the offset as its version, so that an older record never replaces "
         "a newer one.",
     )
-    version_header = Setting("external.version.header", str, "", doc="The header with the version; else the offset.")
+    version_header = Setting(
+        "external.version.header",
+        str,
+        "",
+        doc="The header with the document's version. By default, the offset is the version.",
+    )
     write_method = Setting(
         "write.method",
         str,
@@ -141,13 +150,13 @@ class ElasticsearchSettings(ConnectionSettings):
         "compact.map.entries",
         bool,
         True,
-        doc="With false, or if its keys are not strings, a map with a schema becomes a list of `key` and `value`.",
+        doc="Whether maps with string keys become objects. Other maps with a schema become lists of `key` and `value`.",
     )
     dot_replacement = Setting(
         "field.name.dot.replacement",
         str,
         None,
-        doc="What replaces the dots in field names. A name that is taken gets an underscore.",
+        doc="The text that replaces dots in field names. If the new name is already in use, an underscore is appended.",
     )
     nulls = Setting(
         "behavior.on.null.values",
@@ -177,7 +186,7 @@ class ElasticsearchSettings(ConnectionSettings):
     creates_at_start = Setting(
         "auto.create.indices.at.start", bool, False, doc="No effect: an index is created for its first document."
     )
-    logs_sensitive = Setting("log.sensitive.data", bool, False, doc="No effect: errors.log.enable decides.")
+    logs_sensitive = Setting("log.sensitive.data", bool, False, doc="No effect: use errors.log.enable.")
 
     def check(self) -> None:
         """Derive the servers and the index name format. Raise BadSettings for invalid or conflicting settings."""

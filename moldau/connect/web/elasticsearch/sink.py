@@ -38,7 +38,7 @@ _OBJECT_CONFLICTS = ("must be of type object", "non object mapping", "as object,
 
 
 class ElasticsearchSink(ElasticsearchSettings, WebSink):
-    """Indexes records in Elasticsearch or OpenSearch, each of them once."""
+    """Indexes records in Elasticsearch or OpenSearch, without duplicates."""
 
     reads_log_keys = True
 
@@ -90,7 +90,10 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         return response
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        """Process each item of a bulk response. Return the items to keep queued, and any reason to wait."""
+        """Process the result of each item in a bulk response.
+
+        Return the items to keep queued, and an error message if their retry must wait for the backoff time.
+        """
         results = bulk_results(response)
         if len(results) != len(items):
             raise ConnectorTaskFailed(f"{self.endpoint.describe(response)}; that is no bulk response: check the URL")
@@ -139,7 +142,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
     def _omit_unmapped_field(self, item: Item, result: Result) -> bool:
         """Remove or rename the log field that the mapping rejected. Return whether to send the item again.
 
-        The retries end, because each field is renamed or removed at most once.
+        This cannot loop forever, because each field is renamed at most once and removed at most once.
         """
         shorter = self._strict.learn(item.payload, item.route, result) if self._may_omit_fields(item.record) else None
         item.payload = shorter or item.payload
@@ -153,7 +156,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         return why
 
     def _warn_of_replacements(self, items: Sequence[Item], results: Sequence[Result]) -> None:
-        """Warn once if a record has replaced a document with the same key, while `key.ignore` is not set.
+        """Warn once if a record has overwritten a document with the same key and `key.ignore` is not set.
 
         A producer may use a file's name as the key, and then all the file's lines would become one document.
         """
@@ -187,6 +190,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
             )
 
     def _remind(self, message: str, item: Item) -> None:
+        """Log a warning about an item, at most once a minute for each message."""
         self.reminders.warn(message, self.name, _place(item))
 
 

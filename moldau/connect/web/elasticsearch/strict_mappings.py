@@ -1,7 +1,7 @@
 """Removes or renames the fields of log records that an Elasticsearch mapping rejects.
 
-Log parsers gain fields in new releases, which must not stop the sink. A field that a strict mapping lacks is therefore
-left out. A field such as `level` or `time` is left out or renamed if the mapping has another type for it.
+New releases of the log parsers can add fields, and that must not stop the sink. A field that a strict mapping lacks is
+therefore left out. A field such as `level` or `time` is left out or renamed if the mapping has another type for it.
 
 The fields are learned from the cluster's errors. That needs no right to read the mapping, and also works through an
 alias.
@@ -26,16 +26,17 @@ from moldau.connect.web.elasticsearch.responses import Result
 from moldau.core.base.log_limiter import LogLimiter
 
 _UNKNOWN_FIELD = re.compile(r"dynamic introduction of \[(.+)\] within \[(.+)\] is not allowed")
-# Only the first name counts: the rest of a reason may quote the document.
+# Matches only the start of an error's reason, because the rest may quote the document.
 _CONFLICTING_FIELD = re.compile(
     r"(?:\[\d+:\d+\] )?(?:failed to parse field|Could not dynamically add mapping for field"
     r"|(?:Existing|object) mapping for|can't merge a non object mapping) \[([^\]]+)\]"
     r"(?:\. Existing mapping for \[([^\]]+)\])?"
 )
-_KEPT_NAMES = REPEATED_FIELDS | {field.partition(".")[0] for field in REPEATED_FIELDS}  # log.level makes log an object
+# Parent names are included, because a field such as `log.level` can also conflict with the mapping of `log`.
+_KEPT_NAMES = REPEATED_FIELDS | {field.partition(".")[0] for field in REPEATED_FIELDS}
 _RENAMES = "%s: the index %s has another type for the field %s, so values of log records that do not fit are in %s_"
 _ROOT = "_doc"
-_RETRY_S = 60.0  # after this time the fields are sent again, because a user may have mapped them
+_RETRY_S = 60.0  # Rejected fields are forgotten after this time, because a user may have added them to the mapping.
 _FIELDS_MAX = 10_000
 _OBJECT = msgspec.json.Decoder(dict[str, msgspec.Raw])
 _VALUE = msgspec.json.Decoder(float_hook=str)
@@ -61,9 +62,10 @@ class StrictMappings:
         self._conflicts = OmissionWarnings("rename the field, or change the mapping", "cannot store some values of")
 
     def learn(self, payload: bytes, action: Action, result: Result) -> bytes | None:
-        """Return the payload with the field that the error names removed or renamed, or None if that cannot help.
+        """Remove or rename the field that the cluster's error names, and return the new payload.
 
-        A field that a strict mapping lacks is remembered for later documents.
+        Return None if that cannot fix the error. A field that a strict mapping lacks is remembered, and is also removed
+        from later documents.
         """
         reasons = (cause.reason or "" for cause in result.causes() if cause.type == "strict_dynamic_mapping_exception")
         if (match := next(filter(None, map(_UNKNOWN_FIELD.search, reasons)), None)) is None:
@@ -74,7 +76,8 @@ class StrictMappings:
         self._size += path not in fields
         fields.add(path)
         shorter = self._without(payload, action, fields, self._warnings)
-        return None if shorter is payload else shorter  # an ingest pipeline may have added the field
+        # The field may not be in the payload at all, if an ingest pipeline added it.
+        return None if shorter is payload else shorter
 
     def fitted(self, payload: bytes, action: Action) -> bytes:
         """Return the payload without the fields that its index is known to lack."""
@@ -83,6 +86,7 @@ class StrictMappings:
         return self._without(payload, action, fields, self._warnings) if fields else payload
 
     def _forget_if_due(self) -> None:
+        """Forget the rejected fields if they have expired, or if there are too many."""
         if self._clock() >= self._expires_s or self._size >= _FIELDS_MAX:
             self.unmapped, self._size, self._expires_s = {}, 0, self._clock() + _RETRY_S
 

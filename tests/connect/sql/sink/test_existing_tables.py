@@ -422,7 +422,7 @@ def test_it_warns_when_all_recent_records_were_rejected(sqlite: Target, caplog: 
             assert "were all rejected" not in caplog.text
             with suppress(BadRecords):
                 sink.put(records(*({"n": number} for number in numbers)))
-    assert "the last 10 records were all rejected, so the cause may not be in them: CHECK" in caplog.text
+    assert "the last 10 records were all rejected, so the cause may be in the table: CHECK" in caplog.text
 
 
 def as_left_by_0_2(target: Target, *connectors: str) -> None:

@@ -1,7 +1,8 @@
-"""Gives a new column's default to the rows of events that are older than the column.
+"""Fills in a new column's default for change events from before the column was added.
 
-The source gave the default to its existing rows without any event. That is certain only for a required field. An
-optional column may have got its default later, and then its old rows are NULL.
+When a column with a default is added to the source table, the existing rows get the default, but no change events are
+sent. The sink assumes this only for NOT NULL columns. A nullable column may have been added without a default, which
+would have left its old rows NULL.
 
 The sink fills the target's existing rows when it adds the column. Older events can still be written afterwards, from
 the same batch or from other partitions, so they need the default too.
@@ -28,7 +29,8 @@ def is_filled(schema: Schema) -> bool:
 
 class _Added(NamedTuple):
     schema: Schema
-    # The first event with the field. If a later event lacks the field, the source has dropped the column.
+    # The offset of the first event with the field, by partition. If a later event lacks the field, the source has
+    # dropped the column again.
     first_offsets: dict[TopicPartition, int]
 
 
@@ -95,7 +97,7 @@ class AddedColumns:
 def _is_after_drop(row: SinkRecord, field: str) -> bool:
     """Return whether the row's header says that the source had already dropped or renamed the field.
 
-    Offsets cannot show this if the row's partition never had the field.
+    The header is needed because comparing offsets works only if an earlier event in the same partition had the field.
     """
     header = dict(row.headers).get(RENAMES)
     return header is not None and any(step.old == field for step in steps_in(row, header))

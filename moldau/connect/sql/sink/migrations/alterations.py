@@ -19,7 +19,8 @@ from moldau.connect.sql.mysql.literals import literal, members_of
 from moldau.connect.sql.sink.migrations.sqlite_rebuild import TableDefinition
 from moldau.connect.sql.values import ColumnKind, kind_of
 
-Renames = Sequence[tuple[str, str | None]]  # in order: a column and its new name, or None to drop it
+# Pairs of a column and its new name, applied in order. A new name of None drops the column.
+Renames = Sequence[tuple[str, str | None]]
 
 _POSTGRESQL_REFERENCES = """
 SELECT conrelid::regclass::text, conname::text FROM pg_constraint JOIN pg_index ON indexrelid = conindid
@@ -55,7 +56,7 @@ class Alterations:
             yield
 
     def lock(self, name: TableName) -> None:
-        """Keep other sinks from altering the table until this transaction ends, where DDL is transactional."""
+        """Keep other sinks from altering the table until this transaction ends. By default, do nothing."""
 
     def await_batches(self) -> None:
         """Wait for the running batches of all sinks, and block new batches until this transaction ends.
@@ -83,7 +84,7 @@ class Alterations:
         return []
 
     def allow_text(self, table: SqlTable, column: str) -> list[str]:
-        """Return the statements that remove the JSON check from a text column. Only MariaDB needs any."""
+        """Return the statements that remove the JSON check from a text column. Only MariaDB has such checks."""
         del table, column
         return []
 
@@ -128,7 +129,7 @@ class _PostgreSQLAlterations(Alterations):
         return [f"ALTER TABLE {child} DROP CONSTRAINT {self._db.quote(key)}" for child, key in keys]
 
     def await_batches(self) -> None:
-        # Row locks would miss the first batch of a partition, which inserts its row.
+        # Lock the whole table. Row locks would not block a partition's first batch, which inserts a new row.
         self._db.execute(f"LOCK TABLE {OFFSETS_TABLE} IN SHARE ROW EXCLUSIVE MODE")
 
     def retype(self, table: SqlTable, column: str, type_: TypeEngine[Any]) -> list[str]:
@@ -152,7 +153,8 @@ class _MySQLAlterations(Alterations):
                     raise TimeoutError(f"another sink is still altering the table {name}")
                 yield
         finally:
-            with suppress(self._db.driver_error, sa.exc.SQLAlchemyError):  # a lost connection releases the lock
+            # Errors can be ignored, because the server releases the lock if the connection is lost.
+            with suppress(self._db.driver_error, sa.exc.SQLAlchemyError):
                 self._db.execute(f"DO RELEASE_LOCK({lock})")
 
     def rename(self, table: SqlTable, renames: Renames) -> list[str]:
@@ -167,15 +169,16 @@ class _MySQLAlterations(Alterations):
     def retype(self, table: SqlTable, column: str, type_: TypeEngine[Any]) -> list[str]:
         """Return the statement that changes a column's type and keeps the rest of its definition."""
         text, options = self.type_text(type_), self._definition(table, column)[1]
-        if table.kinds[column] is ColumnKind.TEXT:  # it keeps its character set and collation
+        if table.kinds[column] is ColumnKind.TEXT:  # Keep the column's existing character set and collation.
             text = re.sub(r" (CHARACTER SET|COLLATE) \w+", "", text)
         elif isinstance(type_, sa.String) and type_.length:
             text += f" CHARACTER SET utf8mb4 COLLATE {self._exact_collation()}"
         if kind_of(type_) is not ColumnKind.INTEGER:
             options = options.replace(" AUTO_INCREMENT", "", 1)
-        if isinstance(type_, sa.Text | sa.LargeBinary):  # these take a default only as an expression
+        # The default of a TEXT or BLOB column must be an expression in parentheses.
+        if isinstance(type_, sa.Text | sa.LargeBinary):
             options = re.sub(r" DEFAULT ('(?:[^'\\]|''|\\.)*')", r" DEFAULT (\1)", options, count=1)
-        if isinstance(type_, sa.DateTime):  # MySQL wants the column's own precision here
+        if isinstance(type_, sa.DateTime):  # CURRENT_TIMESTAMP must have the same precision as its column.
             options = re.sub(r"(?i)\bcurrent_timestamp(\(\d?\))?", "CURRENT_TIMESTAMP(6)", options)
         return [f"{self._alter(table)} MODIFY {self._db.quote(column)} {text}{options}"]
 
@@ -203,17 +206,21 @@ class _MySQLAlterations(Alterations):
         if used <= {*members}:
             return []
         options = self._definition(table, column)[1]
-        if self._ignores_case(table, column):  # MySQL then allows one spelling per member, and converts the rows
+        # A case-insensitive column cannot have both `a` and `A` as members. Replace the old spelling; MySQL converts
+        # the existing rows.
+        if self._ignores_case(table, column):
             spellings = {member.lower(): member for member in sorted(used - {*members})}
             members = [member if member in allowed else spellings.get(member.lower(), member) for member in members]
-        # Rows may still have a member that the source has removed. A member with a comma is split in `allowed`.
+        # Use the source's list only if it has all needed members. It may lack a removed member that rows still use. A
+        # member that contains a comma is also missing, because the list was split at commas.
         members = [*allowed] if {*members, *used} <= {*allowed} else [*members, *sorted(used - {*members})]
         type_text = f"{kind}({','.join(map(literal, members))})"
         return [f"{self._alter(table)} MODIFY {self._db.quote(column)} {type_text}{options}"]
 
     def change_key(self, table: SqlTable, keys: Sequence[str], added: dict[str, TypeEngine[Any]]) -> list[str]:
         """Return the statement that replaces the primary key. `added` has the types of missing key columns."""
-        # Text of unlimited length cannot be in a key, and an AUTO_INCREMENT column must be in one.
+        # Key columns need a length limit. AUTO_INCREMENT is removed from any column that does not come first in the new
+        # key.
         short = f"VARCHAR({(768 - 8 * len(keys)) // len(keys)}) CHARACTER SET utf8mb4 COLLATE {self._exact_collation()}"
         binary = f"VARBINARY({(3072 - 32 * len(keys)) // len(keys)})"
         limited = {ColumnKind.TEXT: short, ColumnKind.BYTES: binary}

@@ -5,8 +5,9 @@
 `id` is the SHA-256 of the table's name, and `content` is its `Migrations` as JSON. The table is created when it is
 first needed. Its rows belong to the target tables, so deleting a connector's offsets does not affect them.
 
-DDL may commit by itself, or be run by the user, so `planned` is stored before the DDL. A task that finds a plan
-compares the table's columns with the planned columns to learn whether the DDL has run.
+A schema change cannot always share a transaction with this table: some databases commit DDL at once, and sometimes the
+user runs it. The plan is therefore stored before the DDL runs. A task that finds a stored plan compares it with the
+table's columns to learn whether the DDL has run.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _TABLE = sa.table(MIGRATIONS_TABLE, sa.column("id"), sa.column("content"))
 
 
 class Moment(msgspec.Struct, frozen=True, array_like=True):
-    """The times at which a record was written to its topic and changed in its source, or -1 if unknown."""
+    """A record's Kafka timestamp, and the time of its change in the source database (-1 if unknown)."""
 
     written_ms: int
     changed_ms: int
@@ -53,20 +54,20 @@ class Step(msgspec.Struct, frozen=True):
     old: str
     new: str | None
     id: str
-    seen: Moment  # of a record that is newer than the step
+    seen: Moment  # the times of a record that was produced after this step
 
 
 class Plan(msgspec.Struct, frozen=True):
     """Migration steps whose DDL is about to run, and their expected result."""
 
     steps: list[Step]
-    columns: list[str]  # of the table after the DDL, in order
-    dropped: list[str]  # as in `Migrations`, after the steps
+    columns: list[str]  # the table's columns after the DDL, in order
+    dropped: list[str]  # the value of `Migrations.dropped` after the steps
 
 
 class FormerKey(msgspec.Struct, frozen=True):
     columns: list[str]
-    seen: Moment  # of a record with the next key
+    seen: Moment  # the times of a record that already had the replacement key
 
 
 class KeySnapshot(msgspec.Struct, frozen=True):
@@ -124,7 +125,8 @@ class MigrationsTable:
                     self._db.create(_NAME, {"id": sa.String(64), "content": sa.Text()}, ["id"])
         except (self._db.driver_error, sa.exc.DBAPIError) as error:
             with self._db.transaction():
-                if self._db.find(_NAME) is None:  # else another task has just created it
+                # If the table exists now, another task has just created it, and the error is harmless.
+                if self._db.find(_NAME) is None:
                     text = alterations_for(self._db).type_text(sa.Text())
                     reason = str(getattr(error, "orig", error)).partition("\n")[0]
                     raise UnusableTable(

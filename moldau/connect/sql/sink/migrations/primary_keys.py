@@ -6,8 +6,8 @@ After a key change, Moldau's capture reads the source table again, and the sink 
 2. It changes the key at the snapshot's first record, and empties the table if its rows do not fit the new key.
 3. It writes the snapshot, after which `gone_rows` deletes the rows that the source no longer has.
 
-Without such a snapshot no row is deleted, and late records are applied by their former key. If the key cannot be
-changed safely, the task stops with an error that has the statements to run.
+If no such snapshot arrives, the sink deletes no rows, and uses the old key to apply older records that arrive late. If
+the key cannot be changed safely, the task stops with an error that has the statements to run.
 """
 
 from __future__ import annotations
@@ -39,12 +39,13 @@ class Sweep(NamedTuple):
     """The snapshot state of the records that are being written, as set by `gone_rows`."""
 
     progress: SnapshotProgress | None = None
-    are_late: bool = False  # they are older than a snapshot that is being followed
-    is_possible: Callable[[], bool] = bool  # whether the next snapshot will delete the rows that it does not find
+    are_late: bool = False  # whether the records are older than the snapshot that is in progress
+    # Returns whether the sink may delete the rows that are missing from the next snapshot.
+    is_possible: Callable[[], bool] = bool
 
 
 class _KeyChange(NamedTuple):
-    table: SqlTable  # as the batch has seen it
+    table: SqlTable  # the table's description at the time of the batch
     former: list[str]
     keys: Sequence[str]
     types: Types
@@ -59,7 +60,8 @@ class PrimaryKeys:
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, stored: MigrationsTable) -> None:
         self.sweep = Sweep()
-        self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False  # with any other topic
+        # Returns whether a topic other than the given one also writes to the table.
+        self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False
         self._db = database
         self._options = options
         self._tables = tables
@@ -75,8 +77,8 @@ class PrimaryKeys:
     def differs(self, table: SqlTable, keys: Sequence[str], record: SinkRecord) -> bool:
         """Return whether the table's primary key would have to change to match the key fields `keys`.
 
-        A unique index on these fields counts as a match. A table without a primary key differs only if upserts need an
-        index and a snapshot will refill the table.
+        The result is False if there is a unique index on these fields. For a table without a primary key, the result is
+        True only if upserts need an index and a snapshot will refill the table.
         """
         columns = frozenset(table.column(key) or key for key in keys)
         if not keys or table.traits.is_view or columns in table.traits.unique:
@@ -106,13 +108,17 @@ class PrimaryKeys:
         """Return whether the error is a violation of the table's primary key."""
         kind = advice.violation(error)
         if kind is advice.Violation.UNIQUE:
-            if self._db.family == "sqlite":  # its error names the columns
+            if self._db.family == "sqlite":  # SQLite's error message lists the columns of the violated constraint.
                 return set(re.findall(r"\.([^,]+)", str(error))) == self.of(table)
             return advice.drop_statement(self._db, table.name, error) is None
         return kind is advice.Violation.NOT_NULL and advice.named_column(error, self.of(table)) is not None
 
     def is_stale(self, table: SqlTable, change: RowChange) -> bool:
-        """Return whether the table's primary key seems to be an outdated source key that the sink may replace."""
+        """Return whether the sink may replace the table's primary key.
+
+        It may if schema evolution is enabled, and the key appears to have been copied from the source rather than
+        chosen by the user.
+        """
         if not self._options.evolves or table.name in self._unalterable:
             return False
         migrations = self._stored.get(table.name)
@@ -133,9 +139,10 @@ class PrimaryKeys:
         return later is not None and later.id > snapshot
 
     def without_awaiting(self, records: Sequence[SinkRecord]) -> list[int]:
-        """Return the indexes of the records that must be written, although their key is not the table's.
+        """Return the indexes of the records that no snapshot covers, and that must therefore be written.
 
-        The other records can be skipped, because a snapshot of the source table includes their effect.
+        This is called for records whose key differs from the table's primary key. A record can be skipped if a later
+        snapshot of the source table includes its change.
         """
         if self.sweep.are_late:
             return []
@@ -157,7 +164,7 @@ class PrimaryKeys:
     def changed(
         self, table: SqlTable, keys: Sequence[str], types: Types, record: SinkRecord, *, is_optional: bool = False
     ) -> NeedsMigration:
-        """Return the NeedsMigration exception that makes `keys` the table's primary key.
+        """Return a NeedsMigration exception that asks the sink to make `keys` the table's primary key.
 
         `types` has the column types of the key fields, and `record` is a record with the new key. With `is_optional`,
         the sink continues if the table cannot be altered.
@@ -182,7 +189,8 @@ class PrimaryKeys:
     def _migrate(self, change: _KeyChange) -> None:
         """Record the former primary key and set the new one, in a separate transaction.
 
-        The batch has been rolled back by now, so the statements in an error fit the table that the user sees.
+        The batch is rolled back before this method runs. Any SQL that an error suggests therefore applies to the
+        table's committed state.
         """
         name, stop = change.table.name, None
         self._stored.create(name)
@@ -190,11 +198,11 @@ class PrimaryKeys:
             self._tables.alterations.await_batches()
             self._stored.forget()
             migrations, table = self._stored.get(name), self._db.find(name)
-            if table is None:  # the batch had created it
+            if table is None:  # The rolled-back batch had created the table, so create it again.
                 self._db.create(name, change.table.columns, change.former)
-                return  # the retried batch finds the table
+                return  # the batch is retried, and then requests the key change again
             is_overtaken = change.snapshot is not None and self.is_replaced(name, change.snapshot.id)
-            if is_overtaken or self._db.primary_key(name) != change.former:  # another task was first
+            if is_overtaken or self._db.primary_key(name) != change.former:  # Another task has already changed the key.
                 return
             former = FormerKey(sorted(change.former), Moment.of(change.record))
             migrations.former_keys = [*(key for key in migrations.former_keys if key.columns != former.columns), former]
@@ -203,7 +211,8 @@ class PrimaryKeys:
             stop = self._alter(table, change)
         if stop is not None and change.is_optional:
             self._unalterable.add(name)
-        elif stop is not None:  # raised only now, so that the former key is committed
+        # Raise only after the transaction, so that the former key is recorded even if the task stops.
+        elif stop is not None:
             raise stop
 
     def _alter(self, table: SqlTable, change: _KeyChange) -> UnusableTable | None:
@@ -238,7 +247,7 @@ class PrimaryKeys:
             step = f"its rows lack the new key, so {'they are sent again;' if is_read else READ_AGAIN + ', and'} run"
         if self.is_shared(table.name, change.record.origin.topic):
             cause += f". Other source tables share it, so give each its own target with {options.names.table_format}"
-            return UnusableTable(f"{cause}. Only if all of them have the new key, {step}: {script(statements)}")
+            return UnusableTable(f"{cause}. If all source tables have the new key, {step}: {script(statements)}")
         return UnusableTable(f"{cause}. If the source's key has changed, {step}: {script(statements)}")
 
     @property
@@ -252,4 +261,5 @@ def _precedes(record: SinkRecord, snapshot: KeySnapshot) -> bool:
     if record.origin.topic != snapshot.topic:
         return False
     mark = find_mark(record.headers)
-    return record.value is not None if mark is None else mark.id < snapshot.id  # a snapshot's deletes have no mark
+    # A tombstone without a mark does not count as older, because a snapshot's own deletes have no mark.
+    return record.value is not None if mark is None else mark.id < snapshot.id

@@ -4,8 +4,8 @@ A step is one rename or drop in the source, as listed in the header `moldau.rena
 target with its values. The user may already have applied a step by hand, which the sink tries to detect from the
 columns' order, types and NULLs.
 
-Steps are applied in a separate transaction, between the batches of all tasks. Partitions can be read in any order,
-because the module `renames` gives older records the current names.
+Steps are applied in a separate transaction, while no task is writing a batch. Records from before a rename can still
+arrive from other partitions. The module `renames` gives them the current field names.
 """
 
 from __future__ import annotations
@@ -59,21 +59,25 @@ class RenamedColumns:
         self._tables = tables
         self._stored = stored
         self._retyped = RetypedColumns(database, options)
-        self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False  # with any other topic
+        # Returns whether a topic other than the given one also writes to the table.
+        self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False
         self._described_for: dict[TableName, Migrations] = {}
-        self._reused: dict[TableName, Collection[str]] = {}  # fields whose type must not come from older keys
+        # By table: the reused field names. Keys of older records must not decide the column types of these fields.
+        self._reused: dict[TableName, Collection[str]] = {}
 
     def follow(
         self, name: TableName, records: Sequence[SinkRecord], snapshot: int | None, *, are_envelopes: bool
     ) -> Sequence[SinkRecord]:
         """Return the records with their fields renamed to the table's current column names.
 
-        Records are left out if their key has a former type that the table can no longer store. `snapshot` is the id of
-        the latest snapshot that the sink has seen. Raise NeedsMigration if the table must be altered first, and
-        ValueError for an invalid header.
+        A record is left out if its key column has since changed to a type that cannot store the record's key.
+        `snapshot` is the id of the latest snapshot that the sink has seen.
+
+        Raise NeedsMigration if the table must be altered first, and ValueError for an invalid header.
         """
         migrations = self._stored.get(name)
-        if self._described_for.get(name, Migrations()) != migrations:  # another task has migrated it
+        # The table was migrated, possibly by another task, so reload its description.
+        if self._described_for.get(name, Migrations()) != migrations:
             self._described_for[name] = migrations
             self._tables.refresh(name)
         is_plain = not any(header == RENAMES for record in records for header, _ in record.headers)
@@ -93,10 +97,12 @@ class RenamedColumns:
         steps = [*migrations.steps, *pending]
         renamer = Renamer(steps, are_envelopes=are_envelopes)
         renamed = list(map(renamer.renamed, records, headers))
-        topics = {step.topic for step in steps}  # others may share the table
+        # Consider only the topics with migrations. Other topics may write to the same table.
+        topics = {step.topic for step in steps}
         of_topics = [record for record in renamed if (record.original_topic or record.topic) in topics]
         fields = _fields(of_topics, are_envelopes)
-        # A drop is not even stored until the name is reused, so it needs no privileges.
+        # A dropped column causes no migration until its name is used again. The sink thus needs no extra privileges for
+        # a plain drop.
         dropped = {*migrations.dropped, *(step.old for step in pending)}
         if migrations.planned or any(step.new for step in pending) or not dropped.isdisjoint(fields):
             names = set(_fields(records, are_envelopes))
@@ -113,14 +119,15 @@ class RenamedColumns:
         reused = self._reused.get(name, ())
         if not (reused or any(map(is_retype, steps))) or all(map(is_, renamed, records)):
             return renamed
-        # Keep an older value if its column can store it, because a table that logs changes would not get it again.
+        # Keep values of a field's old type if the column can still store them. A table that logs all changes would
+        # otherwise lose them, because a snapshot sends only current values.
         takes = partial(self._retyped.takes, self._tables.get(name))
         renamer = Renamer(steps, are_envelopes=are_envelopes, takes=takes)
         pairs = list(zip(records, headers, strict=True))
         if self._options.pk_mode == "record_key" and self._options.insert_mode != "insert":
             pairs = [pair for pair in pairs if not renamer.has_former_key(*pair, reused)]
         if skipped := len(records) - len(pairs):
-            logger.info("skipped %d records for %s whose key has its former type; their rows follow", skipped, name)
+            logger.info("skipped %d records for %s with an old key type; a snapshot sends the rows", skipped, name)
         return [renamer.renamed(*pair) for pair in pairs]
 
     def _garbled(self, table: SqlTable | None, migrations: Migrations, fields: Fields) -> tuple[str, Schema] | None:
@@ -145,7 +152,7 @@ class RenamedColumns:
             self._tables.alterations.await_batches()
             self._stored.forget()
             migrations, table = self._stored.get(name), self._db.find(name)
-            if table is None:  # the batch had created it, for a key that the source has since replaced
+            if table is None:  # The rolled-back batch had created the table with an outdated key type.
                 self._reused[name] = batch.fields
             elif garbled := self._garbled(table, migrations, batch.fields):
                 column, schema = garbled
@@ -155,7 +162,10 @@ class RenamedColumns:
         self._tables.refresh(name)
 
     def _has_others(self, table: SqlTable, migrations: Migrations, batch: _Batch) -> bool:
-        """Return whether the table may hold more than a copy: another source table's rows, or a change log."""
+        """Return whether the table may have rows that a snapshot of this source table would not rewrite.
+
+        That is the case if other source tables share it, or if it keeps a log of changes.
+        """
         is_shared = len({step.topic for step in migrations.steps}) > 1 or self.is_shared(table.name, batch.topic)
         return is_shared or self._options.insert_mode == "insert" or self._options.pk_mode in ("none", "kafka")
 
@@ -183,7 +193,7 @@ class RenamedColumns:
             alterations.await_batches()
             self._stored.forget()
             migrations, table = self._stored.get(name), self._db.find(name)
-            if len(migrations.steps) != known_steps:  # another task was first
+            if len(migrations.steps) != known_steps:  # Another task has already applied these steps.
                 return
             planned, migrations.planned = migrations.planned, None
             if planned and table and list(table.columns)[: len(planned.columns)] == planned.columns:
@@ -193,7 +203,7 @@ class RenamedColumns:
             else:
                 self._clear(table, migrations, batch)
             self._stored.put(name, migrations)
-        if stop is not None:  # raised only now, so that the plan is committed
+        if stop is not None:  # Raise only after the transaction, so that the plan is stored even if the task stops.
             raise stop
 
     def _apply(
@@ -203,7 +213,7 @@ class RenamedColumns:
 
         If the user has to run the statements, store the plan and return the error to raise.
         """
-        if table is None:  # it gets the new names when it is created
+        if table is None:  # There is nothing to rename. The table will be created with the new names.
             _complete(migrations, Plan(list(steps), [], []))
             return None
         plan, renames = self._plan(table, steps, migrations.dropped, batch)
@@ -252,19 +262,22 @@ class RenamedColumns:
                 stale[step.old] = None
             elif old is None:
                 if step.new in stale and self._options.evolves and (new := names.column(step.new)) is not None:
-                    if step.old not in batch.former_names:  # otherwise its column would exist by now
+                    # If the batch had the old field, the sink would have created a column for it.
+                    if step.old not in batch.former_names:
                         if renames:  # apply the earlier renames before examining the rows
                             break
                         self._require_empty(table, new, step)
                 else:
                     stale.pop(step.new, None)
-            elif (new := names.column(step.new)) == old:  # only the case differs, and the field still finds it
-                is_visible = self._db.family == "postgresql" and self._options.evolves  # user queries see the case
+            # Only the case has changed. The sink needs no rename, because it ignores case when it looks up columns.
+            elif (new := names.column(step.new)) == old:
+                # Rename it in PostgreSQL anyway, because the case matters for the user's queries.
+                is_visible = self._db.family == "postgresql" and self._options.evolves
                 if is_visible and old == step.old != (spelled := self._tables.identifier(step.new)):
                     columns[columns.index(old)] = spelled
                     renames.append((old, spelled))
             elif new is not None and step.new not in stale:
-                if not renames:  # a merge is committed alone, after the earlier renames
+                if not renames:  # A merge needs its own transaction, so it waits until the earlier renames are applied.
                     if self._merge(table, old, new, step, batch.fields):
                         stale[step.old] = None
                     done.append(step)
@@ -304,8 +317,9 @@ class RenamedColumns:
     def _doubt_replacement(self, table: SqlTable, old: str, new: str, fields: Fields) -> str | None:
         """Return a reason to suspect that the user has already renamed `old` to `new`, or None.
 
-        After such a rename, an older record adds `old` again as the last column, which is NULL in existing rows. If the
-        source may have these NULLs too, only log a warning.
+        If the user renamed the column early, an older record makes the sink add `old` again. That column is then the
+        table's last, and is NULL in the existing rows. If the source column is nullable, these NULLs prove nothing, so
+        only a warning is logged.
         """
         columns = list(table.columns)
         if not self._options.evolves or columns.index(old) < columns.index(new):
@@ -323,10 +337,11 @@ class RenamedColumns:
         return None
 
     def _require_empty(self, table: SqlTable, column: str, step: Step) -> None:
-        """Raise UnusableTable if a rename's target column may hold the values of a dropped column.
+        """Raise UnusableTable if `column`, the new name in a rename, may still hold outdated values.
 
-        The table lacks the rename's old column. The sink cannot tell whether the user has renamed that column, or
-        whether it was never created.
+        The source has dropped `column` and given its name to another column, which the target table lacks. Either the
+        user has already made the same change, or the target never had that other column. In the second case, `column`
+        still holds the dropped values. The sink cannot tell the two cases apart.
         """
         if not step.id.endswith(READ_AGAIN_SUFFIX) and self._has_values(table, column):
             statements = self._tables.alterations.rename(table, [(column, None)])
@@ -342,9 +357,11 @@ class RenamedColumns:
         Return whether values were copied. Raise UnusableTable if it is unclear which column has a row's latest value.
         """
         has_values, schema = self._has_values(table, new), fields.get(step.new or "")
-        if has_values and step.old in fields and not self._has_values(table, old):  # renamed and added again by hand
+        # The user has already renamed the column, and added a new column with the old name.
+        if has_values and step.old in fields and not self._has_values(table, old):
             return False
-        # A NULL in the old column is ambiguous: it may be the latest value, or the new column may have a later one.
+        # Merge only if NULLs are unambiguous. If a row has NULL in the old column and a value in the new column, either
+        # could be the more recent.
         if not has_values or step.id.endswith(READ_AGAIN_SUFFIX) or (schema is not None and not schema.optional):
             name, source, target = self._db.quote(table.name), self._db.quote(old), self._db.quote(new)
             self._db.execute(f"UPDATE {name} SET {target} = {source} WHERE {source} IS NOT NULL")
@@ -376,7 +393,7 @@ class RenamedColumns:
     def _clear(self, table: SqlTable | None, migrations: Migrations, batch: _Batch) -> None:
         """Prepare the column of one field that the source has dropped and then added again.
 
-        If that is safe, the column is replaced or its old values are set to NULL. Otherwise it is left unchanged.
+        The column is dropped, or its old values are set to NULL. If neither is safe, the column is left unchanged.
         """
         field = next((field for field in migrations.dropped if field in batch.fields), None)
         if field is None:
@@ -391,19 +408,24 @@ class RenamedColumns:
         may_replace = self._options.evolves and not (is_key or has_others)
         drops = [step for step in migrations.steps if step.old == field and step.new is None]
         if drops and is_retype(drops[-1]):
-            if schema is not None:  # an archive has rows that are not sent again
+            # Do not replace the column of a table that keeps deleted rows, because the source will not send those rows
+            # again.
+            if schema is not None:
                 self._retype(table, column, schema, may_replace=may_replace and self._options.removes_gone_rows)
             return
         if may_replace and self._count_other_kinds(table, {field: schema}):
-            self._tables.execute(cause, alterations.rename(table, [(column, None)]))  # the batch adds it again
+            # The retried batch adds the column again, with the new type.
+            self._tables.execute(cause, alterations.rename(table, [(column, None)]))
             return
-        if batch.is_read_again:  # rows that are no longer in the source, as in an archive, keep their values
+        # The snapshot will overwrite the column. Rows that the source has deleted keep their old values.
+        if batch.is_read_again:
             return
         if has_others:
             logger.warning("the column %s of %s was dropped and added again: %s", column, table.name, READ_AGAIN)
             return
         if column in table.traits.not_null or is_key:
-            if is_key or (schema is not None and not schema.optional):  # all rows have a value, and are sent again
+            # No clearing is needed, because the source sends a new value for every row.
+            if is_key or (schema is not None and not schema.optional):
                 return
             self._evolve(cause, alterations.allow_null(table, column))
         quoted = self._db.quote(column)
@@ -428,7 +450,7 @@ class RenamedColumns:
         if may_replace and retyped.differs(table, column, schema):
             try:
                 self._tables.execute(cause, self._tables.alterations.rename(table, [(column, None)]))
-                return  # the batch adds it again
+                return  # the retried batch adds the column again, with the new type
             except UnusableTable as error:
                 if is_garbled:
                     raise

@@ -1,8 +1,10 @@
-"""Reads the header `moldau.renames`, and gives an older record the field names that its table has now.
+"""Reads the header `moldau.renames`, and renames the fields of older records to the current column names.
 
-The header lists the steps (renames and drops) that precede its record, each as `[old, new, id]`. `new` is null for a
-dropped column. The list restarts when the source's offsets are reset. A record that lacks a step therefore counts as
-older than the step only if its timestamps confirm that.
+The header lists the steps (renames and drops) that happened before its record, each as `[old, new, id]`. `new` is null
+for a dropped column.
+
+A record whose header lacks a step is usually older than that step. However, the list starts over when the source's
+offsets are reset, so the record's timestamps are checked too.
 """
 
 from __future__ import annotations
@@ -47,7 +49,8 @@ def shown_steps(record: SinkRecord, steps: Sequence[Step], *, is_envelope: bool)
     if isinstance(row, dict):
         fields = row.keys() | (record.key if isinstance(record.key, dict) else ())
         return [step for step, name in zip(steps, names, strict=True) if name is None or name in fields]
-    # A tombstone shows only its key. The later steps wait for a row.
+    # A tombstone has only key fields. Return the steps up to the last rename of a key field. The rest are handled when
+    # a full row arrives.
     key = record.key if isinstance(record.key, dict) else {}
     return steps[: max((index + 1 for index, name in enumerate(names) if name in key), default=0)]
 
@@ -75,7 +78,7 @@ def _parsed(header: bytes) -> list[tuple[str, str | None, str]]:
     """Parse the renames header into (old name, new name, id) tuples. Raise ValueError if it is invalid."""
     try:
         steps = msgspec.json.decode(header)
-        if isinstance(steps, str):  # a header converter has quoted it
+        if isinstance(steps, str):  # A header converter has encoded the JSON a second time, as a string.
             steps = msgspec.json.decode(steps)
         names = msgspec.convert([step[:2] for step in steps], list[tuple[str, str | None]])
     except (msgspec.MsgspecError, TypeError, KeyError):
@@ -154,7 +157,7 @@ class Renamer:
             value = value | {part: _renamed(value[part], steps) for part in _ROWS if part in value}
         else:
             value = _renamed(value, steps)
-        # A key keeps a dropped column, or it would no longer identify its row.
+        # Do not remove dropped columns from the key, which must still identify its row.
         key_steps = [step for step in steps if step.new is not None]
         return structs.replace(
             record,

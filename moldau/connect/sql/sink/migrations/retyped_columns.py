@@ -55,7 +55,10 @@ class RetypedColumns:
         return None not in groups and len(groups) > 1
 
     def garbles(self, table: SqlTable, column: str, schema: Schema) -> bool:
-        """Return whether the column would reject all of the field's values, or corrupt them, as into Base64."""
+        """Return whether the column would reject or corrupt all of the field's values.
+
+        For example, a text column would store bytes as Base64.
+        """
         if not self.differs(table, column, schema):
             return False
         wanted, kind = self._wanted(schema), table.kinds[column]
@@ -63,7 +66,8 @@ class RetypedColumns:
             return True
         if _group(wanted) == _BITS and kind in (ColumnKind.INTEGER, ColumnKind.BOOLEAN):
             return False
-        return kind not in _TEXTUAL and kind_of(wanted) is not ColumnKind.TEXT  # text is parsed, or rejected
+        # Text is safe on either side. A text column stores any value, and other columns parse text or reject it.
+        return kind not in _TEXTUAL and kind_of(wanted) is not ColumnKind.TEXT
 
     def as_text(self, table: SqlTable, column: str, schema: Schema) -> list[str]:
         """Return the statements that convert a decimal or float column to text, if its source is now text.
@@ -107,7 +111,8 @@ class RetypedColumns:
         ((column, schema),) = columns.items()
         cause, wanted = f"if the source has changed the type of {column}", self._wanted(schema)
         is_cast = self._db.family == "postgresql" and table.kinds[column] is not ColumnKind.BYTES
-        if is_cast and isinstance(wanted, sa.Text):  # a cast keeps the values
+        # PostgreSQL can cast the column to text in place, which keeps its values.
+        if is_cast and isinstance(wanted, sa.Text):
             return f"{cause}, {READ_AGAIN}, and run: {script(self._alterations.retype(table, column, wanted))}"
         return f"{cause}, {READ_AGAIN}, and {self.replacement(table, column, schema)}"
 
@@ -117,4 +122,5 @@ class RetypedColumns:
 
 
 def _group(type_: _Type) -> str | None:
+    """Return the broad group of a column type, such as "date", or None if it is in no group."""
     return next((group for types, group in _GROUPS if isinstance(type_, types)), None)

@@ -78,13 +78,15 @@ class TableDefinition:
             " ".join([f"CREATE TABLE {_REBUILT} ({body})", *self._options]),
             f"INSERT INTO {_REBUILT} ({columns}) SELECT {columns} FROM {name}",
             f"DROP TABLE {name}",
-            "PRAGMA legacy_alter_table = ON",  # otherwise views of the dropped table make the rename fail
+            # Without this pragma, the rename fails if a view refers to the dropped table.
+            "PRAGMA legacy_alter_table = ON",
             f"ALTER TABLE {_REBUILT} RENAME TO {name}",
             "PRAGMA legacy_alter_table = OFF",
             *self._dependents,
         ]
 
     def _column(self, column: str) -> list[str]:
+        """Return the editable list of words that defines a column."""
         return self._parts[list(self._table.columns).index(column)]  # columns come before constraints
 
 

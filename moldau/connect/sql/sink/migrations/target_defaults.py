@@ -1,8 +1,10 @@
-"""Warns when a target's default fills a nullable column that captured records lack.
+"""Warns if captured records lack a nullable column for which the target table has a default.
 
-If the records are older than the source's column, the source may have NULL where the target gets the default. The
-column may also exist only in the target, and then the default is wanted. Only a record with the field could tell the
-two cases apart. The warning does not wait for such a record, because another task or a later run may get it.
+There are two possible causes. The records may be from before the source added the column; the target then stores its
+default where the source may have NULL. Or the column may exist only in the target; the default is then intended.
+
+A later record that has the field would reveal the first cause. This task may never see such a record, so it warns at
+once.
 """
 
 from __future__ import annotations

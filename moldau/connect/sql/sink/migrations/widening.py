@@ -65,14 +65,18 @@ class Widening:
                 break
             cause = f"the column {column} of the table {table.name} is GENERATED ALWAYS, so it cannot be updated"
             table = self._tables.evolved(table, cause, alterations.allow_identity_updates(table, column))
-        # Without schema evolution, updates still work, and the error of an insert shows the statement.
+        # Without schema evolution, leave the column alone. Updates still work, and a failing insert reports the
+        # statement to run.
         while options.evolves and options.insert_mode != "update" and (column := self._dropped(table, records, keys)):
             cause = f"the column {column} of the table {table.name} cannot be null, but its source lacks it"
             table = self._tables.evolved(table, cause, alterations.allow_null(table, column))
         return table
 
     def _dropped(self, table: SqlTable, records: Sequence[SinkRecord], keys: Sequence[str]) -> str | None:
-        """Return a NOT NULL column without a default that some of the records lack, or None. Keys do not count."""
+        """Return a required column that some of the records lack, or None.
+
+        A column is required if it is NOT NULL and has no default. Key columns are ignored.
+        """
         required = table.traits.required - table.generated - set(map(table.column, keys))
         if not required or self._db.family == "generic":
             return None
@@ -105,7 +109,8 @@ class Widening:
             known = [of_record[field] for of_record in schemas if field in of_record]
             is_stricter = column in table.traits.not_null and (not known or any(schema.optional for schema in known))
             has_null = is_stricter and any(row.get(field, 0) is None for row in rows)
-            # A trigger may supply the value. If it does not, the resulting error shows the statement.
+            # Try the write anyway, because a trigger may replace the NULL. If the write fails, the error has the
+            # statement to run.
             is_left = table.traits.has_triggers and not self._options.evolves and self._db.family == "postgresql"
             if has_null and not is_left and column not in self._db.primary_key(table.name):
                 cause = f"{subject} cannot be null, but its source can"
@@ -151,7 +156,7 @@ class Widening:
     def _varying(self, table: SqlTable, column: str, values: Iterable[Any], schema: Schema) -> _Type | None:
         """Return a VARCHAR or VARBINARY type if a MySQL CHAR, ENUM or BINARY column cannot keep these values.
 
-        Such values show that the source's column has changed its type. Otherwise return None.
+        Such values show that the source column's type has changed. Return None if the column can keep all the values.
         """
         declared = self._declared(table, column)
         if schema.type == "bytes" and declared.startswith("binary("):
@@ -160,8 +165,8 @@ class Widening:
         if schema.type != "string" or schema.name is not None:
             return None
         texts = (value for value in values if isinstance(value, str))
-        # Earlier releases let the server remove trailing spaces. An upgraded sink that may not alter the column
-        # continues to do so.
+        # MySQL strips trailing spaces from CHAR values, which earlier releases accepted. For compatibility, an upgraded
+        # sink without schema evolution still accepts this.
         keeps_spaces = self._options.evolves or self._options.is_new
         if declared.startswith("char(") and keeps_spaces and any(text.endswith(" ") for text in texts):
             return sa.String(self._length(table, column))
@@ -189,7 +194,8 @@ class Widening:
             allowed = self._range(type_)
             return -(2 ** (bits - 1)) in allowed and 2 ** (bits - 1) - 1 in allowed
         if kind is ColumnKind.FLOAT:
-            if self._db.family == "mysql" and "," in self._declared(table, column):  # it has a fixed number of digits
+            # FLOAT(M,D) and DOUBLE(M,D) round to a fixed number of digits.
+            if self._db.family == "mysql" and "," in self._declared(table, column):
                 return False
             return schema.type == "float" or not isinstance(type_, sa.REAL)
         if kind is ColumnKind.DECIMAL:
@@ -209,7 +215,7 @@ class Widening:
             values = self._db.fitted(table, column, values)
         except ValueError as error:
             return isinstance(error, ValueChanged) and self._may_round and kind is not ColumnKind.TEXT
-        # The dialects leave these limits to the server.
+        # Check ranges and lengths here, because `fitted` leaves some of these checks to the server.
         if kind is ColumnKind.INTEGER:
             return min(values) in self._range(type_) and max(values) in self._range(type_)
         if self._db.family == "sqlite":
@@ -221,7 +227,8 @@ class Widening:
             in_bytes = kind is ColumnKind.TEXT and not getattr(type_, "length", None)
             return max(map(len, map(str.encode, values) if in_bytes else values)) <= length
         if isinstance(type_, sa.REAL) and schema is not None and self._options.evolves and not self._may_round:
-            # A rounded real prints like the value now, but would show its error if the column is widened later.
+            # Require an exact match. A REAL prints 0.1 correctly, but shows 0.10000000149 once the column is widened to
+            # a double.
             return all(value != value or struct.unpack("f", struct.pack("f", value))[0] == value for value in values)
         return True
 
@@ -243,7 +250,8 @@ class Widening:
         wanted = debezium_types.new_column(schema, family, captured=True) if schema else column_type(None, values)
         assert wanted is not None
         wanted_kind = kind_of(wanted)
-        if kind is ColumnKind.DECIMAL and _converts(kind, values):  # also text, as with decimal.handling.mode=string
+        # This includes numbers that arrive as text, as with decimal.handling.mode=string.
+        if kind is ColumnKind.DECIMAL and _converts(kind, values):
             return sa.Text() if family == "sqlite" else self._decimal(type_, values, schema)
         is_string = schema is not None and (schema.name is None or (schema.type == "string" and kind in _NUMBERS))
         if kind is ColumnKind.TEXT or (wanted_kind is ColumnKind.TEXT and is_string):
@@ -279,9 +287,10 @@ class Widening:
     def _string(self, table: SqlTable, column: str, values: Sequence[Any]) -> _Type:
         """Return a text type for the column that is long enough for these values."""
         type_, longest = table.columns[column], max(map(len, map(text_of, values)))
-        if isinstance(type_, sa.CHAR):  # its values are padded to the source's length
+        if isinstance(type_, sa.CHAR):  # CHAR values arrive padded, so their length is the source column's length.
             return sa.CHAR(longest)
-        if self._db.family == "mysql" and not isinstance(type_, sa.Text):  # it may be indexed, so avoid TEXT
+        # Prefer VARCHAR, because the column may be indexed and MySQL cannot fully index TEXT.
+        if self._db.family == "mysql" and not isinstance(type_, sa.Text):
             length = max(2 * (getattr(type_, "length", None) or 0), longest, 255)
             if longest <= _MYSQL_KEY_CHARACTERS:
                 return sa.String(min(length, _MYSQL_KEY_CHARACTERS))
@@ -294,6 +303,7 @@ def _text(declared: str) -> str:
 
 
 def _converts(kind: ColumnKind, values: Sequence[Any]) -> bool:
+    """Return whether all the values can be converted for this kind of column."""
     with suppress(ValueError):
         convert(kind, values)
         return True

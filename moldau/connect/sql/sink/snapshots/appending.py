@@ -1,7 +1,8 @@
 """Decides whether a table appends a row for each record, instead of keeping one row for each source key.
 
-A table appends with `insert.mode=insert`, or if its key includes the record's offset, time or other metadata. For such
-a table, the sink skips the rows that capture repeats automatically.
+A table appends with `insert.mode=insert`, or if its key includes the record's offset, time or other metadata. Change
+capture sometimes sends existing rows again on its own. The sink skips those rows for an appending table, to avoid
+duplicates.
 """
 
 from __future__ import annotations
@@ -12,17 +13,17 @@ from collections.abc import Collection
 from moldau.connect.records import SinkRecord
 from moldau.connect.sql.sink.options import SinkOptions
 
-# Matches the metadata fields that ExtractNewRecordState adds, except fields that are the same for all events.
+# Matches the metadata fields from ExtractNewRecordState that differ between events, such as `__ts_ms`.
 _EVENT_FIELD = re.compile(r"__(?!deleted$|dbz__|(source_)?(table|schema|db|name|connector)$)")
 
 
 def appends(options: SinkOptions, record: SinkRecord, event_fields: Collection[str], *, is_log: bool) -> bool:
-    """Return whether a row that is captured a second time would be stored beside the first.
+    """Return whether capturing the same row again would add a duplicate row to the table.
 
     Args:
         options: The sink's options.
         record: The row's record.
-        event_fields: The fields that the sink's transforms fill with facts about each record.
+        event_fields: The fields that the sink's transforms fill with record metadata, such as the offset.
         is_log: Whether the table stores change events as rows.
     """
     if options.insert_mode == "insert" or options.pk_mode in ("none", "kafka"):

@@ -7,15 +7,15 @@ record belongs to (see `snapshot_marks`). The sink tracks a snapshot in three st
 2. It waits until all of the snapshot's records have arrived, in all partitions and tasks.
 3. It deletes the rows whose keys were not noted.
 
-The table is therefore never empty meanwhile. An older record may still arrive afterwards from another partition. It is
-skipped, because its row is either gone or was written by a later record. A truncate is treated as a snapshot without
-rows.
+The table therefore stays filled while the snapshot is running. A record from before the snapshot may still arrive
+afterwards, from another partition. Such a record is skipped, because the snapshot has either deleted or rewritten its
+row. A truncate is treated as a snapshot without rows.
 
 Nothing is deleted if records are missing, for example because of retention, compaction or a filter. Nothing is deleted
 from a table with other writers (see `table_writers`) or, by default, from a table that had rows before the sink.
 
-All state is in the database, and is committed with the rows. Tasks lock a copy in shared mode, and exclusively while
-they track a snapshot.
+All state is in the database, and is committed with the rows. A task normally takes a shared lock on a copy's state.
+While it tracks a snapshot, it takes an exclusive lock.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class _Followed:
     copy: Copy
     tracking: Tracking
     progress: SnapshotProgress | None
-    stored: tuple[Tracking, bytes]  # to notice changes
+    stored: tuple[Tracking, bytes]  # the state as it is in the database, used to skip unnecessary writes
     pending: list[SinkRecord] = field(default_factory=list)
     notes_pending: bool = False  # whether the keys of the pending records must be noted
 
@@ -85,7 +85,7 @@ class GoneRows:
         self, database: Database, options: SinkOptions, tables: TargetTables, rows: RowWriter, connector: str
     ) -> None:
         self._origins = Origins()
-        self.counts: Counter[str] = Counter()  # since `lock`
+        self.counts: Counter[str] = Counter()  # reset by each call of `lock`
         self._db = database
         self._options = options
         self._tables = tables
@@ -98,19 +98,24 @@ class GoneRows:
         self._has_store = False
         self._obstacle = None if options.deletes or options.truncates else "delete.enabled is false"
         self._copies: set[Copy] = set()  # the copies that get captured records
-        self._sources: dict[Copy, set[object]] = defaultdict(set)  # as far as this task has seen them
-        self._dropped: set[Copy] = set()  # kept until the commit, because MySQL repeats a batch after DDL
+        # The source tables that this task has seen for each copy.
+        self._sources: dict[Copy, set[object]] = defaultdict(set)
+        # The copies whose table was found dropped. They are remembered until the commit, because in MySQL the batch is
+        # retried after the table is created again.
+        self._dropped: set[Copy] = set()
         self._warnings = LogLimiter(logger)
-        self._partitions: dict[str, int] = defaultdict(int)  # by topic: a lower bound of the count
+        self._partitions: dict[str, int] = defaultdict(int)  # the lowest possible partition count of each topic
         self._followed: dict[Copy, _Followed] = {}
-        self._committed: dict[Copy, SnapshotProgress | None] = {}  # as this task last saw it; only a hint
-        self._ignored: dict[Copy, int] = {}  # the last snapshot of a copy that is not followed
+        # The last committed progress that this task saw. Another task may have changed it since.
+        self._committed: dict[Copy, SnapshotProgress | None] = {}
+        # For each untracked copy: the id of the last snapshot that a warning was logged for.
+        self._ignored: dict[Copy, int] = {}
         self._ignoring: dict[Copy, int] = {}  # the additions to `_ignored` from this batch
         self._incomplete: set[tuple[int, str]] = set()  # the snapshots with a rejected record, by id and topic
         self._messages: list[tuple[int, str]] = []  # to log after the commit
 
     def open(self, partitions: Iterable[TopicPartition], origins: Origins) -> None:
-        """Remember the origins and the lowest possible partition counts of newly assigned topics."""
+        """Remember `origins`, and update each topic's minimum partition count from the assigned partitions."""
         self._origins = origins
         for topic, partition in partitions:
             self._partitions[topic] = max(self._partitions[topic], partition + 1)
@@ -128,7 +133,9 @@ class GoneRows:
                 continue
             for source, record in dict(zip(map(source_of, of_topic), of_topic, strict=True)).items():
                 if event_kind(record) is not EventKind.METADATA:
-                    with suppress(ValueError):  # a tombstone names no table, and another record is rejected later
+                    # Skip records whose table cannot be named. A tombstone has no source, and other such records are
+                    # rejected later.
+                    with suppress(ValueError):
                         name = self._tables.name_for(topic, record.value["source"] if source[1] else None)
                         sources[Copy(name, original or topic)].add(source)
             if not (self._has_store or has_marks or self._obstacle):
@@ -139,11 +146,13 @@ class GoneRows:
                 self._has_store = True
             except CannotCreate as error:
                 self._obstacle = f"{error}; let its user create tables, restart it, and {_READ_AGAIN}"
-                self._writers = TableWriters(self._db, self._connector)  # to register each copy as not tracked
+                # Start over, so that each copy is registered again, now as untracked.
+                self._writers = TableWriters(self._db, self._connector)
         options = self._options
         may_collide = options.insert_mode == "upsert" and options.pk_mode != "kafka" and not options.shares_tables
-        # Check only if the sharing is accidental, which it is not with a fixed name or a router. An upgraded sink
-        # cannot check, because it has not registered all its sources.
+        # Check only for accidental sharing, where source tables in different schemas have the same name. With a fixed
+        # table name or a router, sharing is intended. An upgraded sink skips the check, because earlier releases did
+        # not register their sources.
         if may_collide and options.is_new and self._tables.by_source and "${source.table}" in options.table_format:
             for copy in {copy.table: copy for copy in sources if sources[copy] - self._sources[copy]}.values():
                 # Errors are ignored here, because the write reports them.
@@ -158,8 +167,8 @@ class GoneRows:
     def _require_own_rows(self, copy: Copy, records: Sequence[SinkRecord]) -> None:
         """Raise UnusableTable if a new source table would overwrite a row from another source table.
 
-        Stored rows do not name their source. Only in a source's first batch is an existing row certain to be from
-        elsewhere.
+        Stored rows do not record their source. The check therefore works only for a source table's first batch, when
+        any existing row must have come from another source.
         """
         known = self._writers.source_tables(copy.table)
         has_other_rows = bool(known) and not self._writers.older_rows(copy, is_routed=False)
@@ -169,7 +178,8 @@ class GoneRows:
                 continue
             source, row = str(source_of(event)[1]), event.value.get("after")
             flat = structs.replace(event, value=row or event.value.get("before"), value_schema=row_schema(event))
-            key = repr(key_of(self._options, flat))  # raises for a truncate, which ends the check
+            # A truncate has no key, so this raises and the caller ends the check.
+            key = repr(key_of(self._options, flat))
             owner, earlier = written.get(key, (None, None))
             written[key] = source, row
             if source.casefold() in known or source == owner or event.value["op"] not in ("c", "r"):
@@ -218,7 +228,8 @@ class GoneRows:
             had_rows = tracking is Tracking.UNMARKED or (progress is not None and bool(progress.keys))
             if copy in self._dropped or (had_rows and self._tables.get(copy.table) is None):
                 self._dropped.add(copy)
-                # The mark is left out, because a snapshot that begins with this record repairs the copy too.
+                # Remove the record's snapshot mark. A snapshot that begins with this very record then counts as
+                # repairing the table.
                 self._rows.wrong.add(copy.table, "dropped_copies", structs.replace(batches[copy][0], headers=[]), 1)
 
     def _by_copy(self, name: TableName, records: Sequence[SinkRecord]) -> Iterable[tuple[Copy, list[SinkRecord]]]:
@@ -254,7 +265,7 @@ class GoneRows:
             name: The table.
             records: Its records.
             write: Writes records to it.
-            is_log: Whether the table stores change events as rows, and so is no copy.
+            is_log: Whether the table stores change events as rows instead of applying them.
         """
         if not self._copies:
             write(records)
@@ -267,7 +278,8 @@ class GoneRows:
             else:
                 self._follow(self._followed[copy], of_copy, write)
             if copy in self._copies and not (copy in self._followed and self._followed[copy].noting):
-                # `_remove` also does this, but is never called for a table whose rows are kept.
+                # Mark the table as repaired at a snapshot's last record. `_remove` does this too, but not for tables
+                # whose stale rows are kept.
                 for mark in (find_mark(headers) for headers, _ in groupby(of_copy, _HEADERS)):
                     if mark is not None and mark.state is SnapshotState.LAST:
                         self._rows.wrong.repaired(name, mark.id)
@@ -295,7 +307,8 @@ class GoneRows:
         kept: list[SinkRecord] = []
         for (headers, _), grouped in groupby(records, lambda record: (record.headers, record.key is None)):
             mark, run = find_mark(headers), list(grouped)
-            if not is_appended(run[0]):  # the first record had no key, but these have one
+            # Unlike the first record, these records have a key, so they cannot create duplicates.
+            if not is_appended(run[0]):
                 kept += run
             elif REPEATED_TABLE in headers and not (mark is not None and mark.id == emptied and _may_empty(mark)):
                 self.counts["skipped_repeated_rows"] += len(run)
@@ -341,7 +354,8 @@ class GoneRows:
             if mark.state is SnapshotState.KEPT and followed.noting:
                 progress.phase = Phase.KEPT
             elif followed.noting and _is_overtaken(progress, record, mark):
-                self._flush(followed, write)  # it may note keys
+                # Writing the pending records can change the progress, so check again afterwards.
+                self._flush(followed, write)
                 if followed.noting and _is_overtaken(progress, record, mark):
                     progress.phase, progress.is_overtaken = Phase.KEPT, True
             elif mark.state is SnapshotState.STOPPED and followed.noting:
@@ -351,7 +365,8 @@ class GoneRows:
         if is_late and progress.supersedes(record):
             self.counts["superseded_records"] += 1
             is_skipped = True
-        elif is_truncate and progress.phase is not Phase.KEPT:  # it would also delete later rows of other partitions
+        # Do not run the truncate itself, which would also delete newer rows from other partitions.
+        elif is_truncate and progress.phase is not Phase.KEPT:
             is_skipped |= is_late or (is_own and mark is not None and mark.state is SnapshotState.TRUNCATED)
         if not is_skipped:
             self._add(followed, [record], write, notes=progress.phase is Phase.NOTING and not is_late)
@@ -368,8 +383,8 @@ class GoneRows:
     def _begin(self, followed: _Followed, record: SinkRecord, mark: SnapshotMark, *, is_proof: bool) -> None:
         """Start tracking a new snapshot or truncate, and decide whether it may delete rows.
 
-        `is_proof` says that this record itself announces the snapshot or truncate, so no record after it can have been
-        missed.
+        `is_proof` says that this record is the very first record of the snapshot, or is the truncate event itself. The
+        sink then knows that it has not missed the beginning.
         """
         copy, options, was_tracked = followed.copy, self._options, followed.tracking is not Tracking.NONE
         progress = followed.progress = SnapshotProgress(mark.id, Phase.NOTING, record.timestamp, is_moved=mark.moved)
@@ -379,7 +394,8 @@ class GoneRows:
         setting = "truncate" if is_truncate or (is_empty and record.key is None) else "delete"
         is_enabled = options.truncates if setting == "truncate" else options.deletes
         if mark.state is SnapshotState.KEPT or not (is_enabled if is_truncate else options.removes_gone_rows):
-            progress.phase = Phase.KEPT  # no warning: the user chose this, or the truncate is reported elsewhere
+            # Do not warn. Either the user chose to keep the rows, or the skipped truncate is reported elsewhere.
+            progress.phase = Phase.KEPT
         elif not is_enabled:
             self._keep(followed, f"{setting}.enabled is false")
         elif options.insert_mode == "update" and not (is_truncate or options.removes_older_rows):
@@ -387,13 +403,15 @@ class GoneRows:
             self._keep(followed, why)
         elif options.insert_mode == "insert" and not is_empty:
             self._keep(followed, "insert.mode is insert; set it to upsert")
-        elif not (copy.topic == mark.topic or copy.topic.endswith(f".{mark.topic}")):  # a mirror adds a prefix
-            self._keep(followed, f"the records were captured for the topic {mark.topic}, and this may be only a part")
+        # The topic's name may have a prefix if it was mirrored from another cluster.
+        elif not (copy.topic == mark.topic or copy.topic.endswith(f".{mark.topic}")):
+            self._keep(followed, f"the records were captured for the topic {mark.topic}, so this topic may lack some")
         elif reason := self._sharing(copy) or (None if is_truncate else self._older_rows(copy, is_routed=mark.routed)):
             self._keep(followed, reason)
         elif is_empty and not is_proof:
             table = self._tables.get(copy.table)
-            if was_tracked or table is None or not self._db.has_rows(table.name):  # no row is newer than the mark
+            # The table can be emptied at once, because none of its rows is newer than the mark.
+            if was_tracked or table is None or not self._db.has_rows(table.name):
                 self._remove(followed)
             elif options.pk_mode != "record_value" and (options.pk_mode != "record_key" or record.key is None):
                 self._keep(followed, f"it has no key, and this sink may have missed that it was emptied; {_READ_AGAIN}")
@@ -451,7 +469,7 @@ class GoneRows:
         if (progress := followed.noting) is None or table.name != followed.copy.table:
             return
         types = {column: repr(table.columns[column]) for column in columns}
-        # A column that the table no longer has was renamed.
+        # Accept a different column name if the old column no longer exists, because it was then renamed.
         names_fit = all(old == new or old not in table.columns for old, new in zip(progress.keys, types, strict=False))
         is_same = names_fit and list(types.values()) == list(progress.keys.values())
         if not columns or (progress.keys and not is_same):
@@ -489,7 +507,7 @@ class GoneRows:
 
     def _delete(self, copy: Copy, table: SqlTable, snapshot: int, keys: Sequence[str]) -> int:
         """Delete the rows that the snapshot did not write, and return their number."""
-        self._db.finish()  # errors of earlier statements belong to records, and must not be caught below
+        self._db.finish()  # Finish pending statements first, so that the errors of bad records are not caught below.
         try:
             with self._rows.as_replica(table):
                 return self._store.delete_others(copy, table, snapshot, keys)
@@ -501,11 +519,15 @@ class GoneRows:
             ) from None
 
     def _give_up_waiting(self, followed: _Followed) -> None:
-        """Give up on an incomplete snapshot once all partitions are past it, or too many later records came."""
+        """Stop waiting for the missing records of a snapshot if they are unlikely to arrive.
+
+        That is the case once all partitions are past the snapshot's end, or after too many later records.
+        """
         progress, topic = followed.noting, followed.copy.topic
         if progress is None or progress.expected is None:
             return
-        if len(progress.ended) >= self._partitions[topic]:  # the topic may have more partitions than are known
+        # Look up the real partition count, because the known count is only a minimum.
+        if len(progress.ended) >= self._partitions[topic]:
             self._partitions[topic] = max(self._partitions[topic], self._origins.partition_count(topic))
         if len(progress.ended) >= self._partitions[topic] or progress.later > self._options.snapshot_wait_records:
             self._keep(
@@ -547,12 +569,15 @@ class GoneRows:
         """Return the snapshots that still wait for records. Call this outside a transaction."""
         copies = [copy for copy, now in self._committed.items() if now is not None and now.phase is Phase.NOTING]
         if copies:
-            with self._db.transaction():  # another task may have finished them
+            with self._db.transaction():  # Reload the progress, because another task may have finished these snapshots.
                 self._committed |= {copy: self._store.load(copy) for copy in copies}
         return {copy: now for copy in copies if (now := self._committed[copy]) and now.phase is Phase.NOTING}
 
     def warn_of_unfinished(self) -> None:
-        """Warn about snapshots that ended with records missing. The records may be unread so far, or lost."""
+        """Warn about snapshots whose end was seen, but which still lack records.
+
+        The missing records may be lost, or may simply not have been read yet.
+        """
         for copy, progress in self._unfinished().items():
             if progress.expected is not None:
                 logger.warning(
@@ -573,13 +598,15 @@ class GoneRows:
 
 
 def is_captured(record: SinkRecord) -> bool:
+    """Return whether the record comes from change data capture."""
     return any(source_of(record)) or find_mark(record.headers) is not None
 
 
 def _has_repeats(records: Iterable[SinkRecord]) -> bool:
     """Return whether a record has a header that marks it as a row that capture has sent again.
 
-    A user's transform may have removed every other sign that the record was captured.
+    These headers are checked separately, because a transform may have removed all other signs of change capture from
+    the record.
     """
     return any(REPEATED_TABLE in headers or REPEATED_ROW in headers for headers in filter(None, map(_HEADERS, records)))
 

@@ -10,13 +10,14 @@ import msgspec
 from moldau.connect.records import SinkRecord
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, SnapshotMark, SnapshotState
 
-# A producer may stamp a batch when it sends it, so an earlier record can have a slightly later timestamp.
+# The tolerance for comparing timestamps. A producer may set them when it sends a batch, so an earlier record can have a
+# slightly later timestamp.
 TIMESTAMP_SLACK_MS = 10_000
 
 
 class Phase(StrEnum):
-    NOTING = "noting"  # the keys that are written are noted
-    REMOVED = "removed"  # the rows that were not noted are deleted
+    NOTING = "noting"  # the snapshot is in progress, and the keys of written rows are being recorded
+    REMOVED = "removed"  # the snapshot is complete, and the rows that it lacked were deleted
     KEPT = "kept"  # no row is deleted for this snapshot
 
 
@@ -25,15 +26,15 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
 
     id: int
     phase: Phase
-    since_ms: int  # the timestamp of a record of this snapshot; earlier records are not newer
+    since_ms: int  # the timestamp of the first record that was seen from this snapshot
     expected: int | None = None  # the number of records in the complete snapshot, once it is known
     counted: int = 0
     later: int = 0  # how many later records came while the snapshot was still incomplete
-    begun: set[int] = set()  # the partitions that have had a record with this id
+    begun: set[int] = set()  # the partitions that have delivered a record with this snapshot's id
     ended: set[int] = set()  # the partitions that are past the end of the snapshot
     keys: dict[str, str] = {}  # the type of each key column, once keys are noted
     is_overtaken: bool = False  # whether the next snapshot was announced early, and replaces this one
-    key_form: int | None = None  # a checksum of the names and types in its records' keys
+    key_form: int | None = None  # a checksum of the field names and types of the snapshot's keys
     is_moved: bool = False  # see `SnapshotMark.moved`
 
     def precedes(self, record: SinkRecord, mark: SnapshotMark | None) -> bool:
@@ -49,9 +50,9 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
     def supersedes(self, late: SinkRecord) -> bool:
         """Return whether a record from before the snapshot must be skipped.
 
-        It is skipped once the snapshot has deleted rows. During the snapshot, it is skipped if it could overwrite a
-        newer record of its row from another partition. That can happen after the key's names or types have changed, or
-        after partitions were added.
+        After the snapshot has deleted the stale rows, every such record is skipped. While the snapshot is in progress,
+        a record is skipped only if its row may have moved to another partition, because it could then overwrite newer
+        data. Rows move if the key's fields or types change, or if partitions are added.
         """
         if self.phase is not Phase.NOTING:
             return self.phase is Phase.REMOVED
@@ -63,14 +64,16 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
         if self.phase is not Phase.NOTING:
             return
         self.counted += mark.is_counted
-        has_own_key = mark.is_counted or AWAITS_SNAPSHOT not in record.headers  # otherwise the key may be new
+        # A record that announces the next snapshot may already have that snapshot's key format.
+        has_own_key = mark.is_counted or AWAITS_SNAPSHOT not in record.headers
         if self.key_form is None and record.value is not None and has_own_key:
             self.key_form = _key_form(record)
         if mark.state is SnapshotState.READING:
             return
         self.ended.add(record.partition)
         self.later += mark.state is not SnapshotState.LAST
-        # A snapshot without rows is complete when its opening record arrives, which proves that nothing was missed.
+        # A snapshot without rows consists of a single marker record or truncate event, and is complete once that
+        # arrives.
         self.expected = mark.rows or 1
         if not mark.rows and (mark.carrier or is_truncate):
             self.counted = 1

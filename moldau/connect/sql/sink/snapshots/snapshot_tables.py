@@ -3,10 +3,12 @@
     moldau_connect_snapshots               id | content    the `SnapshotProgress` of each copy, as JSON
     moldau_connect_keys_COPY_SNAPSHOT      k0 | k1 | ...   the keys that were written since a snapshot began
 
-`id` is the SHA-256 of the connector, the table and the topic, and COPY is its first 16 digits. A key table has the
-types of the target's key columns, so that the database compares keys in the same way. It is dropped only after the
-transaction that finishes its snapshot, because DDL commits in MySQL. A key table that a crash leaves behind is dropped
-at the next start.
+A "copy" is a target table together with the topic that fills it. `id` is the SHA-256 of the connector, the table and
+the topic, and COPY stands for the first 16 digits of `id`.
+
+A key table has the same column types as the target's key, so that the database compares keys in the same way. It is
+dropped after its snapshot's last transaction, because in MySQL a DROP would commit that transaction early. A key table
+that a crash leaves behind is dropped at the next start.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from moldau.core.base.decoding import prepared
 
 logger = logging.getLogger("moldau.connect")
 
-_MYSQL_KEY_CHARACTERS = 700  # an index has 3072 bytes, and a character up to four
+_MYSQL_KEY_CHARACTERS = 700  # A MySQL index is limited to 3072 bytes, and a character takes up to four bytes.
 _PROGRESS = sa.Table(
     SNAPSHOTS_TABLE,
     sa.MetaData(),
@@ -55,7 +57,7 @@ class SnapshotTables:
         self._tables = tables
         self._connector = connector
         self._errors = (database.driver_error, sa.exc.DBAPIError)
-        self._rejected: dict[TableName, str] = {}  # the outcome of DDL that ran between two attempts
+        self._rejected: dict[TableName, str] = {}  # The error message for each key table that could not be created.
 
     def create(self) -> None:
         """Create the progress table in a separate transaction, or raise CannotCreate."""
@@ -64,7 +66,8 @@ class SnapshotTables:
                 _PROGRESS.create(self._db.connection, checkfirst=True)
         except self._errors as error:
             with self._db.transaction():
-                if self._db.find(TableName(None, SNAPSHOTS_TABLE)) is None:  # else another task has just created it
+                # If the table exists now, another task has just created it, and the error is harmless.
+                if self._db.find(TableName(None, SNAPSHOTS_TABLE)) is None:
                     raise CannotCreate(f"it cannot create {SNAPSHOTS_TABLE} ({_first_line(error)})") from None
 
     def load(self, copy: Copy) -> SnapshotProgress | None:
@@ -76,7 +79,7 @@ class SnapshotTables:
 
     def save(self, copy: Copy, progress: SnapshotProgress) -> None:
         """Store the snapshot progress of a table and topic. The caller must hold their exclusive lock."""
-        # Not sorted: the order of `keys` is that of the columns in the table of keys.
+        # Do not sort the JSON, because the order of `progress.keys` must match the key table's columns.
         connection, content = self._db.connection, msgspec.json.encode(progress).decode()
         is_own = _PROGRESS.c.id == self._id(copy)
         if connection.scalar(sa.select(_PROGRESS.c.id).where(is_own).with_for_update()) is None:
@@ -116,7 +119,8 @@ class SnapshotTables:
             statements = [f"CREATE TABLE {table} AS {select}"]
             if database.family != "postgresql":  # PostgreSQL needs no index, as it joins by hashing or sorting
                 statements.append(f"CREATE INDEX {database.quote(f'{name.table}_k')} ON {table} ({names})")
-        connection = database.connection  # waits for earlier statements, whose errors are not caught here
+        # This waits for pending statements. It is outside the `try`, so that their errors are not swallowed.
+        connection = database.connection
         try:
             with connection.begin_nested() if database.has_transactional_ddl else nullcontext():
                 for statement in statements:
@@ -131,7 +135,8 @@ class SnapshotTables:
         table = self._tables.get(self._keys_name(copy, snapshot))
         if table is None:
             return False
-        for name, column in zip(_key_names(columns), columns, strict=True):  # SQLite has kept only the affinities
+        # Use the target's column types, because SQLite's CREATE TABLE AS does not preserve declared types.
+        for name, column in zip(_key_names(columns), columns, strict=True):
             table.columns[name], table.kinds[name] = target.columns[column], target.kinds[column]
         self._db.insert(table, _key_names(columns), rows)
         return True
@@ -155,7 +160,7 @@ class SnapshotTables:
             return max(0, int(cursor.rowcount))
 
     def _has_heirs(self, table: SqlTable) -> bool:
-        """Return whether a PostgreSQL table has inheritance children whose rows a DELETE must spare.
+        """Return whether a PostgreSQL table has inheritance children, which a DELETE must not touch.
 
         Triggers or rules may route the table's own rows to its children. In that case, only children that are
         themselves copies of captured tables count.
@@ -171,7 +176,7 @@ class SnapshotTables:
         """Drop the key tables of finished snapshots in a separate transaction. A failure is only logged."""
         try:
             self._drop_finished(progress)
-        except self._errors as error:  # the batch is committed, and must not be repeated for this
+        except self._errors as error:  # Do not raise, because that would retry a batch that is already committed.
             logger.warning("%s cannot drop a key table until its next start: %s", self._connector, _first_line(error))
 
     def _drop_finished(self, progress: Mapping[Copy, SnapshotProgress]) -> None:
@@ -179,7 +184,8 @@ class SnapshotTables:
             names = [name for name in self._db.names_in(None, ["TABLE"]) if name.startswith(KEYS_TABLE_PREFIX)]
             for copy, latest in progress.items():
                 start = self._keys_name(copy, "").table
-                needed = latest.id + (latest.phase is not Phase.NOTING)  # another task may be in a later snapshot
+                # Keep the key tables of later snapshots, which another task may already be using.
+                needed = latest.id + (latest.phase is not Phase.NOTING)
                 for name in names:
                     if name.startswith(start) and int(name.removeprefix(start)) < needed:
                         self._db.execute(f"DROP TABLE IF EXISTS {self._db.quote(name)}")
@@ -198,7 +204,7 @@ def _key_names(columns: Sequence[str]) -> list[str]:
 def _mysql_index(target: SqlTable, columns: Sequence[str]) -> str:
     """Return the column list for the MySQL index of a key table, with prefix lengths for long columns.
 
-    The columns can be too long for an index, because the target may index only their prefixes, or other columns.
+    The full columns can exceed MySQL's index limit, because the target table does not have to index them in full.
     """
     room, parts = _MYSQL_KEY_CHARACTERS // len(columns), []
     for name, column in zip(_key_names(columns), columns, strict=True):

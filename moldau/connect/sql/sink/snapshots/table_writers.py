@@ -11,8 +11,8 @@ CRC-32 of the target table's name.
     moldau:rows foreign   0              the table had rows before its first writer
     moldau:rows unknown   0              the table had rows when an upgraded sink first registered
 
-Only writers of captured records are registered. The `moldau:topic` row is also the lock with which the tasks of a sink
-agree on the table's snapshot.
+Only writers of captured records are registered. The tasks of a sink also lock the `moldau:topic` row to coordinate
+their work on the table's snapshot.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from moldau.connect.sql.sink.tables import read_value
 from moldau.serialization.changes.wrappers import names_connector
 
 _SERVER_HEADER = "__debezium.context.connectorLogicalName"
-_NAME_MAX = 220  # leaves room in the column `topic`
+_NAME_MAX = 220  # leaves room for a prefix and a checksum in the column `topic`
 _HEARTBEATS = "__debezium-heartbeat"
 _FOREIGN, _UNKNOWN = f"{OLDER_ROWS}foreign", f"{OLDER_ROWS}unknown"
 
@@ -46,11 +46,11 @@ class Copy(NamedTuple):
 
 
 class Tracking(IntEnum):
-    """Which snapshots the records that a table has received from a topic may belong to."""
+    """What the sink knows about the snapshots that a table has received from a topic."""
 
-    NONE = 0  # they may belong to any snapshot
-    UNMARKED = 1  # they belong to none
-    STORED = 2  # they belong to the snapshot whose progress is stored, or to earlier ones
+    NONE = 0  # nothing is known, so earlier records may have been part of any snapshot
+    UNMARKED = 1  # no record so far had a snapshot mark
+    STORED = 2  # the progress of the latest snapshot is stored
 
 
 def source_of(record: SinkRecord) -> tuple[str | None, str | None]:
@@ -101,7 +101,8 @@ class TableWriters:
         for text in (topic_text, *sorted(texts)):
             if (number, text) in self._registered:
                 continue
-            with suppress(sa.exc.IntegrityError), self._db.transaction():  # another task was first
+            # Another task may have inserted the row already.
+            with suppress(sa.exc.IntegrityError), self._db.transaction():
                 if self._db.connection.scalar(sa.select(OFFSETS.c.next_offset).where(self._row(number, text))) is None:
                     if text == topic_text and (older := self._older_rows(copy)):
                         self._insert(number, older)
@@ -120,10 +121,11 @@ class TableWriters:
         """Return the marker to store if the table has rows before its first writer is registered, or else None."""
         try:
             self._db.quote(copy.table)
-        except ValueError:  # its records are rejected later
+        except ValueError:  # The table's name is invalid. The error is reported when its records are written.
             return None
         rows = sa.select(sa.literal(1)).select_from(self._db.clause(copy.table)).limit(1)
-        # Check for rows before checking for writers. A task registers before it writes, so its rows never count.
+        # Check for rows first and for writers second. Tasks register before they write, so rows that another task has
+        # just written are never mistaken for older rows.
         if self._db.find(copy.table) is None or not self._has_any(rows) or is_copy(self._db, copy.table):
             return None
         offsets = sa.select(OFFSETS.c.topic).where(OFFSETS.c.topic == copy.topic, OFFSETS.c.next_offset > 0)
@@ -159,7 +161,7 @@ class TableWriters:
         """Lock the registration of a table and topic until the transaction ends, and return its tracking state."""
         number, text = _number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic)
         select = sa.select(OFFSETS.c.next_offset).where(self._row(number, text)).with_for_update(read=is_shared)
-        if (tracking := self._db.connection.scalar(select)) is None:  # somebody has deleted it
+        if (tracking := self._db.connection.scalar(select)) is None:  # The row was deleted by hand, so insert it again.
             self._insert(number, text)
         return Tracking(tracking or 0)
 
@@ -195,8 +197,8 @@ class TableWriters:
             is_known = topic.startswith(("moldau:", _HEARTBEATS)) or _text(TOPIC_WRITER, topic) in texts
             if not is_known and may_write(topic):
                 return (
-                    f"it may also have rows of the topic {topic}. If that is a former name of this one, stop the sink, "
-                    f"take it out of its topics, delete its rows for that topic from {OFFSETS_TABLE}, and send a "
+                    f"it may also have rows of the topic {topic}. If that is this topic's former name, stop the sink, "
+                    f"remove the old topic from the sink's topics and from {OFFSETS_TABLE}, and send a "
                     "snapshot signal"
                 )
         return None
