@@ -24,7 +24,9 @@ _decode_cells = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
 class ColumnLayout(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The order of the cells in an aggregation's stored rows. It is the program's order until a column is edited.
+    """The order of the cells in an aggregation's stored rows.
+
+    The order is the same as in the program until the first edit, which is the addition or removal of a column.
 
     Attributes:
         cells: The name of the cell at each position, or None if its column was removed.
@@ -52,7 +54,7 @@ UNEDITED = ColumnLayout()
 
 
 class CellOrder:
-    """Moves the cells of a row between the program's order, `names`, and their stored positions.
+    """Converts rows between the program's column order, which `names` lists, and the stored order.
 
     `before` and `after` are the numbers of other values, such as the group, that precede and follow the cells. `empty`
     holds the value of each cell for a group without records.

@@ -28,14 +28,14 @@ class PartialColumn(NamedTuple):
     merge: str  # sum, min, max, nan_max, reduce, summary or remainder
     field: str | None = None  # the field that is aggregated unchanged, if any; COUNT for a count of records
     terms: pl.Expr | None = None  # the values to add, if the column is a float sum
-    counted: str | None = None  # with COUNT: only the records in which this field is not null
+    counted: str | None = None  # If `field` is COUNT, only records with a value in this field are counted.
 
 
 def argument(aggregate: Aggregate, schema: FieldTypes) -> pl.Expr:
     """Return an expression for an aggregate's input value, which is null where its filter rejects a record."""
     of = pl.lit(1) if aggregate.of is None else to_polars(aggregate.of, schema)
     if not any(name for expr in (aggregate.of, aggregate.where) if expr is not None for name in fields_of(expr)):
-        of = pl.when(pl.int_range(pl.len()) >= 0).then(of)  # polars would count a constant once for each group
+        of = pl.when(pl.int_range(pl.len()) >= 0).then(of)  # Repeat a constant for each row, or it counts only once.
     return of if aggregate.where is None else pl.when(to_polars(aggregate.where, schema)).then(of)
 
 

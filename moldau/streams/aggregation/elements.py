@@ -1,8 +1,10 @@
-"""Encodes the values that aggregates such as `top` keep as "elements": bytes that sort the best value first.
+"""Encodes the values of aggregates such as `top` as byte strings ("elements").
+
+When elements are sorted, the best-ranked value comes first. An element has this layout:
 
     element     rank, tiebreak, payload, the size of the rank (4 bytes)
     rank        the sort keys of `by`; inverted if the highest is the best
-    tiebreak    the sort keys of timestamp, partition and offset, if a retraction carries the same values
+    tiebreak    the sort keys of timestamp, partition and offset; any that could differ in a retraction is omitted
     payload     the value, as JSON
 
 Polars first selects the values of a batch that could enter the result, so that fewer values are encoded.
@@ -208,7 +210,8 @@ class Elements:
         if best_only and self._size is not None:
             frame = self._candidates(frame, self._size, rows.groups if frame.height == rows.frame.height else None)
         if self._is_own_rank:
-            # Polars would keep the sign of whichever zero comes first, which a retraction may not repeat.
+            # Keep 0.0 and -0.0 in separate groups. Otherwise polars would use whichever comes first, and a later
+            # retraction could be encoded differently.
             signs = [(1 / pl.col(_ARGUMENT) < 0).alias("\0negative")] if frame.schema[_ARGUMENT].is_float() else []
             frame = frame.group_by(GROUP, _ARGUMENT, *self._by, *signs).agg(pl.sum(SIGN))
         return counts_by_group(frame[GROUP].to_list(), self._elements(frame, rows.batch), frame[SIGN].to_list())
@@ -263,7 +266,7 @@ class Elements:
         ]
         values = self._decode(payloads)
         if self._aggregate.kind in _EXTREMES and values and isinstance(values[0], float):
-            return values[0] + 0.0  # never -0.0
+            return values[0] + 0.0  # Adding 0.0 turns -0.0 into 0.0.
         if self._aggregate.n is None and self._size is not None:
             return values[0] if values else None
         return values

@@ -1,6 +1,6 @@
 """Implements approximate aggregates. Their states are stored, so the hash and the buckets must never change.
 
-HyperLogLog     sorted little-endian uint32 `register << 8 | rank`; from 4096 registers on, a byte per register
+HyperLogLog     sorted little-endian uint32 `register << 8 | rank`; one byte per register if 4096 or more are set
 DDSketch        msgpack {bucket: count}
 """
 
@@ -24,7 +24,7 @@ _RANK_BITS = 64 - _REGISTER_BITS
 _ENTRY = np.dtype("<u4")
 _ENTRY_BITS = _REGISTER_BITS + 8
 
-_BIAS = 1 << 20  # makes the bucket of every positive number positive
+_BIAS = 1 << 20  # added to bucket indexes, so that even tiny positive values get a positive index
 _INFINITE = 2 * _BIAS
 
 _decode_buckets = msgspec.msgpack.Decoder(dict[int, int]).decode

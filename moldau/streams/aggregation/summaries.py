@@ -38,7 +38,7 @@ from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.errors import StateMismatch, TaskFailed
 from moldau.worker.user_code import describe_failure
 
-STATE_BYTES_MAX = 1 << 19  # a state is part of one changelog record; this is half of Kafka's default limit
+STATE_BYTES_MAX = 1 << 19  # Half of Kafka's default record limit, because a state must fit into one record.
 
 encode_counts = msgspec.msgpack.encode
 decode_counts = msgspec.msgpack.Decoder(Counts).decode
@@ -84,7 +84,7 @@ def result_column(name: str, annotation: Any, values: Sequence[Any]) -> pl.Serie
     Lists, records and similar values stay Python objects. A batch converts them when an expression needs them.
     """
     if not is_plain(annotation := without_none(annotation)):
-        # Polars would infer another type from the first value.
+        # Prepend a dummy object, because polars would otherwise infer the column type from the first value.
         return pl.Series(name, np.fromiter([object(), *values], object, len(values) + 1), pl.Object)[1:]
     (kind,) = value_type(annotation).schema.values()
     return pl.Series(name, values, DTYPES[kind])
@@ -93,7 +93,8 @@ def result_column(name: str, annotation: Any, values: Sequence[Any]) -> pl.Serie
 def bounded(state: bytes, aggregate: Aggregate) -> bytes:
     """Return the state, or raise OverflowError if it is too large for a changelog record.
 
-    Growing aggregates are exempt. They get here only in sessions and sliding windows, whose store has no size limit.
+    Growing aggregates, such as `collect`, are not checked. They use this function only in sessions and sliding windows,
+    whose store has no size limit.
     """
     if len(state) > STATE_BYTES_MAX and not aggregate.grows:
         hint = "keep fewer or smaller values"
@@ -127,6 +128,7 @@ class BestElements:
         return self._elements.result(decode_counts(state) if state else {})
 
     def _state(self, all_counts: Sequence[Counts]) -> bytes:
+        """Add up the element counts, keep the best-ranked elements, and encode them as the new state."""
         return bounded(encode_counts(self._elements.best(added(all_counts))), self._aggregate)
 
 
@@ -155,11 +157,12 @@ class AllValues:
         return interpolated(_at(counts, math.floor(place)), _at(counts, math.ceil(place)), place % 1)
 
     def _state(self, all_counts: Sequence[Counts]) -> bytes:
+        """Add up the value counts, and encode them as the new state."""
         return bounded(encode_counts(dict(added(all_counts))), self._aggregate)
 
 
 def _at(counts: Counts, place: int) -> float:
-    """Return the value at index `place` of a sorted list that is given as counts by sort key."""
+    """Return the value at index `place` in sorted order. `counts` maps encoded values to their frequencies."""
     for key, count in counts.items():
         place -= count
         if place < 0:
@@ -201,7 +204,10 @@ class Accumulation:
         return self._stored(reduce(self._accumulator.merge, map(self._decode, states)))
 
     def result(self, state: bytes | None) -> Any:
-        """Return the accumulator's result for a state. Raise ResultFailed if it raises or has the wrong type."""
+        """Return the accumulator's result for a state.
+
+        Raise ResultFailed if the accumulator raises an exception or returns a value of the wrong type.
+        """
         decoded = self._accumulator.create() if state is None else self._decode(state)
         try:
             result = self._accumulator.result(decoded)
@@ -217,6 +223,6 @@ class Accumulation:
         stored = bounded(to_json(state), self._aggregate)
         try:
             self._decode(stored)
-        except msgspec.ValidationError as error:  # such as None from a method that only changes its argument
-            raise TypeError(f"{self._aggregate!r} must return a state of the type of create(): {error}") from None
+        except msgspec.ValidationError as error:  # For example, a method mutated the state and returned None.
+            raise TypeError(f"{self._aggregate!r} must return the same type of state as create(): {error}") from None
         return stored

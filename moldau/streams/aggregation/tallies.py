@@ -4,7 +4,7 @@ A tally has a small state in its group's row, and a `Multiset` in the store. An 
 multiset as the result needs. The retraction of an unknown value is ignored. These are the states:
 
     count                       the count
-    sum, mean                   [count, mantissa, exponent, NaNs, infinities, negative ones]: the exact sum
+    sum, mean                   the exact sum as [count, mantissa, exponent, NaN count, +inf count, -inf count]
     count_distinct              the number of entries
     quantile                    [count, the entry at the quantile, the count before it, the result]
     min, max, first, top, ...   [the best of the final elements, the best of all]
@@ -110,10 +110,12 @@ class Tally(ABC):
         """Summarize a batch as one change per group number, to be passed to `updated`."""
 
     @abstractmethod
-    def updated(self, state: Any, change: Any, entries: Multiset, /) -> Any: ...
+    def updated(self, state: Any, change: Any, entries: Multiset, /) -> Any:
+        """Apply one group's change to its state, and return the new state."""
 
     @abstractmethod
-    def result(self, state: Any, entries: Multiset, /) -> Any: ...
+    def result(self, state: Any, entries: Multiset, /) -> Any:
+        """Return the aggregate's value for a group's state."""
 
     def stored_values(self, _change: Any, /) -> Iterable[bytes]:
         """Return the values of a change whose size must be checked against the changelog's record limit."""
@@ -217,7 +219,7 @@ class SumTally(Tally):
 
 
 class DistinctTally(Tally):
-    """Counts distinct values. Occurrences are counted only with `is_counted`, which retractions need."""
+    """Counts distinct values. With `is_counted`, it also counts each value's occurrences to support retractions."""
 
     has_entries = True
 
@@ -397,7 +399,7 @@ class ReduceTally(Tally):
     def updated(self, state: bytes | None, change: list[bytes], _entries: Multiset) -> bytes:
         values = self._serde.decode(change if state is None else [state, *change])
         state = self._serde.encode(reduce(self._function, values))
-        self._serde.decode([state])  # a result of another type fails its record
+        self._serde.decode([state])  # Decoding raises if the result has the wrong type.
         return state
 
     def result(self, state: bytes, _entries: Multiset) -> Any:

@@ -29,17 +29,21 @@ from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows, Clo
 
 logger = logging.getLogger("moldau.streams")
 
-# The nominal sizes that count towards `revise_bytes`. With actual sizes, adding a column would change which records
-# expire.
+# Fixed size estimates that count towards `revise_bytes`. Actual sizes are not used, because adding a column would then
+# change which records expire.
 _WINDOW_BYTES, _ROW_BYTES = 1024, 24
-_WINDOWS_AT_ONCE = 100  # each takes about a millisecond
+_WINDOWS_AT_ONCE = 100  # the most windows to close in one step; each takes about a millisecond
 _ROWS_AT_ONCE = 1 << 14
 
 InPieces = Callable[[Callable[[int], int]], bool]  # see `OperatorContext.in_pieces`
 
 
 class ClosedRows(NamedTuple):
-    """The number of results emitted for a window, and the group to resume after, or None if it is complete."""
+    """The progress of closing one window.
+
+    `rows` is the number of results emitted. `last_group` is the group to resume after, or None if the window is
+    complete.
+    """
 
     rows: int
     last_group: bytes | None = None
@@ -61,7 +65,8 @@ class WindowStore(Protocol):
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:
         """Emit early results for the groups that got records since the last call, or for every group."""
 
-    def save_closing(self, window: int, closing: ClosedWindow | None) -> None: ...
+    def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
+        """Store the revision state of a closed window, or delete that state if `closing` is None."""
 
     def retire(self, since: int, before: int) -> None:
         """Hide a range of windows at once, and leave their state to `delete_retired`."""
@@ -89,7 +94,8 @@ class WindowRules:
         self._store = store
         self._in_pieces = in_pieces
         self._once = once
-        self._open_since = UNKNOWN  # earlier windows have their results; goes back when an idle partition resumes
+        # Windows before this start are closed. Records from a formerly idle partition can lower it.
+        self._open_since = UNKNOWN
         self._early_tick: int | None = None
         self._has_emitted_early = False
         self._warnings = LogLimiter(logger, interval_ms=60_000)
@@ -108,9 +114,10 @@ class WindowRules:
         return TimeProgress(now, now)
 
     def result_time(self, window: int) -> int:
+        """Return the timestamp of a window's results, which is the window's last millisecond."""
         return UNKNOWN if window == UNKNOWN else self._window.end(window) - 1
 
-    # Records.
+    # Methods that are called when records arrive.
 
     def accepts(self, window: int) -> bool:
         """Return whether a window still accepts records, because it is neither final nor expired."""
@@ -125,9 +132,13 @@ class WindowRules:
         )
 
     def admit(self, first_window: int, now_ms: int) -> None:
-        """Prepare for new records in `first_window` and later windows, by completing any half-closed one of them."""
+        """Prepare for new records in `first_window` and later windows.
+
+        If one of these windows has emitted only some of its final results, emit the rest first.
+        """
         self._open_since = min(self._open_since, first_window)
-        # A window must not change while it closes. The input is paused meanwhile, except directly after a restart.
+        # A window must not change while it closes. The input is normally paused during that time, so this loop runs
+        # only directly after a restart.
         while (cursor := self._closings.cursor) is not None and first_window <= cursor.window:
             self._close_some(deque([cursor.window]), self._closings.final_before, now_ms, _ROWS_AT_ONCE)
 
@@ -143,12 +154,13 @@ class WindowRules:
         self._keep_revisable(window, ClosedWindow(closing.closed_ms, revision, closing.size + self._size(added_rows)))
         return revision_headers(revision)
 
-    # Time.
+    # Methods that are called when time advances.
 
     def advance(self, progress: TimeProgress, now_ms: int) -> TimeProgress:
         """Close, finalize and retire the windows that are due, and return the time progress of the results.
 
-        `shown` is the time of the first window that is not final. `closing` is the time of the first without a result.
+        In the returned progress, `shown` is the timestamp of the first window that is not final. `closing` is the
+        timestamp of the first window that has not emitted its results.
         """
         closings = self._closings
         final = max(closings.final_before, self._ended_before(progress.shown))
@@ -170,7 +182,7 @@ class WindowRules:
         return progress._replace(shown=self.result_time(final), closing=self.result_time(before))
 
     def _close(self, before: int, final: int, now_ms: int) -> Sequence[int]:
-        """Close the windows that start before `before`. Return those that the commit had no time for."""
+        """Close the windows that start earlier than `before`. Return the windows that are left when time runs out."""
         cursor = self._closings.cursor
         since = max(self._open_since, self._closings.final_before) if cursor is None else cursor.window + 1
         ended = deque(self._open(since, before) if since < before else ())
@@ -213,9 +225,9 @@ class WindowRules:
         self._store.save_closing(window, closing)
 
     def _size(self, rows: int) -> int:
-        """Return the bytes that rows count towards `revise_bytes`. Overlapping windows share this cost."""
+        """Return the estimated size of `rows` rows for the `revise_bytes` limit, divided among overlapping windows."""
         return rows * max(1, _ROW_BYTES // (self._window.overlap if isinstance(self._window, Hopping) else 1))
 
     def _ended_before(self, time: int) -> int:
-        """Return the bound below which all window starts are closed at the stream time `time`."""
+        """Return a time such that all windows that start earlier are closed at the stream time `time`."""
         return UNKNOWN if time == UNKNOWN else self._group.closed_before(time)

@@ -72,13 +72,13 @@ def _is_uuid(data: Any, at: int, end: int) -> bool:
 
 @kernel
 def project(
-    data: Any,  # the values, each followed by one byte
-    ends: Any,  # 0, then the position after each of these bytes
+    data: Any,  # the Avro values, each followed by a separator byte
+    ends: Any,  # 0, then the position after each separator
     ids: Any,  # the schema ids that have instructions
     entries: Any,  # the first instruction for each id
     instructions: Any,
     numbers: Any,  # [column, record]: an integer, the bits of a double, or where a string starts
-    lengths: Any,  # of strings
+    lengths: Any,  # [column, record]: the length of a string
     present: Any,
 ) -> int:
     """Decode Avro values into columns by running the instructions of their schemas.
@@ -101,7 +101,7 @@ def project(
             if schema_id != known:
                 return schema_id
         at += _HEADER
-        step, items = entry, end - at  # bounds the work: allow at most one item per byte
+        step, items = entry, end - at  # To bound the work, allow at most one array or map item per byte.
         while True:
             op, column = instructions[step, 0], instructions[step, 1]
             a, b, c = instructions[step, 2], instructions[step, 3], instructions[step, 4]
@@ -154,7 +154,7 @@ def project(
             elif op == AvroOp.ITEM.value:
                 if left[a] == 0:
                     number, at = _long(data, at, end)
-                    if at >= 0 and number < 0:  # the size of the block follows
+                    if at >= 0 and number < 0:  # A negative count is followed by the block's size.
                         number = -number
                         _, at = _long(data, at, end)
                     if at < 0 or not 0 <= number <= items:

@@ -38,25 +38,25 @@ class AvroOp(IntEnum):
     JUMP = 2  # to instruction `a`
     BRANCH = 3  # read an index below `a`, and skip that many instructions
     ITEM = 4  # continue if the array or map at depth `a` has another item, else jump to `b`
-    INTEGER = 5  # between `a` and `b`; divided by `c`, or multiplied by `-c` if `c` is negative
-    INTEGER_AS_REAL = 6  # between `a` and `b`
-    REAL = 7  # `a` bytes long
+    INTEGER = 5  # read an integer in [a, b]; divide it by `c`, or multiply it by `-c` if `c` is negative
+    INTEGER_AS_REAL = 6  # read an integer in [a, b] as a float
+    REAL = 7  # read a float of `a` bytes
     BOOLEAN = 8
     TEXT = 9
     UUID = 10  # a text in the canonical form
-    BYTES = 11  # between `a` and `b` bytes long
-    FIXED = 12  # `a` bytes long
+    BYTES = 11  # read between `a` and `b` bytes
+    FIXED = 12  # read exactly `a` bytes
     NULL = 13
     CONSTANT = 14  # the number `a`, or a string of `b` bytes at index `-1 - a` of the constants
 
 
 MAX_DEPTH = 16
-_MAX_INSTRUCTIONS = 10_000  # per schema; named types are expanded at each use
+_MAX_INSTRUCTIONS = 10_000  # The limit per schema. It is needed because named types are expanded at each use.
 _NO_COLUMN = -1
 _RANGES = {"int": (-(1 << 31), (1 << 31) - 1), "long": (-(1 << 63), (1 << 63) - 1)}
 _TICKS_PER_MS = {"millis": 1, "micros": 1000, "nanos": 1_000_000}
 _DAY_MS = 86_400_000
-_FIRST_DAY, _LAST_DAY = -719_162, 2_932_896  # Python's dates
+_FIRST_DAY, _LAST_DAY = -719_162, 2_932_896  # the range of Python's dates, in days since 1970
 _DECIMAL_BYTES, _DECIMAL_SCALE = 16, 38
 _UNCONSTRAINED = (
     *(mi.BoolType(), mi.IntType(), mi.FloatType(), mi.StrType(), mi.BytesType(), mi.DateTimeType()),
@@ -147,6 +147,7 @@ class AvroPlans:
             self._emit(AvroOp.GIVE_UP)
 
     def _constant(self, text: bytes, column: int) -> None:
+        """Emit an instruction that stores the constant string `text` in a column."""
         self._emit(AvroOp.CONSTANT, column, -1 - len(self.constants), len(text))
         self.constants += text
 
@@ -203,7 +204,7 @@ def _scalar(writer: AvroType, wanted: type | None) -> tuple[int, ...]:
 
 
 def _readings(writer: AvroType) -> dict[type, tuple[int, ...]]:
-    """Return the instruction for each reader type that an Avro scalar fits, ignoring its logical type."""
+    """Map each type that an Avro scalar can be read as to its instruction. Logical types are ignored."""
     if isinstance(writer, AvroFixed):
         return {mi.BytesType: (AvroOp.FIXED, writer.size)}
     match writer.kind:
@@ -220,7 +221,7 @@ def _readings(writer: AvroType) -> dict[type, tuple[int, ...]]:
 
 
 def _logical_readings(writer: AvroType, logical: str) -> dict[type, tuple[int, ...]]:
-    """Return the instruction for each reader type that a scalar with this logical type fits."""
+    """Map each type that a scalar of this logical type can be read as to its instruction."""
     family, _, unit = logical.rpartition("-")
     ticks = _TICKS_PER_MS.get(unit, 1)
     if family == "timestamp":

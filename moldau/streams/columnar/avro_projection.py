@@ -23,7 +23,7 @@ from moldau.streams.columnar.records import RecordColumns, arrow_column, load_ke
 WriterTypes = Callable[[int], AvroType | None]  # looks up a schema id; returns None if the schema is not Avro
 
 _COLUMN_TYPES = (mi.IntType, mi.FloatType, mi.BoolType, mi.StrType, mi.BytesType, mi.DateTimeType)
-_MAX_SCHEMAS = 256  # compiled schemas; all are discarded when the limit is exceeded
+_MAX_SCHEMAS = 256  # The cache of compiled schemas is cleared when it would exceed this size.
 
 
 class AvroProjection:
@@ -88,6 +88,7 @@ class AvroProjection:
 
 
 def _values(column: pl.Series) -> list[Any]:
+    """Return a column's values as Python objects, with datetimes in the standard UTC time zone."""
     values = column.to_list()
     if column.dtype == pl.Datetime:
         return [time and time.replace(tzinfo=UTC) for time in values]
@@ -103,7 +104,8 @@ def avro_projection(kind: Any, needed: Iterable[str] | None, writers: WriterType
     if not isinstance(reader, mi.StructType) or not is_plain(reader):
         return None
     kinds = {field.name: _column_type(field.type) for field in reader.fields}
-    if needed is None and (not kinds or tuple(kinds) != kind.__match_args__):  # keyword-only fields
+    # Objects are built with positional arguments, so keyword-only fields are not supported.
+    if needed is None and (not kinds or tuple(kinds) != kind.__match_args__):
         return None
     chosen = {name: kinds[name] for name in (kinds if needed is None else needed)}
     if not all(cls in _COLUMN_TYPES for cls in chosen.values()) or (kernels := load_kernels("avro_kernels")) is None:
@@ -112,5 +114,6 @@ def avro_projection(kind: Any, needed: Iterable[str] | None, writers: WriterType
 
 
 def _column_type(info: mi.Type) -> type:
+    """Return the msgspec type class of a field, ignoring None. Return `object` for other unions."""
     others, _ = shapes.alternatives(info)
     return type(shapes.bare(others[0])) if len(others) == 1 else object

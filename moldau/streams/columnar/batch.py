@@ -25,9 +25,9 @@ TIME = "\0time"
 STREAM_TIME = "\0stream_time"
 ROW = "\0row"
 ORIGIN = "\0origin"
-HEADERS = "\0headers"  # cells of `pack_headers`; may be absent if no record has headers
+HEADERS = "\0headers"  # the packed headers; this column may be absent if no record has headers
 ROW_KEY = "\0row_key"  # the original key of a re-keyed result, which identifies its table row
-ROW_TIME, ROW_HEADERS = "\0row_time", "\0row_headers"  # what a table has stored with a row; see `row_metadata`
+ROW_TIME, ROW_HEADERS = "\0row_time", "\0row_headers"  # the timestamp and headers stored with a table row
 SAME_VALUE = "\0same_value"  # marks both records of an update that changes only the timestamp or headers
 CHANGE = "\0change"  # a `ChangeKind`; without this column, every record is an INSERT
 
@@ -37,7 +37,7 @@ class ChangeKind(IntEnum):
 
     INSERT = 1  # also the new value of an updated row
     UPDATE_BEFORE = -1  # not written to topics, because an INSERT with the same key follows
-    RETRACT = -2  # written with the header `moldau.retraction`, because its key does not identify it
+    RETRACT = -2  # written with the header `moldau.retraction`, because the key alone does not identify the row
     DELETE = -3  # written as a tombstone
 
 
@@ -83,7 +83,7 @@ class ColumnBatch:
 
     @property
     def has_rows(self) -> bool:
-        """Whether the values exist as objects. If not, no function can have changed them."""
+        """Whether the values have been built as Python objects, which a user function may then have modified."""
         return not callable(self._rows)
 
     def selected(self) -> list[Any]:

@@ -28,7 +28,7 @@ class ExpressionError(ValueError):
 def failure_reasons(error: BaseException, frame: pl.DataFrame) -> pl.Series | None:
     """Return a column with the reason why each row fails, which is null for valid rows.
 
-    Return None if the error cannot tell, so that the failing rows must be found by bisection.
+    Return None if the error does not provide this information. The caller must then find the failing rows by bisection.
     """
     if isinstance(error, ExpressionError):
         with suppress(ValueError, pl.exceptions.PolarsError):

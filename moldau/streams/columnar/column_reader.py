@@ -1,4 +1,4 @@
-"""Evaluates expressions to columns. Plain fields and constant strings need no polars query; see `frames`."""
+"""Evaluates expressions to columns. For speed, plain fields and constant strings bypass polars' query engine."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ class ColumnReader:
                 self._computed[name] = column
 
     def __call__(self, frame: pl.DataFrame) -> list[pl.Series]:
-        computed = frame.with_columns(**self._computed) if self._computed else frame  # a constant fills every row
+        """Evaluate the expressions on `frame`, and return one column for each."""
+        # Unlike `select`, `with_columns` repeats a constant for every row.
+        computed = frame.with_columns(**self._computed) if self._computed else frame
         columns = {name: computed[name] for name in self._computed}
         columns |= {name: frame[field].alias(name) for name, field in self._fields.items()}
         for name, text in self._constants.items():

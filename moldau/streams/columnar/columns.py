@@ -143,7 +143,7 @@ def _decimal(value: Decimal, scale: int) -> Decimal:
     except DecimalException:
         pass
     raise ValueError(
-        f"holds {value}, but expressions have {DECIMAL_DIGITS - scale} digits before the point and {scale} after it; "
+        f"holds {value}, but expressions allow {DECIMAL_DIGITS - scale} digits before the point and {scale} after it; "
         'declare Annotated[Decimal, msgspec.Meta(extra={"scale": N})] for another scale'
     )
 

@@ -1,8 +1,10 @@
 """Makes sure that the default values of dataclass fields are written to outputs.
 
-When msgspec decodes a dataclass without slots, it does not set missing fields on the instance. It then omits them when
-it encodes the instance. This module adds them to a copy, and only for outputs: stored values must keep their bytes,
-because retractions are matched by them.
+When msgspec decodes a dataclass without slots, it does not set missing fields on the instance. It then omits these
+fields when it encodes the instance. This module fills in the defaults on a copy of the value.
+
+This is done only for outputs. The encoding of stored values must not change, because a retraction is matched to its
+record by comparing bytes.
 """
 
 from __future__ import annotations

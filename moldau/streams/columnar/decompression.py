@@ -19,10 +19,11 @@ from moldau.core.protocol.compression import MAX_DECOMPRESSED, by_name, decompre
 Octets = npt.NDArray[np.uint8]
 
 _LZ4 = by_name("lz4").number
-_LZ4_START = bytes.fromhex("04224d186040")  # what Kafka's clients write: independent 64 KiB blocks, no checksums
+# The frame header that Kafka's clients write: independent 64 KiB blocks, no checksums.
+_LZ4_START = bytes.fromhex("04224d186040")
 _FIRST_BLOCK = len(_LZ4_START) + 1
 _BLOCK_BYTES = 1 << 16
-_STORED = 1 << 31  # in a block's size: it is not compressed
+_STORED = 1 << 31  # This bit in a block's size field marks the block as uncompressed.
 _USUAL_RATIO = 3
 _REUSED_BYTES = range(1 << 20, 32 << 20)
 
@@ -87,7 +88,8 @@ class _Output:
             room = self._array.data[self.size : self.size + _BLOCK_BYTES]
             try:
                 self.size += cramjam.lz4.decompress_block_into(frame[begin:at], room, _BLOCK_BYTES)
-            except (cramjam.DecompressionError, TypeError):  # cramjam 2.9.0 takes no size
+            # Cramjam 2.9.0 raises TypeError, because it has no size argument.
+            except (cramjam.DecompressionError, TypeError):
                 break
         self.size = start
         return False

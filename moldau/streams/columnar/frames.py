@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-_CHUNKED_SLOWDOWN = 8  # gathering a row from several chunks costs as much as copying this many into one
+_CHUNKED_SLOWDOWN = 8  # Reading a row from a chunked column costs as much as copying this many rows.
 
 
 def frame_of(columns: list[pl.Series]) -> pl.DataFrame:

@@ -16,12 +16,12 @@ import polars as pl
 from moldau.streams.columnar.frames import take_columns, take_rows
 from moldau.streams.columnar.records import Numbers, load_kernels
 
-ROWS_MIN = 2048  # so that a small test does not wait for the kernel to compile
-_INLINE_BYTES = 12  # Arrow keeps a string of this size in the 16 bytes of its view, and pads it with zeros
+ROWS_MIN = 2048  # Smaller batches skip the kernels, so that tests need not wait for compilation.
+_INLINE_BYTES = 12  # Arrow stores strings up to this size inside their 16-byte view, padded with zeros.
 _MULTIPLIER = np.uint64(secrets.randbits(64) | 1)  # random, so that nobody can craft colliding keys
 _INDEX = "\0index"
-_RUN_ROWS, _SAMPLE_ROWS = 256, 16  # runs of this mean length are grouped in Python
-_SLOTS_PER_ROW = 8  # a column with a wider range of values is hashed
+_RUN_ROWS, _SAMPLE_ROWS = 256, 16  # If runs of equal keys average _RUN_ROWS rows, whole runs are grouped.
+_SLOTS_PER_ROW = 8  # Keys are hashed if direct indexing would need more slots per row than this.
 
 
 class Groups(NamedTuple):
@@ -50,7 +50,7 @@ class Groups(NamedTuple):
         return sums
 
     def extreme_rows(self, values: Numbers, *, is_max: bool) -> Numbers:
-        """Return the first row of each group that has its largest or smallest value."""
+        """Return, for each group, the index of the first row with the group's largest or smallest value."""
         extremes = values[self.firsts]
         if len(values) >= ROWS_MIN and (kernels := load_kernels("grouping_kernels")) is not None:
             rows = self.firsts.copy()
@@ -92,7 +92,7 @@ def groups_of(keys: Sequence[pl.Series]) -> Groups | None:
             hashed.append(column)
     groups = _groups_of_words(words)
     if hashed and not all(map(pl.Series.equals, hashed, take_columns(hashed, groups.firsts[groups.numbers]))):
-        return None  # two values have one hash
+        return None  # A hash collision has put different values into one group.
     return groups
 
 
@@ -149,7 +149,7 @@ def sorted_by(frame: pl.DataFrame, by: Sequence[str]) -> pl.DataFrame:
     if (codes[1:] > codes[:-1]).all():
         return frame
     order = sort_order(codes)
-    # The first columns often decide the order alone.
+    # The order is correct if all key columns were packed, or if the packed columns have no ties.
     return take_rows(frame, order) if len(columns) == len(by) or np.diff(codes[order]).all() else frame.sort(by)
 
 

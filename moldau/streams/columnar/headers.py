@@ -21,7 +21,9 @@ def pack_headers(headers: Iterable[tuple[str, str | bytes | None]]) -> bytes | N
     parts = []
     for name, value in headers:
         if not isinstance(name, str) or not isinstance(value, str | bytes | None):
-            raise TypeError(f"a header is a str and a str, bytes or None, not {name!r} and {type(value).__name__}")
+            raise TypeError(
+                f"a header needs a str name and a str, bytes or None value, not {name!r} and {type(value).__name__}"
+            )
         parts.append(_sized(name.encode()) + _sized(value.encode() if isinstance(value, str) else value))
     return zigzag(len(parts)) + b"".join(parts) if parts else None
 
@@ -55,4 +57,5 @@ def last_values(headers: pl.Series, name: str) -> pl.Series:
 
 
 def _sized(data: bytes | None) -> bytes:
+    """Encode bytes with a varint length prefix. None is encoded as the length -1."""
     return b"\1" if data is None else zigzag(len(data)) + data

@@ -22,7 +22,7 @@ _OPERATIONS: dict[str, tuple[Callable[[Any, Any], Any], Callable[[int, int], int
     "-": (operator.sub, operator.add),
     "*": (operator.mul, operator.mul),
     "//": (operator.floordiv, max),
-    "%": (lambda left, right: left - left // right * right, operator.add),  # NumPy vectorizes only the division
+    "%": (lambda left, right: left - left // right * right, operator.add),  # NumPy's // is faster than its %.
 }
 
 

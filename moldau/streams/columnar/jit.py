@@ -16,7 +16,7 @@ from numba.extending import intrinsic
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
-BLOCK = 32  # bytes that are examined at once; LLVM splits them where the registers are narrower
+BLOCK = 32  # The vector size in bytes. LLVM splits vectors on CPUs with narrower registers.
 CACHE_LINE = 64
 _VECTOR = ir.VectorType(ir.IntType(8), BLOCK)
 
@@ -124,7 +124,8 @@ def _prefetch(_typing: Any, data: Any, _at: Any) -> Any:
         address, option = _address(context, builder, data, *arguments), ir.IntType(32)
         declaration = ir.FunctionType(ir.VoidType(), [address.type, option, option, option])
         function = builder.module.declare_intrinsic("llvm.prefetch", [address.type], declaration)
-        builder.call(function, [address, option(0), option(3), option(1)])  # for reading, into all levels, as data
+        # The options mean: read access, all cache levels, data cache.
+        builder.call(function, [address, option(0), option(3), option(1)])
         return context.get_dummy_value()
 
     return (types.void(data, types.int64), generate) if data.layout == "C" else None

@@ -9,8 +9,8 @@ import polars as pl
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.columns import DTYPES
 
-_ROWS_MIN = 64  # fewer are encoded faster one by one
-_EXPONENT_FROM = 1e15  # polars writes 1e+16, msgspec 1e16
+_ROWS_MIN = 64  # For smaller batches, encoding the objects one by one is faster.
+_EXPONENT_FROM = 1e15  # Larger floats may be formatted differently: polars writes 1e+16, and msgspec 1e16.
 
 
 def json_values(batch: ColumnBatch) -> list[bytes] | None:
@@ -21,7 +21,7 @@ def json_values(batch: ColumnBatch) -> list[bytes] | None:
     if any(schema.get(name) != DTYPES[kind] for name, kind in batch.value.schema.items()):
         return None
     columns = [batch.frame[name] for name in batch.value.schema]
-    # NaN also fails this test.
+    # Give up on very large floats and on NaN, which polars would write differently.
     if not all((column.abs() < _EXPONENT_FROM).all() for column in columns if column.dtype == pl.Float64):
         return None
     lines = io.BytesIO()

@@ -3,8 +3,8 @@
 They accept one-line objects in the usual notations. For anything else the caller decodes whole values. Whatever they
 accept, msgspec must accept too, with the same result. Every scan stops at a line feed, which follows each value.
 
-The objects of a batch mostly repeat their names and notation. So `project` keeps a layout of the members that it has
-accepted, and recognizes each in later objects with one comparison. Every value is still validated.
+The objects of a batch usually have the same member names and spacing. `project` therefore remembers the text before
+each value (the "layout"), and matches it in later objects with one comparison. Every value is still validated.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ from moldau.streams.columnar.jit import (
     word_at,
 )
 
-# JSON types, of fields and of values.
+# Codes for the declared type of a field and the actual type of a JSON value.
 TEXT, INTEGER, FRACTION, LITERAL, NULL, NESTED, ANYTHING = 1, 2, 3, 4, 5, 6, 7
-# Flags among the bits of the nullable fields.
-CHECKS_CASE = 1 << 61  # a name that differs from a field's only in case is not accepted
-# Rejects names that are not fields. In this mode, field names are given in escaped form, and their number is unlimited,
-# because the bits of `required` and `nullable` stand for columns.
+# These two flags are passed in the high bits of the `nullable` mask.
+CHECKS_CASE = 1 << 61  # Rejects a name that differs from a field's name only in case.
+# Rejects names that are not fields. In this mode, field names must be given in escaped form. The bits of `required` and
+# `nullable` then refer to columns instead of fields, so there may be any number of fields.
 IS_CLOSED = 1 << 62
 
 _MAX_DIGITS = 19
-_MAX_TENTH = ((1 << 63) - 10) // 10  # one more digit could overflow a larger number
-_MAX_DEPTH = 60  # the open brackets are bits of one integer
+_MAX_TENTH = ((1 << 63) - 10) // 10  # Appending a digit to a number above this limit could overflow.
+_MAX_DEPTH = 60  # Nesting is limited because each open bracket uses one bit of an integer.
 _CLOSE_ARRAY, _PLUS, _LOWER_E, _LOWER_U, _UPPER_T, _UPPER_Z = 93, 43, 101, 117, 84, 90
 _CASE = 32
 _MONTH_DAYS = np.array([0, 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31])
-_ESCAPED = np.zeros(256, np.uint8)  # what a backslash and one character stand for
+_ESCAPED = np.zeros(256, np.uint8)  # maps the character after a backslash to the byte that it stands for
 _ESCAPED[list(b'"\\/bfnrt')] = list(b'"\\/\b\f\n\r\t')
 _QUOTE, _BACKSLASH, _SPACE, _COMMA, _COLON = 34, 92, 32, 44, 58
 _OPEN, _CLOSE, _MINUS, _POINT, _ZERO, _NINE = 123, 125, 45, 46, 48, 57
@@ -96,7 +96,7 @@ def _character_size(data: Any, at: int) -> int:
         return 0
     size = 2 + (lead >= 0xE0) + (lead >= 0xF0)
     low = 0xA0 if lead == 0xE0 else 0x90 if lead == 0xF0 else 0x80  # rejects overlong forms
-    high = 0x9F if lead == 0xED else 0x8F if lead == 0xF4 else 0xBF  # no surrogate, nothing after U+10FFFF
+    high = 0x9F if lead == 0xED else 0x8F if lead == 0xF4 else 0xBF  # rejects surrogates and values above U+10FFFF
     for index in range(1, size):
         if not low <= byte_at(data, at + index) <= high:
             return 0
@@ -190,7 +190,8 @@ def _number(data: Any, at: int) -> Any:
     if at == begin or (byte_at(data, begin) == _ZERO and at - begin > 1):
         return INTEGER, 0, -1
     if byte_at(data, at) != _POINT and byte_at(data, at) | _CASE != _LOWER_E:
-        return INTEGER, -value if negative else value, -1 if negative and value == 0 else at  # -0 may be -0.0
+        # Reject -0, because it may have to be read as the float -0.0.
+        return INTEGER, -value if negative else value, -1 if negative and value == 0 else at
     if byte_at(data, at) == _POINT:
         at = begin = at + 1
         while _ZERO <= byte_at(data, at) <= _NINE:
@@ -227,8 +228,8 @@ def _nested_end(data: Any, at: int) -> int:
                 return -1
             at += 3 if byte_at(data, at + 2) == _SPACE else 2
         octet = byte_at(data, at)
-        if octet | _CASE == _OPEN:  # either bracket
-            if byte_at(data, at + 1) != octet + 2:  # not its closing bracket
+        if octet | _CASE == _OPEN:  # matches "{" and "["
+            if byte_at(data, at + 1) != octet + 2:  # The object or array is not empty.
                 objects, depth, at = objects << 1 | int(octet == _OPEN), depth + 1, at + 1
                 if depth > _MAX_DEPTH:
                     return -1
@@ -302,7 +303,7 @@ def _instant(data: Any, at: int, end: int) -> Any:
         micros = _digits(data, at + 20, places) * 10 ** (6 - places)
     if micros < 0 or not (0 <= hour < 24 and 0 <= minute < 60 and 0 <= second < 60):
         return False, 0
-    year -= month <= 2  # years start in March here, so that the leap day is their last
+    year -= month <= 2  # Count years from March, so that the leap day is the last day of a year.
     days = year * 365 + year // 4 - year // 100 + year // 400 + (153 * ((month + 9) % 12) + 2) // 5 + day - 719_469
     return True, (((days * 24 + hour) * 60 + minute - offset) * 60 + second) * 1_000_000 + micros
 
@@ -447,18 +448,18 @@ def _repeated_members(
 @scanner
 def project(
     data: Any,
-    begins: Any,  # of the objects
+    begins: Any,  # where each object starts in `data`
     sizes: Any,
     names: Any,  # all field names, concatenated
     name_ends: Any,
-    patterns: Any,  # of `name_patterns`
+    patterns: Any,  # the result of `name_patterns`
     kinds: Any,
     places: Any,  # per field: its column, or -1 to only validate it
-    required: int,  # a bit per field: it must occur
+    required: int,  # a bit mask of the required fields
     nullable: int,
     numbers: Any,  # [column, record]: the value, or where the text of a string, a float or a nested value begins
     ends: Any,  # where that text ends
-    present: Any,  # given as all false
+    present: Any,  # [column, record]: whether there is a value; must initially be all false
 ) -> int:
     """Parse JSON objects, and write the wanted fields into the column arrays.
 
@@ -495,7 +496,7 @@ def project(
                 at = end + 1 if end >= 0 else -1
             elif byte_at(data, at) <= _NINE:
                 kind, number, at = _number(data, at)
-            elif byte_at(data, at) | _CASE == _OPEN:  # either bracket
+            elif byte_at(data, at) | _CASE == _OPEN:  # matches "{" and "["
                 kind, at = NESTED, _nested_end(data, at)
             else:
                 kind, number, at = _literal(data, at)
@@ -520,7 +521,7 @@ def project(
                 layout[entry + _PREFIX_AT], layout[entry + _PREFIX_SIZE] = prefix, begin - prefix
                 layout[entry + _FIELD], layout[entry + _BIT], layout[entry + _COLUMN] = field, bit, column
                 layout[entry + _KIND] = kind if wanted == ANYTHING else wanted
-                # The layout ends before a prefix that cannot be compared as one block.
+                # If this prefix is too long to compare as one block, end the layout before it.
                 known = entry + _ENTRY if begin <= prefix + BLOCK <= len(data) else entry
             entry += _ENTRY
         if not entry or seen & required != required or at + 1 != begins[record] + sizes[record]:
@@ -540,7 +541,7 @@ def gather(data: Any, begins: Any, ends: Any, texts: Any, text_ends: Any) -> Non
                 to, at = to + 1, at + 1
                 continue
             code, at = _escape(data, at)
-            following = int(code >= 0x80) + int(code >= 0x800) + int(code >= 0x10000)  # bytes, in UTF-8
+            following = int(code >= 0x80) + int(code >= 0x800) + int(code >= 0x10000)  # UTF-8 continuation bytes
             texts[to] = code >> 6 * following | (0xFF80 >> following & 0xFF if following else 0)
             for index in range(1, following + 1):
                 texts[to + index] = 0x80 | code >> 6 * (following - index) & 0x3F

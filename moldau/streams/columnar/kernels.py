@@ -20,7 +20,7 @@ _LINES_AT_ONCE = 16
 @scanner
 def _varint(data: Any, at: int, end: int) -> Any:
     """Read a zigzag varint, and return it with the next position. The position is -1 if the varint is invalid."""
-    if not rarely(at + 2 > end):  # most have one byte or two
+    if not rarely(at + 2 > end):  # This is a fast path for varints of one or two bytes.
         short = byte_at(data, at)
         if short < 0x80:
             return short >> 1 ^ -(short & 1), at + 1
@@ -70,7 +70,7 @@ def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: A
                 return batch
             for field in range(2):
                 length, at = _varint(data, at, stop)
-                if at < 0 or max(length, 0) >= stop - at:  # the count of headers follows
+                if at < 0 or max(length, 0) >= stop - at:  # At least one byte must remain for the header count.
                     return batch
                 begins[field, record], sizes[field, record] = at, max(length, -1)
                 at += max(length, 0)

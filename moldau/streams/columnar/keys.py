@@ -1,7 +1,8 @@
 r"""Computes group keys and their partitions for whole columns. The results match `key_of` and `partition_of`.
 
-If null forms a group, a key of several fields has JSON's null. A key of one field is `\N` for null, as in PostgreSQL's
-text format, and a value that consists of backslashes and a final `N` gets one more backslash.
+Null values may form a group of their own. A key of several fields then contains JSON's null. A key of one field is `\N`
+for null, as in PostgreSQL's text format. To avoid a clash, a real value such as `\N` or `\\N` is escaped with one more
+backslash.
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ NULL_GROUP = rb"\N"
 _LIKE_NULL = re.compile(rb"\\+N")
 _SEED = np.uint32(0x9747B28C)
 _M = np.uint32(0x5BD1E995)
-_ESCAPED = r'["\\\x00-\x1f]'  # in JSON
+_ESCAPED = r'["\\\x00-\x1f]'  # the characters that JSON must escape
 _LOOKUP_ROWS = 4096
-_KEYS_MIN = 64  # fewer keys of one length are hashed faster one by one
+_KEYS_MIN = 64  # With fewer keys than this, processing them one by one is faster.
 
 
 def group_key(values: Sequence[Any], *, nulls: bool) -> bytes:
@@ -124,7 +125,8 @@ def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
     result = np.zeros(len(keys), np.int64)
     if partitions == 1 or not len(keys):
         return result
-    array = keys.rechunk().alias("keys").to_arrow(compat_level=pl.CompatLevel.oldest())  # Arrow takes no NUL in a name
+    # Rename the column, because Arrow does not allow NUL in a name.
+    array = keys.rechunk().alias("keys").to_arrow(compat_level=pl.CompatLevel.oldest())
     _, offsets, content = array.buffers()
     ends = np.frombuffer(offsets, np.int64)[array.offset : array.offset + len(keys) + 1]
     data = np.frombuffer(content or b"", np.uint8)

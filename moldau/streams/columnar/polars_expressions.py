@@ -46,7 +46,7 @@ _BINARY: dict[str, Callable[[Any, Any], Any]] = {
     "fill_null": lambda a, b: a.fill_null(b),
 }
 
-# These take constants after their first operand.
+# For these operations, all operands except the first are constants.
 _METHODS: dict[str, Callable[..., Any]] = {
     "~": lambda a: ~a,
     "is_null": lambda a: a.is_null(),
@@ -71,7 +71,7 @@ _METHODS: dict[str, Callable[..., Any]] = {
     "str.replace_all": lambda a, pattern, value, literal: a.str.replace_all(pattern, value, literal=literal),
 }
 
-_MICROS = (-62_135_596_800_000_000, 253_402_300_799_999_999)  # since 1970, of the years 1 to 9999
+_MICROS = (-62_135_596_800_000_000, 253_402_300_799_999_999)  # the years 1 to 9999, in microseconds since 1970
 _DAYS = (-719_162, 2_932_896)
 _NUMBERS = ("int", "float", "decimal")
 
@@ -81,7 +81,8 @@ def to_polars(expr: Expr, schema: FieldTypes) -> pl.Expr:
     compiled, kind = _compiled(expr, schema, None), type_of(expr, schema)
     if isinstance(expr, LiteralExpr) or not _has_times(kind):
         return compiled
-    # Only results are checked: "9999-12-31T23:59:59-05:00" is in the year 10000 in UTC, but it can be compared.
+    # Check the range of the final result only. An operand may be out of range and still be valid in a comparison. For
+    # example, "9999-12-31T23:59:59-05:00" is in the year 10000 in UTC.
     return compiled.map_batches(lambda cells: checked_times(cells, expr), DTYPES[kind], is_elementwise=True)
 
 
@@ -143,7 +144,7 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
         ]
         return pl.when(is_true).then(branches[0].cast(DTYPES[kind])).otherwise(branches[1].cast(DTYPES[kind]))
     if _may_overflow(expr) and only is not None and not isinstance(expr.of[0], FieldExpr):
-        first = pl.when(only).then(first)  # a constant or `fill_null` has values in the other rows too
+        first = pl.when(only).then(first)  # Set the unneeded rows to null, so that they cannot overflow.
     if name in _BINARY:
         return _binary(expr, kind, [first, _compiled(expr.of[1], schema, only)], schema)
     constants = [argument(expr, index) for index in range(1, len(expr.of))]
@@ -171,7 +172,7 @@ def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
 
 
 def _may_overflow(expr: OperationExpr) -> bool:
-    if expr.name == "//":  # only the smallest integer divided by -1 does
+    if expr.name == "//":  # Division overflows only if the smallest integer is divided by -1.
         divisor = expr.of[1]
         return not isinstance(divisor, LiteralExpr) or divisor.value == -1
     return expr.name in ("+", "-", "*")
@@ -186,7 +187,7 @@ def _binary(expr: OperationExpr, kind: FieldType, operands: list[pl.Expr], schem
         micros = argument(expr, 1) // timedelta(microseconds=1)
         return _datetime(_BINARY[name](operands[0].dt.epoch("us"), pl.lit(micros, pl.Int64)))
     common = common_type(expr, expr.of, schema) if name in COMPARISONS else kind
-    if common.family == "decimal":  # in the scale of the result, polars does not have to round
+    if common.family == "decimal":  # Cast to the result's scale first, so that polars does not round.
         operands = [operand.cast(DTYPES[common]) for operand in operands]
     return _BINARY[name](*operands)  # type: ignore[no-any-return]
 
@@ -209,12 +210,12 @@ def _cast(value: pl.Expr, given: FieldType, kind: FieldType) -> pl.Expr:
         return value.dt.epoch("us") // 1000
     if (source, target) == ("int", "datetime"):
         return _datetime(value.cast(pl.Int128) * 1000)
-    if (source, target) == ("decimal", "int"):  # a cast would round
+    if (source, target) == ("decimal", "int"):  # Truncate explicitly, because a cast would round.
         unit, digits = pl.lit(10**given.scale, pl.Int128), value.to_physical()
         return (digits.abs() // unit * digits.sign()).cast(pl.Int64)
     is_parsed = target in ("decimal", "datetime", "date") and source != "int"
     if is_parsed or (target == "str" and source in ("decimal", "datetime")):
-        # Polars would round, pad with zeros, or guess a format from the first row.
+        # Convert in Python, because polars would round, pad with zeros, or guess a format from the first row.
         return value.map_batches(lambda cells: _converted(cells, given, kind), DTYPES[kind], is_elementwise=True)
     return value.cast(DTYPES[kind])
 
@@ -228,6 +229,7 @@ def _converted(cells: pl.Series, given: FieldType, kind: FieldType) -> pl.Series
 
 
 def _text(value: Any) -> str:
+    """Format a Decimal without an exponent, or a datetime in ISO 8601."""
     return f"{value:f}" if isinstance(value, Decimal) else str(value.isoformat()).replace("+00:00", "Z")
 
 

@@ -24,8 +24,8 @@ from moldau.streams.dsl.values.field_annotations import without_none
 from moldau.streams.dsl.values.field_types import RECORD_MARK
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 
-MAX_FIELDS = 60  # the fields seen are bits of one integer
-_LONGEST_PAUSE = 64  # batches
+MAX_FIELDS = 60  # The kernel tracks the fields that it has seen in one 64-bit mask.
+_LONGEST_PAUSE = 64  # the most batches for which the kernel is skipped after it rejects a batch
 
 _CLASSES = (int, str, float, bool, datetime, Any)
 
@@ -52,10 +52,11 @@ class JsonProjection:
         self._kernels = kernels
         self._columns = {name: FieldType.STR if name in as_text else value.schema[name] for name in needed}
         names = [field.encode_name.encode() for field in fields]
-        times = [name for name in value.schema if value.is_datetime(name)]  # all are parsed, to validate them
+        # Parse even unused datetime fields, to validate them.
+        times = [name for name in value.schema if value.is_datetime(name)]
         places = {name: place for place, name in enumerate(dict.fromkeys([*self._columns, *times]))}
         self._width, self._times = len(places), [places[name] for name in times]
-        # A missing field is read as null, so it must occur if its default is anything else.
+        # The kernel reads a missing field as null. A field with any other default is therefore treated as required.
         required = [field.required or (field.name in self._columns and field.default is not None) for field in fields]
         self._schema = (
             np.frombuffer(b"".join(names), np.uint8),
@@ -90,7 +91,7 @@ class JsonProjection:
         escaped = self._kernels.project(*values, *self._schema, *arrays) if shape[1] else -1
         if escaped < 0:
             return None
-        if not present.all():  # the kernel writes nothing for null
+        if not present.all():  # Zero the entries of nulls, which the kernel leaves uninitialized.
             numbers *= present
             ends *= present
         if not all(self._kernels.instants(data, *(array[place] for array in arrays)) for place in self._times):
@@ -143,7 +144,7 @@ def passes_json(root: Step) -> bool:
     is_json = isinstance(root.what, SourceNode) and root.what.format == JSON and not root.is_table
     if not is_json or not _is_flat(root.value) or _fields_before_processors(root) is None:
         return False
-    # A factory could give another value when a record is processed again.
+    # Rule out default factories, which could return a different value each time the JSON is decoded.
     return all(field.default_factory is msgspec.NODEFAULT for field in msgspec.structs.fields(root.value.type))
 
 

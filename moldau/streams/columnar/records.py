@@ -37,6 +37,7 @@ class ValueSpans(NamedTuple):
     sizes: Numbers
 
     def taken(self, at: slice | Numbers) -> ValueSpans:
+        """Return the spans at the given indexes."""
         return ValueSpans(self.data, self.begins[at], self.sizes[at])
 
     def to_list(self) -> list[bytes | None]:
@@ -128,7 +129,7 @@ class RecordColumns:
 
     @property
     def nullable_spans(self) -> ValueSpans | None:
-        """Return the values, null ones included, if the kernels have decoded the records."""
+        """The positions of all values, including nulls, or None if the kernels did not decode the records."""
         return self._spans
 
     @property
@@ -196,6 +197,7 @@ class RecordColumns:
         return self._taken(at, self._values_at(at) if self._spans is None else self._spans.taken(at))
 
     def _taken(self, at: builtins.slice | Numbers, values: Any) -> RecordColumns:
+        """Return the records at the indexes `at`. The caller has already selected their `values`."""
         headers = None if self.headers is None else self.headers[at]
         return RecordColumns(self.keys[at], values, self.timestamps[at], self.offsets[at], headers=headers)
 
@@ -255,7 +257,8 @@ def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
     keys, values, headers = (ValueSpans(data, *span) for span in zip(begins, sizes, strict=True))
     cells = headers.to_column() if headers.sizes.max(initial=0) > 0 else None
     if cells is not None:
-        data[headers.begins] = _LINE  # the kernel has done that for the records without headers
+        # End each value with a line feed. The kernel does this only for records without headers.
+        data[headers.begins] = _LINE
     records = RecordColumns(keys, values, timestamps, offsets, headers=cells)
     new = offsets >= part.position
     return records if new.all() else records.only(np.flatnonzero(new).tolist())

@@ -30,16 +30,17 @@ from moldau.streams.dsl.values.value_classes import is_model
 
 logger = logging.getLogger("moldau.streams")
 
-_FRACTION_SAMPLES, _SAMPLE_BYTES = 100, 4096  # of the first batches; a search of all input would slow decoding
-# More than 17 significant digits, which is the most that a program writes for a float.
+# Only the start of the first batches is searched for overlong numbers, because a full search would be slow.
+_FRACTION_SAMPLES, _SAMPLE_BYTES = 100, 4096
+# Matches a number with more than 17 significant digits, which is more than a float can hold.
 _LONG_FRACTION = re.compile(rb"[:,\[] ?-?(?=\d+\.)[0.]*+(?:\d\.?){17}[0.]*+[1-9]")
 _POST_INIT_SAMPLES = 64
 _PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
 _CANONICAL = frozenset({int, str, bytes, float, bool, type(None)})
-_NO_START = np.isin(np.arange(256), list(b"}],: \t\r\n"))  # by byte: no JSON value begins with it
+_NO_START = np.isin(np.arange(256), list(b"}],: \t\r\n"))  # marks the bytes that cannot start a JSON value
 _NO_END = np.isin(np.arange(256), list(b"{[,: \t\r\n"))
 
-# JSON has no numbers for these floats. They are written as the strings that Jackson and Protobuf's JSON use.
+# JSON has no numbers for NaN and the infinities. They are written as strings, as in Jackson and Protobuf's JSON.
 _NOT_FINITE = re.compile(rb'"(NaN|-?Infinity)"')
 _NOT_FINITE_MSGPACK = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
 
@@ -76,8 +77,8 @@ class ValueSerde:
         self._is_text = value.type is str
         self._samples_left = _POST_INIT_SAMPLES if not is_external and hasattr(value.type, "__post_init__") else 0
         self._searches_left = _FRACTION_SAMPLES if is_external and value.type is dict else 0
-        # A generated class does not apply its defaults itself. They are needed for rows that were stored before it
-        # gained a field.
+        # A generated class does not fill in its own defaults. Keep the defaults here, to decode rows that were stored
+        # before a field was added.
         stated = value.fields if not is_external and hasattr(value.type, SCHEMA_DEFAULTS) else ()
         self._defaults = {
             field.encode_name: field.default for field in stated if field.default is not msgspec.NODEFAULT
@@ -90,8 +91,8 @@ class ValueSerde:
 
     def _decode_lines(self, lines: Any, feeds: Numbers) -> list[Any] | None:
         """Decode one value per line, or return None if a line may be invalid. `feeds` holds the line ends."""
-        # msgspec takes any whitespace as a separator. The count proves one value per line only if no line is blank and
-        # no value continues on the next line.
+        # msgspec accepts any whitespace between values, so counting the values does not prove that each line holds one.
+        # Also check that no line is blank and that no value continues on the next line.
         data = np.frombuffer(lines, np.uint8)
         self._check_fractions(data)
         if _NO_START[data[0]] or _NO_START.take(data[feeds[:-1] + 1]).any() or _NO_END.take(data[feeds - 1]).any():
@@ -125,7 +126,7 @@ class ValueSerde:
         This is not an error, because the results may not depend on the field that changes.
         """
         self._samples_left -= 1
-        with suppress(Exception):  # decoding reports it
+        with suppress(Exception):  # Ignore errors here, because the actual decoding reports them.
             once = self._decode(stored)
             twice = self._decode(self.encode(once))
             if once != twice and self.encode(once) != self.encode(twice):
@@ -137,11 +138,14 @@ class ValueSerde:
                 )
 
     def _check_fractions(self, content: Any) -> None:
-        """Warn once if the first input for a dict has a number that is too long for a float."""
+        """Warn once if input that is decoded as a dict has a number with more digits than a float can hold.
+
+        Only a sample from the first batches is checked.
+        """
         self._searches_left -= 1
         if self._searches_left >= 0 and content is not None and _LONG_FRACTION.search(content, 0, _SAMPLE_BYTES):
             self._searches_left = 0
-            logger.warning("a long fraction loses digits with value=dict. To keep them, declare a class with a Decimal")
+            logger.warning("with value=dict, a long number loses digits as a float. Use a class with a Decimal field")
 
     def decode_valid(self, values: Sequence[bytes]) -> tuple[list[Any], list[Broken]]:
         """Return the successfully decoded values, and an error for each invalid value."""
@@ -181,7 +185,7 @@ class ValueSerde:
         if not self._is_raw:
             as_json, as_msgpack = _ENCODERS[self._hook]
             column = pl.Series(list(map(as_json, values)), dtype=pl.Binary)
-            with suppress(OverflowError):  # an integer beyond 64 bits
+            with suppress(OverflowError):  # msgpack rejects integers beyond 64 bits. Use the slow path then.
                 if not column.bin.contains(b"null").any() or not _NOT_FINITE_MSGPACK.search(as_msgpack(values)):
                     return column
         return pl.Series(list(map(self.encode, values)), dtype=pl.Binary)
@@ -211,10 +215,10 @@ def to_json(value: Any, hook: Callable[[Any], Any] = write_external) -> bytes:
     if b"null" not in encoded:
         return encoded
     try:
-        if not _NOT_FINITE_MSGPACK.search(as_msgpack(value)):  # far cheaper than a walk in Python
+        if not _NOT_FINITE_MSGPACK.search(as_msgpack(value)):  # This finds NaN and infinity much faster than Python.
             return encoded
     except OverflowError:
-        pass  # an integer beyond 64 bits
+        pass  # msgpack rejects integers beyond 64 bits, so use the slow path below.
     return msgspec.json.encode(named_floats(msgspec.to_builtins(value, enc_hook=hook)))
 
 

@@ -36,12 +36,14 @@ class StructMirror:
         self.struct = _mirrored(kind, is_read, ())
 
     def reader(self, read: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
+        """Wrap a function that decodes the Struct, so that it returns the user's type."""
         if self.struct is self._kind:
             return read
         kind = described(self._kind)
         return lambda data: msgspec.convert(_to_builtins(read(data)), kind, dec_hook=read_typed)
 
     def writer(self, write: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
+        """Wrap a function that encodes the Struct, so that it accepts the user's type."""
         if self.struct is self._kind:
             return write
         struct = described(self.struct)
@@ -103,20 +105,22 @@ def _mirrored_class(cls: type, is_read: bool, within: tuple[type, ...]) -> Any:
     """
     is_struct = issubclass(cls, msgspec.Struct)
     if cls in within and not is_struct:
-        raise ConfigError(f"{cls.__name__} contains itself; for a schema, only a msgspec.Struct may")
+        raise ConfigError(f"{cls.__name__} contains itself; with a schema, recursive types must be msgspec Structs")
     fields = None if cls in within else fields_of_class(cls)
     if fields is None:
-        return str if cls.__module__.startswith("pydantic") else cls  # URLs and the like
+        # Pydantic's own types, such as URLs, become strings.
+        return str if cls.__module__.startswith("pydantic") else cls
     kinds = [_mirrored(field.type, is_read, (*within, cls)) for field in fields]
     if is_struct and all(kind is field.type for kind, field in zip(kinds, fields, strict=True)):
         return cls
     columns = [(field.name, kind, _default(cls, field, kind)) for field, kind in zip(fields, kinds, strict=True)]
     names = {field.name: _read_name(cls, field) if is_read else field.encode_name for field in fields}
-    # Defaults are left out of what is read, so that the class applies its own.
+    # Omit default values when converting the Struct, so that the user's class applies its own defaults.
     return msgspec.defstruct(cls.__name__, columns, rename=names, kw_only=True, omit_defaults=True)
 
 
 def _read_name(cls: Any, field: ValueField) -> str:
+    """Return the name under which a field appears in the input."""
     alias = cls.model_fields[field.name].validation_alias if is_model(cls) else field.encode_name
     return alias if isinstance(alias, str) else field.name
 

@@ -14,7 +14,7 @@ from moldau.streams.columnar.serde import Broken
 if TYPE_CHECKING:
     from moldau.streams.columnar.avro_projection import AvroProjection
 
-KERNEL_RECORDS = 64  # fewer are decoded faster one by one
+KERNEL_RECORDS = 64  # For smaller batches, decoding one by one is faster than the kernel.
 
 
 class RecordDecoder:

@@ -37,7 +37,7 @@ from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.row_queue import RowQueue
 
-_STARTED_MAX = 4096  # started calls per partition; a high concurrency raises this limit
+_STARTED_MAX = 4096  # The limit on started calls per partition. It is raised if `concurrency` is high.
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.1, 10.0
 
 
@@ -51,7 +51,7 @@ class AsyncCall:
     key: bytes | None
     value: Any
     change: int
-    row: bytes  # its id in `RowResults`; empty if its results are not stored
+    row: bytes  # the record's id in `RowResults`, or empty if its results are not stored
     stream_time: int
     outcome: list[Any] | Exception | None = None
 
@@ -65,12 +65,13 @@ class AsyncOperator(QueryableOperator):
         copies = context.plan.inputs[0].step.value.copies
         self._caller = self._loop.shared.setdefault(node.name, AsyncCaller(node, self._loop, copies))
         self._queue = RowQueue(context.store, b"")
-        self._calls: deque[AsyncCall] = deque()  # for the first rows of the queue
+        self._calls: deque[AsyncCall] = deque()  # the started calls, in the same order as the rows of `_queue`
         self._futures: list[Future[None]] = []
         self._most = max(_STARTED_MAX, 4 * node.concurrency)
         step = context.plan.step
         self._input, self._serde = step.inputs[0].step, ValueSerde(step.value)
-        # A stream of row versions for a lookup can also retract values other than a row's latest.
+        # `AsyncResults` keeps only the latest result per key. That is not enough if the step computes row versions for
+        # a lookup, because older versions can be retracted too.
         reads_table = self._input.is_table and not computes_versions(step)
         self._results = (AsyncResults if reads_table else RowResults)(context.store, self._input)
         may_remove_rows = node.kind != "map" or context.is_tolerant(0)
@@ -100,7 +101,7 @@ class AsyncOperator(QueryableOperator):
     def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
         return AsyncResults(self._context.store, self._input).committed(self._serde, start, stop)
 
-    # Calls.
+    # Starting calls and emitting their results.
 
     def _start(self, frame: pl.DataFrame) -> None:
         """Start the async calls for the records in `frame`."""
@@ -136,7 +137,10 @@ class AsyncOperator(QueryableOperator):
         return call.outcome
 
     def _finished_rows(self, most: int) -> pl.DataFrame:
-        """Return the leading queued rows whose calls have finished, without splitting an update's two rows."""
+        """Return the rows at the front of the queue whose calls have finished.
+
+        The old and the new value of an update are returned together.
+        """
         most = max(most, 2)
         count = sum(1 for _ in takewhile(lambda call: call.outcome is not None, islice(self._calls, most)))
         if not count:
@@ -154,7 +158,7 @@ class AsyncOperator(QueryableOperator):
         for row in range(frame.height):
             call = self._calls.popleft()
             outcome = self._outcome(call)
-            # Report failed retractions too: the insert may have succeeded, and its result is now never retracted.
+            # Report a failed retraction too, because it may leave an earlier result in the output for good.
             if isinstance(outcome, Exception):
                 self._context.fail(0, reported_row(frame, row), outcome)
             results.append(outcome if isinstance(outcome, list) else [])
@@ -189,6 +193,7 @@ class AsyncCaller:
                     task.add_done_callback(partial(self._ended, call.key))
 
     def _ended(self, key: bytes, task: asyncio.Task[None]) -> None:
+        """Forget a finished task, unless a newer task for the same key has replaced it."""
         if self._latest.get(key) is task:
             del self._latest[key]
 
@@ -197,7 +202,8 @@ class AsyncCaller:
         if previous is not None:
             await asyncio.wait([previous])
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
-        async with self._slots:  # held during backoff too, so that an outage cannot exhaust all records' retries
+        # Keep the slot while waiting to retry. During an outage, only a few records then use up their retries.
+        async with self._slots:
             while backoff.tries < self._node.retries:
                 outcome = await self._attempt(call.value, is_last=False)
                 if isinstance(outcome, list):
@@ -213,7 +219,7 @@ class AsyncCaller:
         limit = asyncio.timeout(node.timeout_ms / 1000)
         try:
             async with limit:
-                # The function may change its argument.
+                # Pass a copy if there may be a retry, because the function may modify its argument.
                 return await self._results(value if is_last else self._copies([value])[0])
         except BaseException as error:  # SystemExit or a stray CancelledError must not escape
             if isinstance(error, GeneratorExit):

@@ -3,7 +3,8 @@
     "v" + key     the encoded results, as a msgpack array; it is empty for a row that was filtered or has failed
 
 Such a function usually calls another system. Calling it again with a row's old value might not reproduce the result
-that has to be retracted. That second call is made only for rows from a release that stored no results.
+that has to be retracted, so the stored result is used. The function is called again only if the row was processed by an
+older Moldau release, which stored no results.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ class AsyncResults(RowResults):
         return [_RESULTS + (key or b"") for key in batch.frame[KEY]]
 
     def _entry(self, row: bytes) -> dict[bytes, int]:
+        """Return the row's stored result with a count of 1, or an empty dict."""
         return {stored: 1} if (stored := self._store.get(row)) else {}
 
     def _save(self, row: bytes, entry: dict[bytes, int], stream_time: int) -> None:  # noqa: ARG002
@@ -47,5 +49,5 @@ def decoded_results(serde: ValueSerde, stored: Sequence[bytes]) -> list[Any]:
     """Decode the stored results of a user's function."""
     try:
         return serde.decode(stored)
-    except Broken:  # results of the wrong type are emitted too, so they must be retractable
+    except Broken:  # The function returned the wrong type. Decode it as plain JSON, so that it can be retracted.
         return list(map(msgspec.json.decode, stored))

@@ -45,8 +45,8 @@ class CapturedTable(StoredTable):
         self._metadata = RowMetadata(context)
         self._frames: list[pl.DataFrame] = []
         self._results: list[tuple[bytes, bytes, int, int, bytes | None, bool]] = []
-        self._headers: bytes | None = None  # of the event that is being applied
-        self._is_initial = False  # also of that event
+        self._headers: bytes | None = None  # the headers of the event that is being applied
+        self._is_initial = False  # whether that event belongs to the initial snapshot
         self._waiting_since_ms: int | None = None
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
@@ -54,6 +54,7 @@ class CapturedTable(StoredTable):
             self._frames.append(frame)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Apply the buffered change events, continue any deferred work, and emit the row changes."""
         frames, self._frames = self._frames, []
         for frame in frames:
             self._apply(frame)
@@ -96,7 +97,10 @@ class CapturedTable(StoredTable):
         self._emit()
 
     def _complete_snapshots(self, progress: InputProgress, now_ms: int) -> None:
-        """Stop waiting for snapshot rows from partitions that have ended, or are idle after the wait time."""
+        """Stop waiting for snapshot rows that will not arrive.
+
+        A partition is no longer awaited if it has ended, or if it is idle and the wait time has passed.
+        """
         if not self._rows.lacks_rows or not progress.is_complete:
             self._waiting_since_ms = None
             return

@@ -1,9 +1,10 @@
 """Orders the events of a captured table around "cutoffs", which are truncates and the ends of snapshots.
 
-The current rows are correct in any order. A lookup also needs their history. That is correct only if a cutoff is
-applied after the earlier cutoffs and the earlier changes of all source partitions. A cutoff, and the events after it in
-its partition, therefore wait until the topic has been read to the end that it had when the cutoff arrived. They wait in
-a `RowQueue` whose name is the partition number (u32).
+The table's current rows do not depend on this order, but the history that lookups read does. For a correct history, a
+cutoff must be applied after all earlier cutoffs and changes, from every source partition.
+
+When a cutoff arrives, the topic's end offsets are therefore recorded. The cutoff and the later events of its partition
+wait until these offsets are reached. They wait in a `RowQueue` whose name is the partition number (u32).
 """
 
 from __future__ import annotations
@@ -32,7 +33,11 @@ class CutoffAlignment:
         return any(self._queues.values())
 
     def holds(self, partition: int, frame: pl.DataFrame) -> bool:
-        """Queue the events if they contain or follow a waiting truncate or snapshot end. Return whether they do."""
+        """Queue the events if they have to wait, and return whether they were queued.
+
+        Events wait if they include a truncate or the end of a snapshot, or if their partition already has waiting
+        events.
+        """
         name = partition.to_bytes(4)
         has_cutoff = bool(self._topics) and self._first_cutoff(frame) is not None
         if has_cutoff:
@@ -74,6 +79,7 @@ class CutoffAlignment:
 
 
 def _taken(queue: RowQueue, most: int) -> pl.DataFrame:
+    """Remove and return up to `most` rows from the front of the queue."""
     frame = queue.peek(most)
     queue.consume(frame.height)
     return frame

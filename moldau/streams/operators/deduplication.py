@@ -1,7 +1,7 @@
 """Keeps the first record of each id, and remembers the id for a while.
 
 "i" + id                     the stream time of the record that was kept (8 bytes)
-"e" + time + the last id     ids in msgpack that are all forgotten after `time`
+"e" + time + the last id     a msgpack list of ids seen by `time`, used to delete them when they expire
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from moldau.streams.operators.operator import GROUP_KEY, InputProgress, Operator
 from moldau.streams.operators.ordered_buffer import OrderedBuffer
 from moldau.streams.state.keyed_store import key_time, time_key
 
-DUPLICATE = "duplicate"  # the name of the counter
+DUPLICATE = "duplicate"  # the reason under which dropped duplicates are counted
 _ID, _EXPIRY = b"i", b"e"
-_EXPIRY_BYTES = 1 << 16  # of ids in one entry
+_EXPIRY_BYTES = 1 << 16  # the approximate size limit of one "e" entry
 
 
 class DeduplicationOperator:

@@ -1,8 +1,8 @@
-"""The operator for lookups with `as_of=`, which get exactly the row of that time or count a drop.
+"""The operator for lookups with `as_of=`, which join each record with the table row of exactly that time.
 
 Its `RowTimelines` use microseconds. An integer time stands for the end of its millisecond. A table row is counted as
 `late` if its key was already looked up as of the row's time or later. Earlier results are not corrected. A stream
-record is dropped as `expired` if its row may have left the history.
+record is dropped as `expired` if the row version that it needs may already have been pruned.
 
 The store has these keys, in addition to those of `TableLookupOperator`:
 
@@ -51,7 +51,8 @@ class ExactLookup(TableLookupOperator):
         self._as_of = to_polars(node.as_of, self._left.schema)
         self._fields = dict.fromkeys(fields_of(node.as_of))
         self._forgotten = self._store.get(_FORGOTTEN) or time_key(UNKNOWN)
-        # The stream's progress counts once the table has the rows that were in its topic at that moment.
+        # Each progress report of the stream is queued with the current end offsets of the table's topics. The report
+        # takes effect, as `_reached`, once the table has been read to these offsets.
         self._reported: deque[tuple[Offsets, TimeProgress]] = deque()
         self._reached = TimeProgress()
 
@@ -68,7 +69,10 @@ class ExactLookup(TableLookupOperator):
         return time
 
     def _has_passed(self, table: TimeProgress, offsets: Offsets, frame: pl.DataFrame) -> npt.NDArray[np.bool_]:
-        """Return a mask of the records that are ready to be joined. With a grace period, they also wait for that."""
+        """Return a mask of the records that are ready to be joined.
+
+        If a grace period is set, a record is not ready until its grace period has passed.
+        """
         has_passed = super()._has_passed(table, offsets, frame)
         if self._grace_ms:
             times = np.minimum(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy())
@@ -76,7 +80,7 @@ class ExactLookup(TableLookupOperator):
         return has_passed
 
     def _assign(self, timelines: RowTimelines, frame: pl.DataFrame) -> None:
-        """Store row versions, and count as late those that an earlier lookup should have seen."""
+        """Store row versions. Count a version as late if an earlier lookup should already have seen it."""
         super()._assign(timelines, frame)
         versions = frame.unique([GROUP_KEY, TIME], maintain_order=True)
         used = self._store.get_many([_USED + key for key in versions[GROUP_KEY]])

@@ -3,10 +3,11 @@
     "h" + sender + stream time + number     a `HeldResult` in msgpack
     "i" + digest of a result                the numbers of the held results that are equal to it, in msgpack
     "n"                                     the next number
-    "r" + record key                        empty, and expires: a result with this key was retracted too late
+    "r" + record key                        an expiring marker: a result with this key was retracted too late
 
-Idleness closes windows too, or one quiet partition would hold back every result. If such a window is revised, its
-result cannot be taken back. The retraction and the revision then fail, and the error policy applies.
+Windows also close when the input is idle, because one quiet partition would otherwise hold back every result. Such a
+window may be revised later, when its result has already been passed on as final. The retraction and the revision are
+then reported as failures to the error policy.
 """
 
 from __future__ import annotations
@@ -71,7 +72,8 @@ class FinalResults:
         for result, change in zip(map(HeldResult._make, frame[list(_SCHEMA)].iter_rows()), changes, strict=False):
             if change > 0:
                 self._hold(sender, result)
-            # A retraction carries the headers of the new result, so try both kinds, the early result first.
+            # A retraction's headers do not show whether it refers to an early or a final result. Look for an early
+            # result first.
             elif not any(self._remove(sender, result._replace(headers=headers)) for headers in (EARLY, None)):
                 self._reject(result)
                 self._store.put(_RETRACTED + (result.key or b""), b"", self._context.clock.now_ms + _RETRACTED_MS)
@@ -107,12 +109,13 @@ class FinalResults:
 
     def _closed_of(self, sender: Sender, progress: InputProgress) -> Iterator[tuple[int, Sender, HeldResult]]:
         """Yield the held results of one sender whose windows have closed."""
-        # The combined time disregards an idle sender, whose windows may still be open.
+        # Also check the sender's own time. The combined time ignores idle senders, whose windows may still be open.
         sent = progress.senders[sender]
         stop = _held_key(sender, min(sent.closing, progress.combined.closing))
         for _, data in self._store.range(stop[:-8], stop):
             result = _decode_result(data)
-            # An upstream merge or join also disregards idle inputs, so an early result may still change.
+            # Keep holding an early result until the watermark passes it. An upstream merge or join may have advanced
+            # `closing` by ignoring an idle input, so the result can still change.
             if result.headers == EARLY and result.stream_time >= sent.shown:
                 return
             yield result.stream_time, sender, result
@@ -156,5 +159,6 @@ def _held_key(sender: Sender, stream_time: int) -> bytes:
 
 
 def _index_key(sender: Sender, result: HeldResult) -> bytes:
+    """Return the store key under which equal held results of a sender are indexed."""
     identity = _encode((sender.partition, result.stream_time, result.key, result.value, result.headers == EARLY))
     return _INDEX + blake2b(identity, digest_size=16).digest()

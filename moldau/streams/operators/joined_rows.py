@@ -3,7 +3,8 @@
     time + digest of the key and the left value     msgpack: the results that have not been retracted
 
 The join before this operator passes on every retraction, even without a match, and adds the column LEFT. A result is
-kept until it is final or older than the history. A later retraction is counted as `expired`.
+kept until it is final or older than the join's history period. A retraction that arrives after that is counted as
+`expired`.
 """
 
 from __future__ import annotations
@@ -71,7 +72,10 @@ class JoinedRows:
         return time
 
     def _pass_on(self, frame: pl.DataFrame) -> None:
-        """Store and emit new join results. For a retraction, emit the stored result instead of its own."""
+        """Store and emit new join results.
+
+        For a retraction, emit the result that was stored for the original record.
+        """
         store, values = self._context.store, []
         changes = frame[CHANGE].to_list() if CHANGE in frame.columns else [1] * frame.height
         for (time, key, left, value), change in zip(frame[TIME, KEY, LEFT, VALUE].iter_rows(), changes, strict=True):
@@ -84,7 +88,8 @@ class JoinedRows:
                 values.append(value)
                 results.append(value)
             store.put_or_delete(place, msgspec.msgpack.encode(results) if results and time >= self._kept_from else None)
-        # A retraction without a result is too old, or its record had no match.
+        # A retraction finds no stored result if it is too old, or if its record had no match. Count only the first case
+        # as expired.
         frame = frame.drop(LEFT).with_columns(pl.Series(VALUE, values, pl.Binary))
         if (expired := frame.filter(pl.col(VALUE).is_null() & (pl.col(TIME) < self._kept_from))).height:
             self._context.drop(EXPIRED, expired)

@@ -44,8 +44,8 @@ class _KeyUpdate:
     stream_time: int = UNKNOWN
     headers: bytes | None = None
     claims: dict[bytes, bytes | None] = field(default_factory=dict)
-    last_inserted: bytes | None = None  # a row key; None if that row has left again
-    has_repeats: bool = False  # several items of one row have this key
+    last_inserted: bytes | None = None  # the original key of the last inserted row; None if it was retracted again
+    has_repeats: bool = False  # whether one input row produced this key more than once
 
 
 class _ClaimedKeys(StoredTable):
@@ -124,6 +124,7 @@ class KeyedRows(_ClaimedKeys):
         return progress.combined
 
     def _report(self, keys: Sequence[bytes]) -> None:
+        """Count the keys that several rows share, and log a warning."""
         self._context.drop(DUPLICATE_KEY, pl.DataFrame({GROUP_KEY: keys}))
         self._warnings.warn(
             "several rows of table %s have the key %.200r, and joins and queries see only one of them. "
@@ -137,7 +138,8 @@ class KeyedRows(_ClaimedKeys):
 class OutputKeys(_ClaimedKeys):
     """Keeps an output topic correct when several rows can have the same key.
 
-    Every new value is passed on. When a row leaves a key, a remaining row is written for that key, or else a tombstone.
+    Every new value is passed on. When a row is deleted or gets another key, its old key must be updated in the topic.
+    If another row still has the old key, that row is written. Otherwise a tombstone is written.
     """
 
     def __init__(self, node: OutputKeysNode, context: OperatorContext) -> None:
@@ -155,6 +157,7 @@ class OutputKeys(_ClaimedKeys):
         self._collect(keys, frame)
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
+        """Emit the new values. For each key that has lost its row, emit a remaining row or a tombstone."""
         inserts, updates, self._inserts, self._updates = self._inserts, self._updates, [], {}
         for frame in inserts:
             self._context.emit(frame, frame[VALUE].to_list())

@@ -3,7 +3,8 @@
     "r" + key       the values that have this key, oldest first, as a msgpack array; the last one is the row
     "n" + digest    without keys: the number of rows with this content, in msgpack
 
-A key has several values while the retraction of an old one is on its way from another partition.
+A key can briefly have several values, because a new value may arrive before the old value's retraction, which comes
+from another partition.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def content_digest(content: bytes) -> bytes:
 
 
 def numbered_key(digest: bytes, number: int) -> bytes:
-    """Return the key of one of the rows with the same content. They are numbered from 1."""
+    """Return the key for copy `number` of a row whose content has this digest. Copies are numbered from 1."""
     return b"%s-%d" % (digest, number)
 
 
@@ -52,6 +53,7 @@ class MaterializedRows(StoredTable):
             self._changes.setdefault(row[0], []).append(row[1:])
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
+        """Apply the buffered inserts and retractions to the store, and emit the rows that changed."""
         by_key, self._changes = self._changes if self._is_keyed else dict(self._numbered()), {}
         store, changed = self._context.store, []
         for (key, changes), stored in zip(by_key.items(), store.get_many(_ROW + key for key in by_key), strict=True):

@@ -3,17 +3,18 @@
     for each chunk of its repartition topic     add(input, frame)
     at each commit                              advance(progress, now_ms) -> the progress of its output
 
-Everything that it needs after a restart must be in `context.store` when `advance` returns. The store's changes, the
+All state needed after a restart must be in `context.store` when `advance` returns. The store's changes, the
 emitted records and the input offsets are committed together.
 
-An input frame has these columns, and those of its `OperatorInput.fields`, or else VALUE:
+An input frame has a column for each field in `OperatorInput.fields`, or a VALUE column if the operator needs whole
+values. It also has these columns:
 
-    GROUP_KEY                   the key by which it was repartitioned, as `key_of` writes it
+    GROUP_KEY                   the key by which the record was repartitioned, as `key_of` writes it
     KEY, TIME                   the record's key and timestamp
-    STREAM_TIME                 the time of its partition when it was read; lateness is judged only by this
+    STREAM_TIME                 the partition's stream time when the record was read, which decides lateness
     TOPIC, PARTITION, OFFSET    where it was read; the offset is -1 for the result of a table or an operator,
                                 and a stream join gets the results of a table without these columns
-    HEADERS                     only if a record has some; see `columnar/headers.py`
+    HEADERS                     only if a record has headers; see `columnar/headers.py`
     CHANGE                      only in an updating stream, where a frame of inserts may omit it
 
 Rows of one sender keep their order. Any other column whose name starts with NUL belongs to the record and should be
@@ -38,7 +39,7 @@ TOPIC = "\0topic"
 
 
 class Sender(NamedTuple):
-    """A task that writes to an operator: the operator's input, and the task's partition."""
+    """Identifies a task that writes to an operator, by the operator's input number and the task's partition."""
 
     input: int
     partition: int
@@ -47,9 +48,9 @@ class Sender(NamedTuple):
 class InputProgress(NamedTuple):
     """How far the time of an operator's inputs has advanced.
 
-    `combined.shown` never decreases. Until every sender has reported, `combined` holds only its previous `shown`.
-    `senders` covers all senders of each input that has reported, with unknown times for the silent ones. `is_complete`
-    is true once every input has reported.
+    `combined.shown` is the watermark of all inputs together, and never decreases. It does not advance until every
+    sender has reported its time. Once an input has reported, `senders` lists all of its senders. A sender that has not
+    reported yet has unknown times. `is_complete` is true once every input has reported.
 
     A record may still arrive with a stream time before `combined.shown`, if its topic has gained a partition, or if it
     is a correction. If the state that it needs is gone, drop it as EXPIRED.
@@ -69,12 +70,12 @@ class OperatorContext(Protocol):
 
     store: KeyedStore
     partition: int
-    owns_total: bool  # whether the group of `group_all` belongs to this partition
+    owns_total: bool  # whether this partition holds the single row of a `group_all`
     clock: EngineClock
     has_idleness: bool  # false if every input has `idle=None`
     plan: OperatorPlan
     input_offsets: InputOffsets
-    output_offsets: Offsets  # the input offsets by default; `advance` replaces them if it defers work
+    output_offsets: Offsets  # the source offsets that the output reflects; `advance` must set them if it defers work
     source_ends: Offsets  # end offsets of the `awaited_topics`, looked up after the latest fetch; empty until then
 
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
@@ -89,7 +90,7 @@ class OperatorContext(Protocol):
         """
 
     def in_pieces(self, work: Callable[[int], int]) -> bool:
-        """Call `work(most_rows)` until it has handled 0 rows or time runs out. Return whether it finished.
+        """Call `work(most_rows)` repeatedly until it returns 0 or time runs out. Return whether the work is done.
 
         `work` returns the number of rows that it handled. If the commit's time runs out first, the input is paused and
         `advance` is called again soon.
@@ -114,7 +115,8 @@ class OperatorContext(Protocol):
 class Operator(Protocol):
     """One partition of an operator. It is created with a store that is restored already."""
 
-    def add(self, sender: Sender, frame: pl.DataFrame) -> None: ...
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        """Receive a frame of input rows from a sender."""
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Do the work of one commit, and return the time progress of the output.

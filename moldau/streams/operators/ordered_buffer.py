@@ -60,7 +60,7 @@ class OrderedBuffer:
             if not isinstance(source.root.what, SourceNode) and not source.step.is_updating
         }
         self._peeked: list[RowQueue] = []
-        self._origins: Timestamps = np.empty(0, np.int64)  # of the peeked rows, as indexes into `_peeked`
+        self._origins: Timestamps = np.empty(0, np.int64)  # for each peeked row, the index of its queue in `_peeked`
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         """Append rows to the sender's queue. Start a new queue if interleaved rows go back in time."""
@@ -158,7 +158,7 @@ def held_back(progress: TimeProgress, time: int) -> TimeProgress:
 
 
 def whole_updates(frame: pl.DataFrame) -> int:
-    """Return the number of rows without any trailing UPDATE_BEFORE rows.
+    """Return the frame's row count, not counting UPDATE_BEFORE rows at its end.
 
     An UPDATE_BEFORE that is emitted without its new value would remove the row.
     """

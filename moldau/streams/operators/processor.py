@@ -1,8 +1,8 @@
 """Calls a user's functions for records and timers, in one sequence ordered by stream time.
 
-A timer for time T fires after all records with a stream time before T, and before all other records. The watermark only
-shows that no more such records will come, so the sequence does not depend on batching. Idleness does change it: a timer
-then fires early, and older records are still processed afterwards.
+A timer for time T fires after all records with a stream time before T, and before all other records. The watermark is
+used only to learn that no more records before T will arrive, so the order of calls does not depend on batching. An idle
+input can change the order: a timer may then fire before older records that arrive later.
 
 A failed call leaves no state change, timer or output, and a failed timer does not fire again. If failures are
 tolerated, the key's state is serialized after each call, so that the next call can be undone.
@@ -32,7 +32,7 @@ from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, 
 from moldau.worker.user_code import sync_result
 
 _LOADED_KEYS = 4096
-_DECODED_ROWS = 1024  # decoded at once; few enough to stay in the CPU cache until they are used
+_DECODED_ROWS = 1024  # This many rows are decoded at once, so that they stay in the CPU cache until they are used.
 
 
 def processor_states(plan: OperatorPlan, store: KeyedStore) -> ProcessorStates:
@@ -52,9 +52,9 @@ class ProcessOperator:
         self._ctx = CallContext(node, context.plan.step.value)
         self._is_tolerant = any(map(context.is_tolerant, context.plan.inputs))
         self._rows: OrderedRows | None = None
-        self._fence = (NEVER, b"")  # the timers after this were not loaded
+        self._fence = (NEVER, b"")  # the last loaded timer, if more timers may be due in the store
         self._most = self._fired = 0  # the limit and the count of timers in the current call of `_work`
-        # Outputs have their own limit, because the cost of a call says little about the cost of later steps' functions.
+        # Limit the outputs per round separately, because later steps may run slow user functions on each output.
         self._calls_functions = any(map(calls_functions, context.plan.step.next))
         self._most_outputs = 1 if self._calls_functions else NEVER
 
@@ -75,7 +75,7 @@ class ProcessOperator:
         expired = self._expire(progress) if self._node.ttl_ms is not None else 0
         rows = self._rows = self._buffer.peek(progress, most)
         until = min(progress.combined.closing, self._buffer.next_time) if rows is None else int(rows.times[-1])
-        ctx.due = self.states.due(EVENT_TIMERS, until, most)  # sorted, and so a heap
+        ctx.due = self.states.due(EVENT_TIMERS, until, most)  # A sorted list is a valid heap.
         has_timers = bool(ctx.due)
         self._fence = ctx.due[-1] if len(ctx.due) == most else (NEVER, b"")
         ctx.frame = pl.DataFrame() if rows is None else rows.frame
@@ -87,7 +87,8 @@ class ProcessOperator:
             self._buffer.consume(done)
         if not self._context.clock.once:
             self._fire_wall_timers(max(progress.combined.shown, 0))
-        # The next piece reads the indexes of timers and expiries from the store. Without them, keys can stay decoded.
+        # Save the states if timers or a time to live are used, because the next round reads their indexes from the
+        # store. Otherwise keep the decoded states in memory until there are too many.
         has_indexes = has_timers or self._fired or self._node.on_timer is not None or self._node.ttl_ms is not None
         if has_indexes or len(self.states.loaded) >= _LOADED_KEYS:
             self._save()
@@ -97,6 +98,7 @@ class ProcessOperator:
         return done + self._fired + expired
 
     def _save(self) -> None:
+        """Write the loaded states to the store, and report any that cannot be serialized."""
         for key, error in self.states.save():
             self._context.fail(0, {GROUP_KEY: key}, error)
 
@@ -129,7 +131,8 @@ class ProcessOperator:
             if (due and due[0][0] <= stream_time and not self._fire_due(stream_time)) or stream_time >= fence:
                 return row
             entry = states[key]
-            # The clock caps stream time, so a record from the near future can be after its key's timer.
+            # Stream time never exceeds the clock, but a record's timestamp can. Fire the key's timers up to that
+            # timestamp first.
             while time > stream_time and entry.timers and min(entry.timers.values())[0] <= time:
                 self._fire(key, entry, stream_time)
             ctx.row, ctx.time, ctx.stream_time = row, time, stream_time
@@ -187,7 +190,7 @@ class ProcessOperator:
                 self._on_timer(key, entry, name, time, stream_time)
 
     def _on_timer(self, key: bytes, entry: KeyState[Any], name: str, time: int, stream_time: int) -> None:
-        if self._node.on_timer is None:  # an earlier version of the program has set it
+        if self._node.on_timer is None:  # Ignore a timer that an earlier version of the program has set.
             return
         ctx = self._ctx
         ctx.row, ctx.time, ctx.stream_time, ctx.timer = None, time, stream_time, name
@@ -238,6 +241,7 @@ class ProcessOperator:
         return False
 
     def _fail(self, error: Exception) -> None:
+        """Report the error of the current record or timer to the error policy."""
         ctx, rows = self._ctx, self._rows
         if ctx.row is None or rows is None:
             self._context.fail(0, {GROUP_KEY: ctx.group, TIME: ctx.time}, error)

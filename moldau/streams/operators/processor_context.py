@@ -39,10 +39,10 @@ class CallContext:
     timer: str | None = None
     group: bytes = b""
     entry: KeyState[Any] = field(default_factory=KeyState)
-    row: int | None = None  # in `frame`; None for a timer
+    row: int | None = None  # the current record's index in `frame`, or None for a timer
     stream_time: int = 0
     frame: pl.DataFrame = field(default_factory=pl.DataFrame)
-    due: list[tuple[int, bytes]] = field(default_factory=list)  # a heap of the keys' `timers_at`
+    due: list[tuple[int, bytes]] = field(default_factory=list)  # a heap of (next timer time, key)
     outputs: list[tuple[Any, int | None, bytes | None, int, int, bytes | None]] = field(default_factory=list)
     _decode_key: Callable[[bytes], Any] = field(init=False)
     _serde: ValueSerde = field(init=False)
@@ -52,7 +52,8 @@ class CallContext:
     def __post_init__(self, value: ValueType) -> None:
         self._decode_key = key_decoder(self._node.kinds)
         self._serde = ValueSerde(value)
-        self._type = value.type if self._node.emits and not value.is_nested else None  # if a shallow copy is enough
+        # Values of this type need only a shallow copy when they are emitted.
+        self._type = value.type if self._node.emits and not value.is_nested else None
         self._copy = value.type.__copy__ if value.is_struct else copy.copy
 
     @property
@@ -97,7 +98,7 @@ class CallContext:
     def emit(
         self, value: Any, *, key: Any = ..., timestamp: int | datetime | None = None, headers: NewHeaders | None = None
     ) -> None:
-        # A copy, because the value may be part of the state, which later calls change.
+        # Copy the value, because it may be part of the state, which later calls modify.
         value = self._copy(value) if type(value) is self._type else self._converted(value)
         key = self.group if key is ... else None if key is None else key_of(key if type(key) is tuple else (key,))
         time = self.time if timestamp is None else _milliseconds(timestamp, "the timestamp")
@@ -137,7 +138,7 @@ class CallContext:
                 cells = pl.coalesce(frame[HEADERS], HEADERS) if HEADERS in inherited else frame[HEADERS]
                 inherited = inherited.with_columns(cells)
             frame = inherited
-        if HEADERS in columns:  # an empty cell stands for headers that were removed
+        if HEADERS in columns:  # Empty bytes mean that the headers were removed. Convert them to null.
             frame = frame.with_columns(pl.when(pl.col(HEADERS) != b"").then(pl.col(HEADERS)))
         return frame, values
 
@@ -152,7 +153,7 @@ def key_decoder(kinds: Sequence[FieldType]) -> Callable[[bytes], Any]:
         return lambda key: tuple(kind.from_cells([cell])[0] for kind, cell in zip(kinds, cells(key), strict=True))
     plain: dict[Any, Callable[[bytes], Any]] = {str: bytes.decode, bytes: bytes}
     plain |= dict.fromkeys((datetime, date, Decimal), lambda key: msgspec.convert(key.decode(), types[0]))
-    decode = plain.get(types[0]) or msgspec.json.Decoder(types[0], strict=False).decode  # not strict, for "NaN"
+    decode = plain.get(types[0]) or msgspec.json.Decoder(types[0], strict=False).decode  # Lax mode accepts "NaN".
     return decode if kinds[0].is_exact else lambda key: kinds[0].from_cells([decode(key)])[0]
 
 

@@ -1,8 +1,8 @@
-"""The operator that keeps recent results for queries. It stores whole frames, so only a query handles single rows.
+"""The operator that keeps recent results for queries. It stores whole frames, and decodes rows only for a query.
 
-    "f" + time + number    results and retractions of one commit, as an Arrow IPC stream; `time` is their newest
-    "t" + time             the number of those frames
-    "n"                    the newest time of all
+    "f" + time + number    one commit's results and retractions in Arrow IPC; `time` is their newest timestamp
+    "t" + time             the number of frames with this time
+    "n"                    the newest timestamp of any result
 
 All numbers are written by `time_key`. With fixed windows, each frame has the results of one window.
 """

@@ -2,8 +2,8 @@
 
     "w" + id     a msgpack map from encoded results to the number of rows that have them, oldest first
 
-The id of a table's row is the msgpack array of its key. In a fixed window, the timestamp follows the key. Other rows
-may be equal, and their id is a digest that also covers their value.
+The id of a table's row is its key, as a msgpack array. With fixed windows, the array also holds the timestamp. In other
+streams the key is not unique, so the id is a digest that also covers the row's value.
 """
 
 from __future__ import annotations
@@ -31,12 +31,15 @@ class RowResults:
         self._is_timed = step.has_event_time and not step.is_table
 
     def ids(self, batch: ColumnBatch) -> list[bytes]:
-        """Return the store key of each record. Past row versions for lookups are not stored, and get an empty key."""
+        """Return the store key of each record.
+
+        A record that describes a past version of a row is not stored, and gets an empty key.
+        """
         frame = batch.frame
         names = [KEY, *[TIME] * self._is_timed, *[OWNER] * (OWNER in frame)]
         ids = list(map(encode, frame[names].iter_rows()))
         if not self._is_unique:
-            # A join of streams emits only the columns that are read.
+            # Use the columns if there are no value objects. A stream join, for example, emits only columns.
             fields = frame.drop(set(internal_columns(frame)) - {KEY})
             values = map(canonical_json, batch.selected() if batch.has_rows else fields.iter_rows())
             rows = zip(ids, cells(frame, ROW_KEY, b""), values, strict=True)
@@ -76,8 +79,10 @@ class RowResults:
         return result
 
     def _entry(self, row: bytes) -> dict[bytes, int]:
+        """Return the stored results of a row id, each with its count."""
         return decode(stored) if (stored := self._store.get(row)) else {}
 
     def _save(self, row: bytes, entry: dict[bytes, int], stream_time: int) -> None:
+        """Store the results of a row id, or delete the id if it has no results left."""
         expires_ms = stream_time + 1 if self._is_timed else None
         self._store.put_or_delete(row, encode(entry) if row and entry else None, expires_ms)

@@ -4,8 +4,8 @@ Its store has the keys of `OrderedBuffer` and `StoredGroups`. A `reduce` uses th
 
     "r" + key    the reduced value
 
-This operator repeats the aggregation of a table, for lookups by time. The table itself gets the same records, and
-counts and reports the dropped ones.
+This operator duplicates the aggregation of a table, so that the table can be looked up by time. It does not count or
+report dropped records, because the table's own operator gets the same records and does that.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import OrderedBuffer
 
-SINCE = "\0since"  # the time from which a record counts
+SINCE = "\0since"  # the time at which a record takes effect
 _REDUCED = b"r"
 
 RowVersion = tuple[bytes, int, Any, Any]  # key, time, old row, new row
@@ -50,7 +50,7 @@ class RowVersions:
         self._buffer = OrderedBuffer(context)
         self._serde = ValueSerde(node.stored.row)
         self._results = RowChanges(context)
-        # A lookup needs no retraction of a row that is replaced.
+        # Old rows need not be retracted if all following steps are lookups.
         self._retracts = not all(
             isinstance(step.what, InputNode) and isinstance(step.what.operator.what, TableLookupNode)
             for step in context.plan.step.next
@@ -58,13 +58,14 @@ class RowVersions:
         self._aggregator = None if what.reduces else VersionAggregator(node.stored, context, retracts=self._retracts)
         self._groups = None if self._aggregator is None else self._aggregator.groups
         self._expires_ms: int | None = None
-        self._reached = TimeProgress()  # at the last commit
+        self._reached = TimeProgress()  # the time progress at the last commit
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         if (frame := frame.drop_nulls(GROUP_KEY)).height:
             self._buffer.add(sender, frame)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Expire old groups, aggregate the records that are ready, and return the output's time progress."""
         with stored_values(self._node.name):
             if self._what.group.ttl_ms is not None:
                 self._expires_ms = now_ms + self._what.group.ttl_ms
@@ -185,6 +186,9 @@ class VersionAggregator:
 
 
 def _skip(context: OperatorContext, record: pl.DataFrame, error: Exception) -> None:
-    """Skip a failed record, or raise if failures are not tolerated. The table itself reports skipped records."""
+    """Skip a failed record silently, or raise if failures are not tolerated.
+
+    The table's main operator gets the same record and reports it.
+    """
     if not context.is_tolerant(0):
         context.fail(0, reported_row(record, 0), error)

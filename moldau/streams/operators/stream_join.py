@@ -1,7 +1,8 @@
 """Joins two streams. Each commit's records are looked up in the stored rows of the other side, and then stored.
 
-A record is stored until every possible partner would be late. Records that only idleness has closed are kept within the
-limits `revise_for` and `revise_bytes`. If later steps read only simple fields, only those are stored.
+A record is stored until any partner that could still arrive would be late. If time has passed that point only because
+an input is idle, the record is kept longer, within the limits `revise_for` and `revise_bytes`. If later steps read only
+simple fields, only these fields are stored.
 
     "s"        a `StreamJoinState` in msgpack
     "0", "1"   the rows of the left and of the right side, by their key's code
@@ -9,8 +10,9 @@ limits `revise_for` and `revise_bytes`. If later steps read only simple fields, 
     "4", "5"   outer joins: rows that were emitted without a partner and may have to be retracted, by their key's code
                semi joins: the left rows that have no partner
 
-Each numbered prefix belongs to a `SortedRows`. An integer key is its own code, so that keys that grow with time stay
-together. The code of any other key is its hash. Results that the next steps had no time for wait in a `RowQueue`.
+Each numbered prefix belongs to a `SortedRows`, which sorts rows by an integer "code". An integer key is its own code,
+so that keys that grow with time stay together. The code of any other key is its hash. Results that cannot be emitted
+within a commit's time limit wait in a `RowQueue`.
 """
 
 from __future__ import annotations
@@ -50,16 +52,16 @@ from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, Numbers
 
 _STATE_KEY = b"s"
 _PLACES = (TOPIC, PARTITION, OFFSET)
-_KEY_CODE = "\0key_code"  # of a row whose CODE is the time at which it closes
+_KEY_CODE = "\0key_code"  # holds the key's code while the CODE column holds the row's closing time
 _VALUES = ("\0left", "\0right")
-_ORDER = ("\0later", "\0earlier")  # the sequences of a result's two rows
+_ORDER = ("\0later", "\0earlier")  # the sequence numbers of a result's two input rows
 _OWN = {GROUP_KEY, KEY, TIME, STREAM_TIME, CHANGE, CODE, SEQUENCE, VALUE, *_PLACES}
 _QUEUED_ROWS = 1 << 14
 _SIDES = (LEFT, RIGHT)
-_SLICED_ROWS = 64  # fewer rows search their whole interval at once
+_SLICED_ROWS = 64  # With fewer rows than this, the time interval is searched in one step.
 _SLICE_SHIFTS = (12, 8, 4, 0)  # a slice covers the interval's length shifted right by this many bits
 
-PairFilter = Callable[[int, int], bool]  # takes the sequences of a row and of its partner
+PairFilter = Callable[[int, int], bool]  # takes the sequence numbers of a row and its partner
 TimeRange = tuple[Numbers, Numbers]
 
 
@@ -69,9 +71,9 @@ def every_pair(_own: int, _partner: int) -> bool:
 
 class StreamJoinState(msgspec.Struct):
     sequence: int = 0
-    final: int = UNKNOWN  # the watermark up to which unmatched rows were emitted for good
+    final: int = UNKNOWN  # the watermark up to which unmatched results are final
     evicted: list[int] = msgspec.field(default_factory=lambda: [UNKNOWN, UNKNOWN])  # latest evicted time, by side
-    columns: list[dict[str, str]] = msgspec.field(default_factory=lambda: [{}, {}])  # their types, for each side
+    columns: list[dict[str, str]] = msgspec.field(default_factory=lambda: [{}, {}])  # stored column types, by side
 
 
 class StreamJoinOperator:
@@ -92,12 +94,12 @@ class StreamJoinOperator:
         self._fields = [node.stored_fields(side) for side in _SIDES]
         self._columns = [{VALUE: "whole values"} if typed is None else typed for typed in self._typed_fields()]
         self._check_columns()
-        # If true, any row that was emitted without a partner may still get one. Otherwise only rows closed by idleness
-        # may.
+        # If this is true, any result without a partner may have to be retracted later. Otherwise that can happen only
+        # to results that were emitted because an input was idle.
         self._always_revises = node.is_eager or any(side.is_updating for side in node.sides)
         self._keeps_stream_time = node.is_eager and not node.is_updating and node.time_side is None
         self._new: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])
-        self._candidates: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])  # may have no partner
+        self._candidates: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])  # possibly unmatched rows, by side
         self._retracted: list[pl.DataFrame] = []
         self._results: list[pl.DataFrame] = []
 
@@ -116,7 +118,9 @@ class StreamJoinOperator:
         for side, frame in enumerate(new):
             if frame is not None and CHANGE in frame.columns:
                 new[side] = self._retract(side, frame)
-        for side in _SIDES if self._has_pairs else (RIGHT, LEFT):  # a left row can stop at its first partner
+        # Semi and anti joins insert the right side first, so that the search for a left row can stop at its first
+        # partner.
+        for side in _SIDES if self._has_pairs else (RIGHT, LEFT):
             if (frame := new[side]) is not None and frame.height:
                 self._insert(side, frame)
         for side in _SIDES:
@@ -192,14 +196,15 @@ class StreamJoinOperator:
             matched = self._unmatched[other].remove(matches[1])
             assert matched is not None
             self._retracted.append(self._alone(other, matched))
-        located = stored if self._test is None else take_rows(frame, order)  # a failure names the record's offset
+        # A `where` condition gets the full input rows, so that a failure can be reported with the record's offset.
+        located = stored if self._test is None else take_rows(frame, order)
         if self._has_pairs:
             if matches := self._partners(side, located, self._rows[other], every_pair):
                 places = take_columns([frame[name] for name in _PLACES if name in frame.columns], order[matches[0]])
                 self._results.append(self._pairs(side, take_rows(stored, matches[0]).hstack(places), matches[1]))
             if self._is_outer(side):
                 self._candidates[side].append(without_matches(stored, matches))
-        elif side == LEFT:  # `_close` reports the pairs with later rows
+        elif side == LEFT:  # Report failures only for earlier partners here. `_close` reports the others.
             self._candidates[side].append(stored[self._lacking_partners(located, gt)])
         self._rows[side].add(stored)
 
@@ -390,10 +395,12 @@ class StreamJoinOperator:
         return pl.DataFrame([self._keys(rows), rows[TIME], *order, *self._values(side, rows), *padding, *passed])
 
     def _keys(self, rows: pl.DataFrame) -> pl.Series:
+        """Return the join key of each row as its record key."""
         keys = rows[GROUP_KEY] if GROUP_KEY in rows.columns else integer_keys(rows[CODE])
         return keys.alias(KEY)
 
     def _values(self, side: int, rows: pl.DataFrame) -> list[pl.Series]:
+        """Return the value columns of one side's rows, under the names that they have in a result."""
         if (fields := self._fields[side]) is None:
             return [rows[VALUE].alias(_VALUES[side])]
         return [rows[name].alias(self._node.sides[side].prefix + name) for name in fields]
@@ -413,6 +420,7 @@ class StreamJoinOperator:
             self._output.append(rows)
 
     def _emit(self, most: int) -> int:
+        """Emit up to `most` queued results, and return their number."""
         if not len(self._output):
             return 0
         frame = self._output.peek(most)
@@ -424,13 +432,16 @@ class StreamJoinOperator:
         return frame.height
 
     def _emit_values(self, frame: pl.DataFrame) -> None:
-        """Decode and combine the two whole values of each result, and emit them. Report pairs that collide."""
+        """Decode and combine the left and right value of each result, and emit the combined values.
+
+        A pair that cannot be combined is reported as a failure.
+        """
         values, failed = [], []
         sides = [optional_values(self._context, side, frame[_VALUES[side]]) for side in _SIDES]
         for at, pair in enumerate(zip(*sides, strict=True)):
             try:
                 values.append(self._node.combine(*pair))
-            except TypeError as error:  # two dicts with the same key
+            except TypeError as error:  # Both values are dicts, and they have a key in common.
                 row = reported_row(frame, at)
                 self._context.fail(LEFT, {**row, VALUE: row[_VALUES[LEFT]]}, error)
                 failed.append(at)
@@ -457,7 +468,10 @@ class StreamJoinOperator:
         return any(self._bound.closing(side, chunk.last_time) >= closing for chunk in self._rows[side].chunks.values())
 
     def _is_awaited(self, side: int) -> bool:
-        """Return whether rows of `side` must be kept until the other side's rows close and look for them again."""
+        """Return whether rows of `side` must be kept until the rows of the other side close.
+
+        An outer join searches for partners once more before it emits a row as unmatched.
+        """
         return self._is_outer(1 - side) and not self._node.is_eager
 
     def _is_outer(self, side: int) -> bool:
@@ -468,7 +482,8 @@ class StreamJoinOperator:
     def _evict(self, time: TimeProgress, now_ms: int) -> None:
         """Delete the stored chunks that no record can need any more.
 
-        Chunks that only idleness has closed are deleted when they exceed the age or size limit.
+        A chunk that has closed only because an input is idle may still be needed. It is deleted when the age or size
+        limit is exceeded.
         """
         closed = []
         for side, rows in enumerate(self._rows):
@@ -492,10 +507,12 @@ class StreamJoinOperator:
                 rows.drop(number)
 
     def _drop(self, side: int, number: int) -> None:
+        """Delete one chunk of a side's stored rows, and remember the latest evicted time."""
         self._state.evicted[side] = max(self._state.evicted[side], self._rows[side].chunks[number].last_time)
         self._rows[side].drop(number)
 
     def _typed_fields(self) -> Iterator[dict[str, str] | None]:
+        """Yield the type of each stored field for each side, or None if the side stores whole values."""
         for side, fields in zip(self._node.sides, self._fields, strict=True):
             yield None if fields is None else {name: side.value.schema[name].value for name in fields}
 

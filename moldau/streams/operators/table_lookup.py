@@ -55,15 +55,18 @@ class TableLookupOperator:
         stored = context.store.get(_TIMES_KEY)
         self._times: dict[int, int] = msgspec.msgpack.decode(stored) if stored else {}
         self._updates: dict[Sender, list[pl.DataFrame]] = {}
-        # For each run of waiting records: their count, and the source end offsets that they wait for (empty if not
-        # known yet).
+        # For each batch of waiting records: its record count, and the end offsets that the table must reach first. The
+        # offsets are empty if they are not known yet.
         self._awaited: deque[tuple[int, Offsets]] = deque([(len(self._waiting), {})] if len(self._waiting) else [])
-        # Keys whose row was removed. Another sender may still deliver the row until all have reached these end offsets.
+        # Keys whose row was removed, with the end offsets at that moment. Lookups of these keys wait until the offsets
+        # are reached, because another sender may still deliver a replacement row.
         self._removed: deque[tuple[Offsets, set[bytes]]] = deque()
-        self._unsorted = 0  # how many of the first waiting records may overtake each other
+        self._unsorted = 0  # the number of records at the front of the queue that may be joined out of order
 
     def finish_replay(self) -> None:
-        """Let the waiting records overtake each other, because a replay puts old ones after newer ones."""
+        """Allow the waiting records to be joined out of order, because a replay queues old records behind
+        newer ones.
+        """
         self._unsorted = len(self._waiting)
         self._awaited = deque([(self._unsorted, dict(self._context.source_ends))] if self._unsorted else [])
 
@@ -71,7 +74,7 @@ class TableLookupOperator:
         if sender.input == _STREAM:
             self._waiting.append(frame)
             self._awaited.append((frame.height, dict(self._context.source_ends)))
-        elif self._timelines is None or UNTIL in frame.columns:  # else an earlier release has sent it
+        elif self._timelines is None or UNTIL in frame.columns:  # Ignore rows in an older release's format.
             self._updates.setdefault(sender, []).append(frame)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:  # noqa: ARG002
@@ -87,7 +90,7 @@ class TableLookupOperator:
                 frame = self._stamped(frame, sender.partition, progress.senders.get(sender, TimeProgress()))
             self._update(frame)
         if self._timelines is not None and self._times and RowHistory(self._context.store).clear(PRUNED_AT_ONCE):
-            self._times = {}  # those were the rows without versions that an earlier release has stored
+            self._times = {}  # The unversioned rows of an older release are now deleted, so drop their times too.
             self._context.store.delete(_TIMES_KEY)
         offsets = self._context.input_offsets.of_input(_TABLE)
         while self._removed and has_reached(offsets, self._removed[0][0], self._table.table_topics):
@@ -174,7 +177,8 @@ class TableLookupOperator:
         `frame` holds the first records of the waiting queue.
         """
         times = np.minimum(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy())
-        # In a long replay with an idle partition, waiting for the ends would overflow the history.
+        # If the history is half full, stop waiting for idle partitions. In a long replay, the history would otherwise
+        # overflow before the end offsets are reached.
         is_full = not table.idle and 2 * self._rows.prunable > self._node.history_rows
         has_passed: npt.NDArray[np.bool_] = times < (table.closing if is_full else table.shown)
         # Trust idleness only after the end offsets are reached. Before that, more records may be on their way.
@@ -188,6 +192,7 @@ class TableLookupOperator:
         return sum(rows for rows, _ in reached)
 
     def _look_up(self, keys: list[bytes | None], times: list[int]) -> list[bytes | None]:
+        """Return the encoded table row of each key at the given time, or None where there is no row."""
         if self._timelines is None:
             return list(self._rows.get_many(keys, times))
         return [None if value is None else value[1:] for value in self._timelines.get_many(keys, times)]
@@ -209,6 +214,6 @@ class TableLookupOperator:
             try:
                 values.append(self._node.combine(value, None if is_null else next(rows)))
                 places.append(at)
-            except TypeError as error:  # two dicts with the same key
+            except TypeError as error:  # Both values are dicts, and they have a key in common.
                 context.fail(_STREAM, reported_row(frame, at), error)
         context.emit(self._marker.marked(with_keys(frame, frame[GROUP_KEY]), left_values)[places], values)

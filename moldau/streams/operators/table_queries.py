@@ -19,7 +19,10 @@ class QueryableOperator(ABC):
         return []
 
     def closed_before(self) -> int | None:
-        """Return the start before which all windows have a result, or None if the input has always been idle."""
+        """Return a time such that all windows that start earlier have closed.
+
+        Return None if the input has always been idle.
+        """
         return None
 
     def get(self, key: bytes, window: int, /) -> Any:

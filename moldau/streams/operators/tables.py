@@ -6,7 +6,7 @@ stored as `ValueSerde` writes them.
     LatestRows          key                             the value, in `metadata_format`
     TableJoin           key                             msgpack [left value, right value]
     MatchFinder         "r" + key                       the right value
-                        "l" + key_prefix(key) + left    empty: the row `left` refers to it
+                        "l" + key_prefix(key) + left    empty: the left row `left` refers to the right row `key`
     ForeignKeyJoin      key                             a `ForeignKeyRow`, in msgpack
 """
 
@@ -140,7 +140,10 @@ class _Join(_KeyedTable):
         return pair if is_result else (None, None)
 
     def _combined(self, pairs: Sequence[Pair]) -> list[Any]:
-        """Decode and combine each pair. An empty pair gives None, and two dicts that share a key give a TypeError."""
+        """Decode and combine each pair of values.
+
+        The result is None for an empty pair. For two dicts with a key in common, it is a TypeError object.
+        """
         results = []
         for left, right in zip(
             *(side.decode([pair[at] for pair in pairs]) for at, side in enumerate(self._sides)), strict=True
@@ -152,6 +155,7 @@ class _Join(_KeyedTable):
         return results
 
     def _result(self, pair: Pair) -> Any:
+        """Return the joined row for a pair of stored values, or None if there is no valid result."""
         (result,) = self._combined([pair])
         return None if isinstance(result, TypeError) else result
 
@@ -196,7 +200,7 @@ class MatchFinder:
     """The first half of a foreign key join: it sends each right row to the left keys that refer to it.
 
     A match is emitted when a reference is added or the right row changes, and is deleted when the reference is removed.
-    It replaces the earlier match with the same two keys, so it needs no UPDATE_BEFORE.
+    A new match replaces the earlier match for the same left key and foreign key, so no UPDATE_BEFORE is needed.
     """
 
     def __init__(self, _node: MatchNode, context: OperatorContext) -> None:
@@ -258,7 +262,8 @@ class ForeignKeyJoin(_Join):
         values, rows = frame[VALUE].to_list(), self._context.values(0, frame)
         foreign_keys = outcomes(lambda part: self._foreign_keys(frame[part], rows[part]), frame.height)
         for key, value, outcome, is_insert in zip(keys, values, foreign_keys, inserts, strict=True):
-            # `MatchFinder`'s input has already reported a row that fails here.
+            # Treat a foreign key that cannot be computed as null. The step before `MatchFinder` has already reported
+            # the error.
             foreign_key = None if isinstance(outcome, BaseException) else outcome
             self._lefts[key] = (value, foreign_key) if is_insert else (None, None)
 

@@ -33,7 +33,7 @@ class AggregateView:
         self._aggregator = aggregator
         self._empty = empty
         self._windows = windows
-        self.retired: dict[int, None] = {}  # the windows that are stored, but not listed; oldest first
+        self.retired: dict[int, None] = {}  # hidden windows that are waiting to be deleted, oldest first
         self._sorted: tuple[dict[int, LayeredFrame], list[int]] | None = None  # a `_windows` dict and its sorted starts
 
     def __contains__(self, window: int) -> bool:
@@ -101,7 +101,7 @@ class AggregateView:
         below = _less(high) if stop else pl.lit(True)
         wanted = below & ~_less(low)
         is_sorted = is_sortable([self._empty.schema[name] for name in names])
-        # Unlike `sort`, `bottom_k` puts nulls last.
+        # Rank nulls first explicitly, because `bottom_k`, unlike `sort`, puts them last.
         nulls_first = [part for name in names for part in (pl.col(name).is_not_null(), pl.col(name))]
         order = nulls_first if self._aggregator.has_nulls else names
         rows = self._empty
@@ -141,7 +141,7 @@ class AggregateStore(AggregateView):
         self._budget = budget
         self._is_changed = False  # since the last commit
         self._disk: DiskStore | None = None
-        self._dropped: list[SpilledRows] = []  # still on disk
+        self._dropped: list[SpilledRows] = []  # rows of removed windows that still have to be deleted from disk
         if budget is not None:
             budget.add(self)
 
@@ -150,7 +150,7 @@ class AggregateStore(AggregateView):
         changed = []
         begun = []
         updated = {}
-        if parts.height >= ROWS_MIN:  # avoids needlessly splitting the rows of new windows
+        if parts.height >= ROWS_MIN:  # Set the rows of new windows aside, because they need not be split by window yet.
             is_later = parts[WINDOW].to_numpy() > max(self._windows, default=UNKNOWN)
             if is_later.any():
                 begun.append(take_rows(parts, np.flatnonzero(is_later)))
@@ -162,7 +162,7 @@ class AggregateStore(AggregateView):
             else:
                 begun.append(rows)
         if begun:
-            # Merge them in one call, because after a pause a batch may contain thousands of new windows.
+            # Merge all new windows in one call, because after a pause a batch may contain thousands of them.
             changed.append(self._aggregator.merge([self._empty, *begun]))
         if limit is not None:
             for rows in changed:
@@ -234,7 +234,7 @@ class AggregateStore(AggregateView):
             self.prepare_queries()
 
     def prepare_queries(self) -> None:
-        """Index large frames now, so that no query waits for that."""
+        """Build the indexes of large frames now, so that the first query does not have to."""
         for layers in self._windows.values():
             layers.prepare_queries()
 
@@ -264,8 +264,8 @@ class AggregateStore(AggregateView):
     def contents(self) -> tuple[Callable[[], Iterable[pl.DataFrame]], DiskStore | None]:
         """Return the state for a snapshot, directly after a commit.
 
-        The first result is a function that yields the rows and may run in another thread. If the store has spilled, it
-        yields nothing, and the second result is the disk store that has all rows.
+        Return a function that yields the rows, and the disk store or None. The function may run in another thread. If
+        the store has spilled, all rows are in the disk store, and the function yields nothing.
         """
         self.committed()
         if self._disk is not None:
@@ -298,4 +298,4 @@ def _by_window(rows: pl.DataFrame) -> list[tuple[int, pl.DataFrame]]:
     windows = rows[WINDOW]
     if rows.height and windows.min() == windows.max():
         return [(int(windows[0]), rows)]
-    return [(int(part[WINDOW][0]), part) for part in rows.partition_by(WINDOW)]  # with as_dict it takes far longer
+    return [(int(part[WINDOW][0]), part) for part in rows.partition_by(WINDOW)]  # `as_dict=True` would be much slower.

@@ -37,7 +37,7 @@ _decode_columns = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class IncompleteRow(ValueError):
-    """An update lacks values that the table does not have either."""
+    """An update omits unchanged values, and they cannot be filled in from the stored row."""
 
 
 class CapturedRows:
@@ -103,8 +103,8 @@ class CapturedRows:
     def stop_waiting(self, unread: Collection[int]) -> None:
         """Complete the snapshots whose missing rows can no longer arrive.
 
-        `unread` lists the source partitions that still have records. If they have all passed a snapshot's end, its
-        missing rows were removed by compaction, retention or a transform.
+        `unread` lists the source partitions that still have records. If all of them are past a snapshot's end, the
+        missing rows must have been removed by compaction, retention or a transform.
         """
         for snapshot in list(self._removals.snapshots.values()):
             if snapshot.end is not None and set(unread) <= set(snapshot.passed):
@@ -115,7 +115,7 @@ class CapturedRows:
         origin, row, stored = change.origin, change.row, self._store.get(ROW_PREFIX + key)
         old = None if stored is None else self._unless_gone(key, captured_format.decode_row(stored))
         if old is not None and old.origin.partition != origin.partition and old.origin.order > origin.order:
-            return  # a stale event from the partition that the key had before partitions were added
+            return  # Ignore an older event from the key's previous partition. Adding partitions can cause this.
         if row is not None and change.unchanged:
             if old is None and self._cutoff_after(origin) is not None:
                 return
@@ -132,7 +132,9 @@ class CapturedRows:
         if row != old_row:
             self._on_version(key, origin.timestamp, old_row, row)
         if new is not None:
-            self._unless_gone(key, new)  # removed only now, so that lookups of earlier times find the row
+            # If a truncate or snapshot has already removed this row, delete it again. It was stored first so that
+            # lookups of earlier times find it.
+            self._unless_gone(key, new)
 
     def _skip(self, key: bytes, unchanged: list[str]) -> None:
         """Note that an event was skipped, so that only the row's `unchanged` fields are still known to be current."""
@@ -150,6 +152,7 @@ class CapturedRows:
         return None
 
     def _cutoff_after(self, origin: EventOrigin) -> EventOrigin | None:
+        """Return a truncate or snapshot end that removes the row with this origin, or None."""
         return next((cutoff for cutoff in self._removals.cutoffs if _precedes(origin, cutoff)), None)
 
     def _count(self, progress: SnapshotProgress) -> None:
@@ -183,6 +186,7 @@ class CapturedRows:
 
 
 def _scope(cutoff: EventOrigin) -> tuple[int, int]:
+    """Return the connector and the table that an event belongs to."""
     return cutoff.writer, cutoff.table
 
 
@@ -195,7 +199,7 @@ def _precedes(row: EventOrigin, cutoff: EventOrigin) -> bool:
     if any(own and other and own != other for own, other in zip(_scope(row), _scope(cutoff), strict=True)):
         return False
     if cutoff.snapshot:
-        # A connector whose offsets were reset writes rows without a mark again.
+        # Compare by time if the row has no snapshot id. This also happens after a connector's offsets were reset.
         return row.snapshot < cutoff.snapshot if row.snapshot else row.order[0] <= cutoff.order[0]
     return row.offset < cutoff.offset if row.partition == cutoff.partition else row.order < cutoff.order
 
@@ -207,7 +211,7 @@ def _completed(row: bytes, unchanged: list[str], old: StoredRow | None) -> bytes
         known = {name: value for name, value in known.items() if name in old.current}
     if missing := [name for name in unchanged if name not in known]:
         raise IncompleteRow(
-            f"the update lacks the unchanged value of {missing[0]}, and no accepted record of its row has it. Set "
+            f"the update lacks the unchanged value of {missing[0]}, and the stored row cannot supply that value. Set "
             "REPLICA IDENTITY FULL on the source table, have the connector take a snapshot, and skip this record"
         )
     return msgspec.json.encode(_decode_columns(row) | {name: known[name] for name in unchanged})

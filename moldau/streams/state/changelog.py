@@ -14,11 +14,11 @@ TimedPairs = tuple[Sequence[Pair], Sequence[int]]
 class Changelog(NamedTuple):
     """A snapshot and the changelog records after it.
 
-    Each call of `batches` fetches the records between the snapshot `saved` and the offset `end` again. They may not all
-    fit into memory. The iterator raises if a rebalance or a stop interrupts the restore.
+    `batches` returns the records between the snapshot `saved` and the offset `end`. Each call fetches them again,
+    because they may not all fit into memory. The iterator raises if a rebalance or a stop interrupts the restore.
     """
 
     batches: Callable[[], Iterable[Sequence[Pair]]] = tuple
     end: int = 0
     saved: LoadedSnapshot | None = None
-    timed_batches: Callable[[], Iterable[TimedPairs]] = tuple  # the same with the records' timestamps
+    timed_batches: Callable[[], Iterable[TimedPairs]] = tuple  # like `batches`, but with the records' timestamps

@@ -17,7 +17,7 @@ class ClosedWindow(NamedTuple):
 
     closed_ms: int
     revision: int
-    size: int = 0  # the bytes that it counts towards `revise_bytes`
+    size: int = 0  # its estimated size in bytes, for the `revise_bytes` limit
 
 
 class ClosingCursor(NamedTuple):
@@ -68,7 +68,7 @@ class ClosedWindows:
         return at > 0 and window < self.expired[at - 1][1]
 
     def finalize(self, before: int) -> list[int]:
-        """Make the windows before `before` final, and return those that were revisable until now."""
+        """Mark the windows that start earlier than `before` as final. Return the ones that were still revisable."""
         self.final_before = before
         self.expired = [bounds for bounds in self.expired if bounds[1] > before - self._group.keep_ms]
         final = [window for window in self.revisable if window < before]
@@ -92,7 +92,10 @@ class ClosedWindows:
         return gone
 
     def _join_ranges(self, closed_before: int) -> None:
-        """Merge adjacent ranges. To bound the list, the oldest are also merged across gaps without open windows."""
+        """Merge adjacent ranges of expired windows.
+
+        If too many ranges remain, combine the oldest ranges into one, provided that it covers no open window.
+        """
         joined: list[tuple[int, int]] = []
         for start, end in self.expired:
             if joined and start <= joined[-1][1]:

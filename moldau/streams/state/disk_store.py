@@ -17,7 +17,7 @@ from moldau.core.base.extras import install_command
 from moldau.core.base.file_descriptors import raise_open_files_limit
 from moldau.streams.errors import MissingExtra, StoreClosed
 
-_CACHE_BYTES = 16 << 20  # of blocks, for all databases of the process
+_CACHE_BYTES = 16 << 20  # the size of the block cache, which all databases of the process share
 _TABLE_SUFFIX = ".sst"
 
 
@@ -30,7 +30,7 @@ def _rocksdb() -> tuple[Any, Any]:
         raise MissingExtra(
             f"state larger than its memory budget needs rocksdict: {install_command('streams')}"
         ) from None
-    raise_open_files_limit()  # every table file stays open
+    raise_open_files_limit()  # RocksDB keeps every table file open.
     table = rocksdict.BlockBasedOptions()
     table.set_block_cache(rocksdict.Cache(_CACHE_BYTES))
     table.set_bloom_filter(10, False)
@@ -38,9 +38,9 @@ def _rocksdb() -> tuple[Any, Any]:
     options.set_block_based_table_factory(table)
     options.set_compression_type(rocksdict.DBCompressionType.lz4())
     options.set_compaction_style(rocksdict.DBCompactionStyle.universal())
-    options.set_target_file_size_base(16 << 20)  # building a file's Bloom filter takes 8 bytes per key
+    options.set_target_file_size_base(16 << 20)  # Keep files small: building a Bloom filter takes 8 bytes per key.
     options.set_compaction_readahead_size(256 << 10)
-    options.set_write_buffer_size(1 << 20)  # only range deletions pass through it
+    options.set_write_buffer_size(1 << 20)  # A small buffer is enough, because only range deletions use it.
     options.set_manifest_preallocation_size(0)
     options.set_keep_log_file_num(1)
     options.set_stats_dump_period_sec(0)
@@ -65,7 +65,8 @@ class DiskStore:
         try:
             if copied:
                 shutil.copytree(copied, path, copy_function=_share)
-                os.stat(os.path.join(path, "CURRENT"))  # without it, RocksDB would start an empty database
+                # Fail if this file is missing, because RocksDB would silently start an empty database.
+                os.stat(os.path.join(path, "CURRENT"))
             self._db: Any = self._module.Rdict(path, self._options)
         except Exception as error:
             raise failed(error) from error
@@ -118,7 +119,10 @@ class DiskStore:
             raise self._failed(error) from error
 
     def write(self, entries: Iterable[tuple[bytes, bytes | None]]) -> None:
-        """Write entries as one sorted file. They must be sorted by key and not empty. A value of None deletes."""
+        """Write entries to the database as one file. A value of None deletes its key.
+
+        There must be at least one entry, and the entries must be sorted by key.
+        """
         self._cursor = None
         path = f"{self._path}{_TABLE_SUFFIX}"
         try:
@@ -155,7 +159,7 @@ class DiskStore:
         with self._closing:
             db, self._db, self._cursor = self._db, None, None
         if db is not None:
-            with suppress(Exception):  # it flushes, which fails on a full disk
+            with suppress(Exception):  # Closing can fail on a full disk. Ignore that, as the files are deleted anyway.
                 db.close()
         shutil.rmtree(self._path, ignore_errors=True)
 

@@ -41,6 +41,7 @@ _MAPPINGS = (dict, Counter, OrderedDict, defaultdict)
 
 
 def _with_zone(value: Any) -> list[Any]:
+    """Encode a datetime or time as its ISO text, its `fold` and the name of its time zone."""
     return [value.isoformat(), value.fold, value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None]
 
 
@@ -163,7 +164,7 @@ class ExactTypes:
         cls, inner = get_origin(annotation) or annotation, list(get_args(annotation))
         if _is_user_class(cls) and cls.__qualname__ not in self._classes:
             self._classes[cls.__qualname__] = cls
-            with suppress(NameError, TypeError):  # a class that is not found this way is named by its module
+            with suppress(NameError, TypeError):  # Skip unresolvable hints. Their classes are looked up by module.
                 inner += get_type_hints(cls).values()
         for argument in inner:
             self._declare(argument)
@@ -202,7 +203,7 @@ class ExactTypes:
 def _paired_children(original: Any, read: Any) -> Iterable[tuple[Any, Any, Any]] | None:
     """Pair up the items or fields of two values as (key, original item, read item).
 
-    Return nothing to compare if all items are known to be the same, and None if the values cannot be paired up.
+    Return an empty sequence if all items are known to be the same. Return None if the values cannot be paired up.
     """
     if type(original) is dict:
         if not _are_same(list(original), list(read)):
@@ -243,6 +244,7 @@ def _are_same(original: Any, read: Any) -> bool:
 
 
 def _as_read(value: Any) -> Any:
+    """Return the plain data that a value becomes after a round trip through msgpack."""
     return msgspec.msgpack.decode(msgspec.msgpack.encode(value, enc_hook=write_internal))
 
 
@@ -269,7 +271,7 @@ def _record(cls: Any, stored: dict[str, Any]) -> Any:
     fields = getattr(cls, "__dataclass_fields__", None)
     record = cls(**{name: value for name, value in values.items() if fields is None or fields[name].init})
     for name, value in () if isinstance(record, tuple) else values.items():
-        _set_field(record, name, value)  # `__post_init__` may have changed it again
+        _set_field(record, name, value)  # Restore the stored value, which `__post_init__` may have changed.
     return record
 
 

@@ -2,9 +2,9 @@
 
 The store holds exactly the records of its changelog:
 
-    key    "k" + key                    value    the value, or its first piece if that is `PIECE_BYTES` long
+    key    "k" + key                    value    the value, or the first `PIECE_BYTES` of a larger value
     key    "p" + number (u32) + key     value    a further piece; the last one is shorter than `PIECE_BYTES`
-    key    "e" + key                    value    when it expires + the time of its "x" record, which is not later
+    key    "e" + key                    value    the expiry time + the time of the "x" record, which may be earlier
     key    "x" + time + key             value    empty
     key    "m"                          value    empty; exists once there has been a "p" or "e" record
 
@@ -25,7 +25,7 @@ from moldau.streams.state.snapshot_file import LoadedSnapshot, PendingSnapshot
 PIECE_BYTES = 1 << 19  # half of the default limit for a record
 _VALUE, _AFTER_VALUES = b"k", b"l"
 _PIECE, _EXPIRY, _DUE, _MARKER = b"p", b"e", b"x", b"m"
-_SNAPSHOT_ROWS = 1 << 13  # per frame, so that other threads get the GIL in between
+_SNAPSHOT_ROWS = 1 << 13  # Snapshot frames are kept this small so that other threads get the GIL between them.
 _SNAPSHOT_BYTES = 8 << 20
 
 
@@ -34,8 +34,8 @@ class KeyedView:
 
     def __init__(self, entries: OrderedMap) -> None:
         self._map = entries
-        self.lock = entries.lock  # no commit becomes visible while it is held
-        self.prepare_ranges = entries.prepare_ranges  # call it before taking the lock for `range`
+        self.lock = entries.lock  # Hold this lock to make several reads see the same commit.
+        self.prepare_ranges = entries.prepare_ranges  # Call this before taking the lock for a `range` query.
 
     def get(self, key: bytes) -> bytes | None:
         with self._map.lock:
@@ -170,8 +170,8 @@ class KeyedStore:
     def _set_expiry(self, key: bytes, expires_ms: int | None) -> None:
         """Set or remove a key's expiry.
 
-        If the expiry moves later, its index entry is left for `expire` to move, because most keys are extended many
-        times.
+        If the expiry is only extended, the key's entry in the expiry index is not updated. `expire` corrects the entry
+        when it becomes due. This saves writes, because most keys are extended many times.
         """
         known = self._map.get(_EXPIRY + key)
         expiry = None if expires_ms is None else time_key(expires_ms)

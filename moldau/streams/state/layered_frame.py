@@ -17,14 +17,16 @@ import polars as pl
 
 from moldau.streams.state.spilled_rows import DELETED, SpilledRows
 
-_MIN_LAYER_ROWS = 4096  # rows; a separate layer is not worthwhile for fewer
+_MIN_LAYER_ROWS = 4096  # Recent changes become a separate layer once they exceed this many rows.
 _GROWTH_FACTOR = 4  # how many times larger a layer is than the next newer one
-_INDEX_THRESHOLD = 8  # use the index if a frame has this many times the rows wanted; otherwise a scan is faster
-_INDEXED_ROWS = 1 << 18  # layers of this size are indexed in advance, so that no query waits for it
-_ROW_BYTES = 12  # in the index
-_VIEW_BYTES = 16  # of a string, which `estimated_size` leaves out
+_INDEX_THRESHOLD = 8  # The index is used if a frame has this many times more rows than a lookup has keys.
+_INDEXED_ROWS = 1 << 18  # Layers with this many rows are indexed in advance, to keep the first query fast.
+_ROW_BYTES = 12  # the size of one index entry
+_VIEW_BYTES = 16  # the overhead per string, which `estimated_size` leaves out
 _FRAME_BYTES = 2048
-_COPIES = 4  # measured while layers are folded or spilled: the old rows, the new ones, hash tables and sort keys
+# The measured ratio of peak memory to data size. Merging or spilling layers needs the old rows, the new rows, hash
+# tables and sort keys at the same time.
+_COPIES = 4
 
 Hashes = npt.NDArray[np.uint64]
 
@@ -57,7 +59,7 @@ class _Layer:
             if not is_hit.any():
                 return rows.clear()
             places = [first[is_hit]]
-            while (is_hit := after > first + len(places)).any():  # other keys with the same hash
+            while (is_hit := after > first + len(places)).any():  # Include other rows with the same hash.
                 places.append(first[is_hit] + len(places))
             rows = rows[order[np.concatenate(places)]]
         return rows.join(by, on=self._keys, how="semi", nulls_equal=True)
@@ -86,10 +88,9 @@ class LayeredFrame:
         self._memory_bytes: int | None = None
 
     def change(self, by: pl.DataFrame, merge: Callable[[Sequence[pl.DataFrame]], pl.DataFrame]) -> pl.DataFrame:
-        """Merge rows into those with the same keys, and return the merged rows.
+        """Merge the rows of `by` into the stored rows with the same keys, and return the merged rows.
 
-        Usually the same few keys change repeatedly. That case skips polars calls, each of which costs as much as a
-        thousand rows.
+        Usually the same few keys change repeatedly. That case has a fast path with fewer polars calls.
         """
         recent = self._recent_rows(by)
         merged = merge([self._with_older(recent, by), by])
@@ -111,7 +112,7 @@ class LayeredFrame:
         return recent.join(by, on=self._keys, how="semi", nulls_equal=True) if recent.height else recent
 
     def _with_older(self, rows: pl.DataFrame, by: pl.DataFrame) -> pl.DataFrame:
-        """Complete `rows` from the older layers and the disk, so that it covers all stored keys of `by`."""
+        """Return `rows`, plus the rows from older layers and from disk for the keys of `by` that `rows` lacks."""
         if self._older and rows.height < by.height:
             hashes = np.unique(_hashes(by, self._keys).to_numpy())
             frames = [rows, *(layer.having(by, hashes) for layer in reversed(self._older))]
@@ -183,6 +184,7 @@ class LayeredFrame:
         return self._without(spilled, [self._recent, *(layer.having(spilled, hashes) for layer in self._older)])
 
     def _without(self, rows: pl.DataFrame, newer: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        """Return the rows whose keys do not occur in any of the `newer` frames."""
         for frame in newer:
             if frame.height:
                 rows = rows.join(frame, on=self._keys, how="anti", nulls_equal=True)

@@ -22,7 +22,7 @@ logger = logging.getLogger("moldau.streams")
 
 MEMORY_BYTES = 1 << 30
 _RESERVED_BYTES = 128 << 20
-_TRANSACTION_BYTES = 128 << 20  # what the changes of a whole commit interval may need
+_TRANSACTION_BYTES = 128 << 20  # the memory that the changes of one commit interval may need
 
 
 class Spillable(Protocol):
@@ -51,7 +51,7 @@ class MemoryBudget:
         self._numbers = count()
         self._stores: dict[Spillable, None] = {}
         self._disks: dict[Spillable, DiskStore] = {}
-        self.is_tight = limit_bytes < _TRANSACTION_BYTES  # a large transaction could exceed the budget
+        self.is_tight = limit_bytes < _TRANSACTION_BYTES  # whether a large transaction could exceed the budget
         self._failure: Exception | None = None
         self._remove: weakref.finalize | None = None  # type: ignore[type-arg]
 
@@ -63,7 +63,10 @@ class MemoryBudget:
         self._stores[store] = None
 
     def remove(self, store: Spillable) -> None:
-        """Stop tracking a store. This runs in rebalance callbacks, so the next `enforce` deletes the files."""
+        """Stop tracking a store.
+
+        Its files are deleted later by `enforce`, because this method runs in rebalance callbacks.
+        """
         self._stores.pop(store, None)
 
     def committed(self) -> None:
@@ -104,11 +107,12 @@ class MemoryBudget:
             self._disks[store] = DiskStore(path, self._failed, copied)
         except SpillFailed as error:
             if copied and not os.path.exists(os.path.join(copied, "CURRENT")):
-                # The partition's earlier owner has finished a newer snapshot. The other snapshots are intact.
+                # The partition's previous owner has just replaced this snapshot with a newer one. Nothing is corrupt,
+                # so keep the other snapshots.
                 shutil.rmtree(copied, ignore_errors=True)
                 self._failure = SpillCorrupt(f"{copied} was replaced while it was restored")
                 raise self._failure from error
-            if copied:  # the changelog can replace it
+            if copied:  # Treat the snapshot as corrupt, so that the state is restored from the changelog.
                 raise self._failed(Exception(f"Corruption: {copied}: {error.__cause__}")) from error
             raise
         return self._disks[store]
@@ -124,7 +128,7 @@ class MemoryBudget:
     def _failed(self, error: Exception) -> Exception:
         """Convert a disk error into SpillCorrupt or SpillFailed, and remember it for `check`."""
         if str(error).startswith("Corruption"):
-            if self._directory:  # snapshots share the corrupt file
+            if self._directory:  # Delete spilled snapshots too, because they may hard-link the corrupt file.
                 state_dir.remove_snapshot_directories(self._directory)
             self._failure = SpillCorrupt(f"spilled state is corrupt and is restored from its changelog: {error}")
         else:

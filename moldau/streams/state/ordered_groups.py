@@ -11,7 +11,9 @@ from moldau.streams.state.layered_frame import LayeredFrame, live_rows
 from moldau.streams.state.spilled_rows import ORDER, group_order
 
 _PAGE_ROWS = 1 << 14
-_PAGE_PANES = 16  # beyond this many panes, pages grow, so that each pane's share stays worth a polars call
+# A page's rows are divided among at most this many panes. More panes make the page larger, because many tiny reads
+# would be slow.
+_PAGE_PANES = 16
 
 
 def group_pages(
@@ -58,6 +60,7 @@ class _Run:
         return bytes(self._rows[ORDER][-1])
 
     def take(self, last_group: bytes) -> pl.DataFrame:
+        """Remove and return the buffered rows up to and including the group `last_group`."""
         count = int((self._rows[ORDER] <= pl.Series([last_group])).sum())
         taken, self._rows = self._rows[:count], self._rows[count:]
         return taken

@@ -1,9 +1,9 @@
 """An ordered map of byte strings that tracks its changes, and spills to disk when its memory budget says so.
 
-_before    what this transaction has replaced in `_values`; queries read it
-_values    everything since the last spill; None hides an entry on disk
-_disk      everything until the last spill
-_queried   the committed keys of `_values` in order, from the first range query until the next spill
+_before    the old values of the keys that this transaction has changed, which queries read
+_values    the entries written since the last spill; None hides an entry on disk
+_disk      the entries written before the last spill
+_queried   the sorted committed keys of `_values`; built by the first range query and dropped by a spill
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.sorted_keys import SortedKeys
 
-_FIRST_READ, _LARGEST_READ = 8, 4096  # keys of a range at a time
-_ENTRY_BYTES = 170  # two bytes objects, a slot of a dict that may be growing, and one of the index
+_FIRST_READ, _LARGEST_READ = 8, 4096  # how many keys a range scan reads in its first step, and at most
+_ENTRY_BYTES = 170  # the overhead per entry: two bytes objects, a dict slot and an index slot
 _SKIPS_MAX = 1024
 
 Entry = tuple[bytes, bytes]
-_KeyChange = tuple[bytes, bool]  # whether the key was added or removed
+_KeyChange = tuple[bytes, bool]  # a key, and True if it was added or False if it was removed
 
 
 class _Absent(Enum):
@@ -44,17 +44,19 @@ class OrderedMap:
 
     def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True) -> None:
         self.memory_bytes = 0
-        self.lock = RLock()  # held by queries, and while what they see changes
+        self.lock = RLock()  # held during a query, and while the state that queries see is changed
         self._budget = budget
         self._is_logged = logged
         self._values: dict[bytes, bytes | None] = {}
-        self._sorted: SortedKeys | None = None  # the keys that have a value in `_values`; built by the first range
+        self._sorted: SortedKeys | None = None  # the sorted live keys of `_values`; built by the first range scan
         self._before: dict[bytes, _Stored] = {}
         self._taken: dict[bytes, _Stored] = {}  # `_before`, between `take_changes` and the commit
         self._queried: SortedKeys | None = None
-        self._missed: dict[object, list[_KeyChange]] = {}  # for each query that is sorting: what was committed since
+        self._missed: dict[object, list[_KeyChange]] = {}  # keys committed while a query builds its index, by query
         self._disk: DiskStore | None = None
-        self._skips: dict[bytes, bytes] = {}  # from a range's start up to this key, `_values` hides all of the disk
+        # Maps a range's start to the key at which a disk scan can begin. All disk entries in between are overridden by
+        # `_values`.
+        self._skips: dict[bytes, bytes] = {}
         self.get: Callable[[bytes], bytes | None] = self._values.get
         if budget is not None:
             budget.add(self)
@@ -111,8 +113,8 @@ class OrderedMap:
     def _spilled(self, disk: DiskStore, start: bytes, stop: bytes, reverse: bool, most: int) -> dict[bytes, bytes]:
         """Return the first `most` entries of a range on disk that no entry in memory overrides.
 
-        Leading overridden entries are remembered and skipped next time, because time indexes are read from their start
-        at every commit.
+        If the range starts with overridden entries, remember where they end, so that the next call can skip them. This
+        matters for time indexes, which every commit reads from their start.
         """
         begin = start if reverse else self._skips.get(start, start)
         entries: dict[bytes, bytes] = {}
@@ -159,7 +161,7 @@ class OrderedMap:
                 self._publish()
 
     def _publish(self) -> None:
-        """Show the taken changes to queries. The caller holds the lock."""
+        """Make the changes from the last `take_changes` visible to queries. The caller must hold the lock."""
         taken, self._taken = self._taken, {}
         if self._queried is None and not self._missed:
             return
@@ -210,7 +212,8 @@ class OrderedMap:
         try:
             with self.lock:
                 self._missed[query] = []
-                values = self._values.copy()  # first, because `put` changes it last
+                # Read `_values` before `_before`, because a concurrent `put` writes them in the opposite order.
+                values = self._values.copy()
                 uncommitted = self._before | self._taken
             keys = [key for key, value in values.items() if value is not None and key not in uncommitted]
             del values
@@ -232,7 +235,8 @@ class OrderedMap:
 
     def _committed(self, key: bytes) -> _Stored:
         """Return a key's in-memory value as of the last commit: bytes, None if deleted, or _ABSENT."""
-        value = self._values.get(key, _ABSENT)  # first, because `put` changes it last
+        # Read `_values` before `_before`, because a concurrent `put` writes them in the opposite order.
+        value = self._values.get(key, _ABSENT)
         return self._taken.get(key, self._before.get(key, value))
 
     def restore(self, records: Iterable[tuple[bytes | None, bytes | None]]) -> None:
@@ -275,7 +279,7 @@ class OrderedMap:
     def contents(self) -> tuple[dict[bytes, bytes | None], DiskStore | None]:
         """Return a copy of the committed entries in memory, and the disk store if there is one."""
         if self._disk is not None:
-            self.spill()  # a copy would stay in memory while the next entries fill the budget
+            self.spill()  # Spill first, because a copy of the entries would use memory beyond the budget.
         values = self._values.copy()
         for key, old in (self._before | self._taken).items():
             if old is _ABSENT:
@@ -304,4 +308,4 @@ class OrderedMap:
 def _update(index: SortedKeys, changes: Iterable[_KeyChange]) -> None:
     for key, is_added in changes:
         (index.add if is_added else index.remove)(key)
-    index.first(b"", b"", 1)  # sorts the new keys now, so that they do not pile up for a query
+    index.first(b"", b"", 1)  # This dummy read sorts the new keys now, so that a query does not have to.

@@ -1,6 +1,6 @@
 """The state and timers of a processor's keys in a `KeyedStore`.
 
-    "s" + key           a `KeyState` in msgpack; or 0xC1 and msgpack [that, a patch as in `exact_types`]
+    "s" + key           a `KeyState` in msgpack; or 0xC1 and msgpack [the encoded state, an `exact_types` patch]
     "t" + time + key    empty: the key has no event-time timer before `time`
     "w" + time + key    the same for wall-clock timers
     "x" + time + key    the same for the expiry of its state
@@ -8,8 +8,9 @@
 Most records only move timers to later times. An index entry is therefore left in place, and corrected when its time has
 come. Each key is decoded and encoded once between two calls of `save`.
 
-A field counts as "lost" if it disappears when its state is decoded with the current type and encoded again. This test
-needs no record of earlier classes. A migrated state is stored only when its key is next used.
+Migrations apply to "lost" fields. A stored field is lost if it disappears when the state is decoded with the current
+type and encoded again. Detecting this needs no knowledge of earlier versions of the type. A migrated state is stored
+only when its key is next used.
 """
 
 from __future__ import annotations
@@ -50,10 +51,10 @@ class KeyState(msgspec.Struct, Generic[S], array_like=True, gc=False):
     """The user's state and the timers of one key. It is never part of a cycle, so GC tracking is disabled."""
 
     state: S | None = None
-    timers: dict[str, tuple[int, int]] = {}  # the stream time at which it fires, and the time that was asked for
+    timers: dict[str, tuple[int, int]] = {}  # by name: the stream time at which the timer fires, and the requested time
     wall_timers: dict[str, int] = {}
     expires: int = NEVER
-    # The times of its index entries.
+    # The times under which this key is listed in the timer and expiry indexes.
     timers_at: int = NEVER
     wall_timers_at: int = NEVER
     expires_at: int = NEVER
@@ -96,7 +97,8 @@ class ProcessorStates:
         self.loaded: dict[bytes, KeyState[Any]] = {}
         self._stored: dict[bytes, tuple[bytes | None, int, int, int]] = {}
         self._accepted: dict[bytes, bytes] = {}
-        for _, data in islice(store.range(_STATE, _AFTER_STATES), 1):  # detect most type changes at startup
+        # Decode one state now, to detect type changes early.
+        for _, data in islice(store.range(_STATE, _AFTER_STATES), 1):
             self.decoded(data)
 
     def get(self, key: bytes) -> Any:
@@ -163,7 +165,7 @@ class ProcessorStates:
             raise StateMismatch(self._name, f"its state has another type: {error}") from None
 
     def lost_fields(self) -> set[str]:
-        """Return the paths of the fields whose stored values neither the type nor a migration keeps.
+        """Return the paths of stored fields that the current type would drop, even after migrations.
 
         "*" stands for the items of a list or dict. Raise InvalidState if a state cannot be read.
         """
@@ -182,17 +184,17 @@ class ProcessorStates:
     def _migrated(self, data: bytes) -> tuple[KeyState[Any], _Paths]:
         """Decode an entry and apply the migrations that it needs. Also return the field paths that are still lost."""
         read = partial(_patched, data, self._decode, self._types)
-        with suppress(Exception):  # a migration may repair it
+        with suppress(Exception):  # If decoding fails, try the migrations below.
             if self._encode(entry := read()) == _split(data)[0]:
                 return entry, Counter()
         try:
             plain = _patched(data, _decode_plain, self._plain_types)
             stored = self._paths(plain)
-        except (TypeError, msgspec.DecodeError):  # records that are the keys of a dict have no plain form
+        except (TypeError, msgspec.DecodeError):  # Skip migrations: a dict with records as keys cannot be read untyped.
             return read(), Counter()
         for pattern, function in self._migrations.items():
             lost = stored
-            with suppress(Exception):  # if the type cannot read it, all is lost
+            with suppress(Exception):  # If the state cannot be decoded, all its fields count as lost.
                 lost = stored - self._paths(read())
             if any(fnmatchcase(".".join(path), pattern) for path, _ in lost):
                 plain.state = _migration_result(pattern, function, plain.state)
@@ -200,6 +202,7 @@ class ProcessorStates:
         return (entry := read()), stored - self._paths(entry)
 
     def _converted(self, plain: KeyState[Any]) -> KeyState[Any]:
+        """Return a copy of an entry whose untyped state is converted to the declared type."""
         return replace(plain, state=msgspec.convert(plain.state, decodable(self._kind), dec_hook=_read_custom))
 
     def _paths(self, entry: KeyState[Any]) -> _Paths:
@@ -286,7 +289,10 @@ def _write_custom(value: Any) -> Any:
 
 
 def _read_custom(kind: Any, value: Any) -> Any:
-    """Build a class that msgspec does not know. A migration's result may hold an instance already."""
+    """Convert a decoded value to a type that msgspec does not support.
+
+    The value may already have that type if it comes from a migration.
+    """
     cls = get_origin(kind) or kind
     if cls not in STATE_COLLECTIONS:
         return value if isinstance(value, cls) else read_internal(kind, value)

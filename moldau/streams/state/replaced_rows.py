@@ -30,7 +30,8 @@ class RowHistory:
     """The versions of each key's row over time, stored under `prefix`.
 
     With `is_backdated`, a key's oldest row is also valid before its own time. Deleted keys are then remembered for as
-    long as there is room, so that a re-created row is not mistaken for the key's first.
+    long as the row limit allows. Otherwise a row that is created again would look like the key's first row, and be
+    backdated.
     """
 
     def __init__(self, store: KeyedStore, prefix: bytes = b"", *, is_backdated: bool = True) -> None:
@@ -41,7 +42,7 @@ class RowHistory:
         self._deleted, self._deleted_count = prefix + b"d", prefix + b"e"
         self._deletions = int(store.get(self._deleted_count) or 0)
         self.pruned_until = int(store.get(self._pruned) or _BEFORE_TIMES)  # the history is complete from this time on
-        self.prunable = int(store.get(self._count) or 0)  # versions
+        self.prunable = int(store.get(self._count) or 0)  # the number of versions in the pruning index
 
     def put(self, key: bytes, time: int, value: bytes | None) -> None:
         """Add a version, or replace the one with the same time. None for `value` is a deletion."""
@@ -60,9 +61,10 @@ class RowHistory:
         self._put_latest(key, at, data)
 
     def put_in_log_order(self, key: bytes, time: int, value: bytes | None) -> None:
-        """Add a version for a table whose rows take their time from a field, while deletions use the record's.
+        """Add a version to a table whose rows take their time from a field.
 
-        The two times cannot be compared, so the order of the calls decides between a deletion and the newest row.
+        A deletion has no fields, so it uses the record's timestamp. These two kinds of time cannot be compared. Between
+        a deletion and the newest row, the version that is added last therefore wins.
         """
         latest = self._store.get(self._latest + key)
         if latest is not None and key_time(latest) > time:
@@ -78,7 +80,8 @@ class RowHistory:
     def put_as_newest(self, key: bytes, time: int, value: bytes | None) -> None:
         """Add a version as the key's newest, and remove any versions with a later time.
 
-        This suits change events: their order is certain, but an earlier event may carry only the time when it was sent.
+        This is used for database change events. They arrive in the correct order, but their times may be out of order,
+        because some events carry only the time at which they were sent.
         """
         while (latest := self.latest_time(key)) is not None and latest > time:
             self.forget(key, latest)
@@ -139,7 +142,7 @@ class RowHistory:
             self._put_latest(key, entry[-8:], version[8:])
 
     def get_many(self, keys: Sequence[bytes | None], times: Sequence[int]) -> Iterator[bytes | None]:
-        """Yield the value of each key as of its time. The oldest known version stands in for pruned versions."""
+        """Yield each key's value as of the given time. If that version was pruned, use the oldest known version."""
         distinct = [key for key in set(keys) if key is not None]
         stored = self._store.get_many([self._latest + key for key in distinct])
         latest: dict[bytes | None, tuple[int, bytes | None]] = {
@@ -184,7 +187,7 @@ class RowHistory:
         return pruned
 
     def _prune_deletions(self, most: int) -> list[tuple[bytes, int, int]]:
-        """Forget up to `most` deleted keys that were remembered beyond the history, oldest first."""
+        """Remove up to `most` deletion markers that were kept past the history period, oldest first."""
         if most <= 0:
             return []
         pruned = []
@@ -192,7 +195,7 @@ class RowHistory:
             key = entry[len(self._deleted) + 8 :]
             for time, _ in list(self.versions(key)):
                 self.forget(key, time)
-                pruned.append((key, time, _BEFORE_TIMES))  # it had left the history already
+                pruned.append((key, time, _BEFORE_TIMES))  # No replacement time: the version was already too old.
         return pruned
 
     def _get_earlier(self, key: bytes, time: int) -> bytes | None:

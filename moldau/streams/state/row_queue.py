@@ -39,7 +39,9 @@ class QueuePosition(msgspec.Struct, array_like=True):
     first_chunk: int = 0
     end_chunk: int = 0
     skipped: int = 0  # consumed rows of the first chunk
-    dips: list[tuple[int, int]] = []  # (row, time): rows before `row` have stream times down to `time`
+    # Tracks out-of-order rows. In each (row, time) pair, `time` is a lower bound for the stream times of out-of-order
+    # rows before `row`.
+    dips: list[tuple[int, int]] = []
 
 
 class RowQueue:
@@ -53,8 +55,8 @@ class RowQueue:
         self._name = name
         self._saved = store.get(_POSITION + name)
         self._at = msgspec.msgpack.decode(self._saved, type=prepared(QueuePosition)) if self._saved else QueuePosition()
-        self._loaded: deque[pl.DataFrame] = deque()  # the first stored chunks
-        self._new: deque[pl.DataFrame] = deque()  # after the stored chunks
+        self._loaded: deque[pl.DataFrame] = deque()  # the stored chunks at the front that have been decoded
+        self._new: deque[pl.DataFrame] = deque()  # the chunks at the back that are not stored yet
 
     @staticmethod
     def names(store: KeyedStore) -> list[bytes]:

@@ -53,7 +53,7 @@ class RowTimelines:
         """Apply the spans in order, and return how the row has changed."""
         old = self.history.versions_from(key, min(span.start for span in spans) - 1)
         if not old and len(spans) == 1 and (only := spans[0]).end == FOREVER and only.value is not None:
-            self.history.put(key, only.start, _with_value(None, only))  # a new key, as in most of a first load
+            self.history.put(key, only.start, _with_value(None, only))  # This is a fast path for a new key.
             return [SpanChange(only.start, FOREVER, None, only.value)]
         new = list(old)
         for span in spans:
@@ -68,7 +68,10 @@ class RowTimelines:
         return differences(_values(old), _values(new))
 
     def versions_from(self, key: bytes, time: int) -> list[Version]:
-        """Return the version valid at `time` and all later ones. The oldest version stands in for pruned ones."""
+        """Return the version that is valid at `time`, and all later versions.
+
+        If the version at `time` was pruned, the oldest remaining version is used instead.
+        """
         versions = _values(self.history.versions_from(key, time))
         if versions and time < versions[0][0] <= self.history.pruned_until:
             versions[0] = time, versions[0][1]

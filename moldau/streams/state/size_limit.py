@@ -20,7 +20,10 @@ class SizeLimit:
 
     @classmethod
     def from_settings(cls, settings: Mapping[str, object]) -> SizeLimit:
-        """Read the limit from `message.max.bytes`. An invalid value gives the default; the producer reports it."""
+        """Read the limit from `message.max.bytes`.
+
+        If the setting is invalid, use the default. The producer will report the invalid setting.
+        """
         text = str(settings.get(_SETTING, "")).strip()
         return cls(int(text)) if text.isdecimal() else cls()
 

@@ -8,8 +8,9 @@ A restart then reads the changelog from the snapshot's offset instead of from th
       others  the rows, each block an Arrow file
     end       a block of length 0
 
-If the store has spilled, the header names a directory beside the file with hard links to its database. The magic then
-ends with 2, so that an earlier version does not take the rows in the file for the whole state.
+If the store has spilled to disk, the header names a directory next to the file, which holds hard links to the store's
+database. The magic is then MOLDSNP2 instead of MOLDSNP1. Older releases reject that magic, and so cannot mistake the
+rows in the file for the whole state.
 
 A snapshot is written to a temporary file, synced and renamed, so a crash leaves the old or the new one intact.
 Checksums detect later corruption.
@@ -87,7 +88,8 @@ _header = msgspec.msgpack.Decoder(SnapshotFileHeader)
 
 def save(files: Files, path: str, header: SnapshotFileHeader, frames: Iterable[pl.DataFrame]) -> None:
     """Replace the snapshot at `path`. On OSError the old one stays and no temporary file is left."""
-    temporary = f"{path}.{os.getpid()}-{get_ident()}{TEMPORARY}"  # another process may be writing it too
+    # The name is unique, because another process may be saving the same snapshot.
+    temporary = f"{path}.{os.getpid()}-{get_ident()}{TEMPORARY}"
     handle = files.open_write(temporary)
     try:
         try:
@@ -121,7 +123,10 @@ def load(files: Files, path: str) -> tuple[SnapshotFileHeader, Iterator[pl.DataF
 
 
 def verify(files: Files, path: str) -> None:
-    """Check all checksums of a snapshot. Raise CorruptStateSnapshot if it is damaged, or OSError."""
+    """Check all checksums of a snapshot.
+
+    Raise CorruptStateSnapshot if the file is damaged, and OSError if it cannot be read.
+    """
     for _ in _blocks(files, path):
         pass
 

@@ -188,12 +188,12 @@ class StateSnapshotManager:
                 save(self._files, path, header, snapshot.frames())
                 self._saved[header.topic, header.partition] = snapshot.offset, now_ms
                 remove_snapshot_directories(self._directory, of=path, keep=header.spilled)
-                wanted.pop()  # the store may have spilled these rows meanwhile: free them now
+                wanted.pop()  # Release the snapshot's rows now, because the store itself may no longer hold them.
             clean(self._directory, self._files, now_ms)
         except (OSError, MoldauError) as error:
             logger.warning("cannot write snapshots to %s: %s", self._directory, error)
             for header, _ in wanted:
-                if header.spilled:  # its links would keep a full disk full
+                if header.spilled:  # Delete the hard links, so that they do not hold on to disk space.
                     shutil.rmtree(os.path.join(self._directory, header.spilled), ignore_errors=True)
         self._due_ms = max(self._due_ms, now_ms + _MIN_PAUSE_FACTOR * (self._now_ms() - now_ms))
 
@@ -203,7 +203,7 @@ class StateSnapshotManager:
         Compaction eventually removes tombstones, so an old snapshot could bring deleted keys back.
         """
         age_ms, kept_ms = self._now_ms() - header.taken_ms, self.tombstones_ms(header.topic)
-        if 2 * abs(age_ms) > kept_ms:  # the brokers' clocks may differ from ours
+        if 2 * abs(age_ms) > kept_ms:  # Allow only half the retention time, in case the brokers' clocks differ.
             return f"it is {age_ms // 1000} s old, and delete.retention.ms of {header.topic} is {kept_ms}"
         return ""
 
@@ -243,8 +243,8 @@ def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, finger
         reason = f"the changelog has another record at offset {offset}, as after a restore from a backup"
         return "" if current == header.last_record else reason
     reason = f"its last record, at offset {offset}, is removed or unknown, so it may predate a restore from a backup"
-    if extent.first:  # retention may have deleted rows of a joined topic that only the snapshot still has
-        logger.warning("the snapshot of %s-%d is used although %s; if so, delete it", *place, reason)
+    if extent.first:  # Use the snapshot anyway, because it may hold rows that retention has deleted from the topic.
+        logger.warning("the snapshot of %s-%d is used although %s. Delete the snapshot after a restore", *place, reason)
     if not header.last_record:
         reason = "it lacks the fingerprint of its last record, which is normal after an upgrade"
     return reason if header.offset and not extent.first else ""

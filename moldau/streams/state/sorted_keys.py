@@ -1,11 +1,11 @@
-"""A sorted set of byte strings, in buckets so that one change moves few references."""
+"""A sorted set of byte strings. It is split into buckets, so that an insert or removal shifts few items."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable
 
-_BUCKET = 512  # keys; a bucket is split when it has twice as many
+_BUCKET = 512  # the usual number of keys per bucket; a bucket is split at twice this size
 
 
 class SortedKeys:
@@ -17,7 +17,7 @@ class SortedKeys:
         self._buckets = _split(sorted(keys))
         self._lasts = [bucket[-1] for bucket in self._buckets]
         self._unsorted: dict[bytes, None] = {}
-        self.add = self._unsorted.setdefault  # takes a key that is not in the set
+        self.add = self._unsorted.setdefault  # The added key must not be in the set yet.
 
     def remove(self, key: bytes) -> None:
         """Remove a key that is in the set."""
@@ -59,7 +59,7 @@ class SortedKeys:
         return keys
 
     def _sort(self) -> None:
-        """Merge the added keys into their buckets, a run of them at a time."""
+        """Sort the newly added keys, and merge them into their buckets."""
         keys, buckets, lasts = sorted(self._unsorted), self._buckets, self._lasts
         self._unsorted.clear()
         if not buckets:

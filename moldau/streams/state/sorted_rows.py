@@ -3,9 +3,9 @@
     key  prefix "d" id    value  a `ChunkInfo` in msgpack
     key  prefix "r" id    value  the codes and the times as little-endian int64, then the other columns as Arrow IPC
 
-A commit appends chunks, so it costs a few store entries however many keys it has. Small chunks are merged, and in a
-large state also chunks whose codes overlap, so that a lookup reads a logarithmic number of them. Only the `ChunkInfo`s
-and a bounded cache of decoded chunks are kept in memory.
+A commit appends whole chunks, so it writes only a few store entries even if it has many keys. Small chunks are merged.
+If there are many chunks, chunks with overlapping codes are merged too, so that a lookup reads only a logarithmic number
+of chunks. Only the `ChunkInfo`s and a bounded cache of decoded chunks are kept in memory.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ SEQUENCE = "\0sequence"  # identifies a row
 
 CHUNK_BYTES = 1 << 18
 FANOUT = 8  # chunks that are merged at once
-UNMERGED_CHUNKS = 128  # up to this many, reading them all is cheaper than rewriting them
+UNMERGED_CHUNKS = 128  # Overlapping chunks are merged only above this count. Below it, reading them all is cheaper.
 _CACHE_BYTES = 16 << 20
 
 
@@ -95,7 +95,10 @@ class SortedRows:
 
     @contextmanager
     def buffered(self) -> Iterator[None]:
-        """Delay writing new chunks until the block ends. This saves decoding them, and many are dropped before then."""
+        """Keep new chunks in memory until the `with` block ends, and write them then.
+
+        Lookups within the block need not decode these chunks, and chunks that are dropped within it are never written.
+        """
         self._is_buffered = True
         yield
         self._is_buffered = False
@@ -108,7 +111,7 @@ class SortedRows:
             return
         before = self._next
         self._append(frame, 0)
-        merges = self._next - before  # so that a commit rewrites an amount in proportion to what it adds
+        merges = self._next - before  # Allow one merge per new chunk, to bound the work of a commit.
         while small := self._small_chunks():
             self._merge(small, 0)
         for _ in range(merges):
@@ -197,11 +200,13 @@ class SortedRows:
         return both[:count], both[count:]
 
     def _data(self, number: int) -> bytes:
+        """Return the stored bytes of a chunk."""
         data = self._store.get(self._rows + time_key(number))
         assert data is not None
         return data
 
     def _frame(self, number: int) -> pl.DataFrame:
+        """Return the rows of a chunk, decoding and caching them if necessary."""
         if number in self._unwritten:
             return self._unwritten[number]
         key = self._rows + time_key(number)
@@ -226,7 +231,7 @@ class SortedRows:
             return
         if (
             row_bytes(frame) * frame.height > max(2 * CHUNK_BYTES, 1 << 19) and frame.height > 1
-        ):  # its rows differ in size
+        ):  # Rows of uneven size have made this chunk too large.
             self._write(frame[: frame.height // 2], level)
             self._write(frame[frame.height // 2 :], level)
             return
@@ -241,6 +246,7 @@ class SortedRows:
             self._put(number, frame)
 
     def _put(self, number: int, frame: pl.DataFrame) -> None:
+        """Serialize the rows of chunk `number`, and write them and the chunk's metadata to the store."""
         rest = frame.clone()
         codes, times = (rest.drop_in_place(name).to_numpy().astype("<i8", copy=False) for name in (CODE, TIME))
         data = b"".join([codes.tobytes(), times.tobytes(), frame_to_bytes(rest)])
@@ -248,9 +254,11 @@ class SortedRows:
         self._save(number)
 
     def _save(self, number: int) -> None:
+        """Write the metadata of a chunk to the store."""
         self._store.put(self._infos + time_key(number), msgspec.msgpack.encode(self.chunks[number]))
 
     def _merge(self, numbers: list[int], level: int) -> None:
+        """Replace the given chunks with new chunks that hold their rows in sorted order."""
         frames = [self._frame(number)[self.chunks[number].taken :] for number in numbers]
         for number in numbers:
             self.drop(number)
@@ -304,7 +312,7 @@ def _matches(
     starts = np.searchsorted(codes, wanted)
     asked = np.flatnonzero(codes.take(starts, mode="clip") == wanted)
     starts, stops = starts[asked], np.searchsorted(codes, wanted[asked], "right")
-    if (stops - starts).sum() > 4 * len(asked) + len(codes):  # a frequent key: narrow by time first
+    if (stops - starts).sum() > 4 * len(asked) + len(codes):  # With many rows per code, narrow by time first.
         starts = _bisected(times, earliest[asked], starts, stops)
         stops = _bisected(times, latest[asked] + 1, starts, stops)
     counts = stops - starts

@@ -20,7 +20,7 @@ from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.formats.internal_formats import ChangelogFormat
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 
-DELETED = "\0deleted"  # true in a row that hides older ones; only frames with such rows have the column
+DELETED = "\0deleted"  # An optional column that is true in deletion markers, which hide older rows.
 ORDER = "\0order"  # see `group_order`
 
 _ROW, _WINDOW, _END = b"r", b"w", b"x"
@@ -78,6 +78,7 @@ class SpilledRows:
                 yield key, None if is_deleted else _LENGTH.pack(len(group)) + group + value
 
     def window_entry(self) -> tuple[bytes, bytes]:
+        """Return the disk entry that records that this window has spilled rows."""
         return _WINDOW + self._window, b"0"
 
     def drop(self) -> None:

@@ -18,7 +18,7 @@ from contextlib import suppress
 
 from moldau.core.base.files import Files, opened_directory
 
-MAX_SNAPSHOT_AGE_MS = 24 * 3_600_000  # no snapshot is used for longer
+MAX_SNAPSHOT_AGE_MS = 24 * 3_600_000  # Older snapshots are never used.
 _TEMPORARY_MS = 3_600_000  # a temporary file this old was left by a killed process
 
 _SUFFIX = ".snapshot"
@@ -60,7 +60,7 @@ def claim_spill_directory(directory: str) -> tuple[str, int]:
     path = tempfile.mkdtemp(prefix=_SPILL_PREFIX, dir=directory)
     lock = os.open(path, os.O_RDONLY)
     fcntl.flock(lock, fcntl.LOCK_EX)
-    os.rename(path, path + _SPILL)  # only after locking, or another process could delete it as abandoned
+    os.rename(path, path + _SPILL)  # Rename only after locking, or another process could delete it as abandoned.
     return path + _SPILL, lock
 
 
@@ -70,7 +70,8 @@ def remove_abandoned_spills(directory: str) -> bool:
     for name in _names(directory):
         if name.startswith(_SPILL_PREFIX) and name.endswith(_SPILL):
             path = os.path.join(directory, name)
-            with suppress(OSError), opened_directory(path) as lock:  # it is locked, or another process has removed it
+            # Skip a directory that is locked, or that another process has just removed.
+            with suppress(OSError), opened_directory(path) as lock:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 shutil.rmtree(path)
                 has_removed = True
@@ -82,7 +83,7 @@ def clean(directory: str, files: Files, now_ms: int) -> None:
     for name in files.list(directory):
         path = os.path.join(directory, name)
         kept_ms = _TEMPORARY_MS if name.endswith(TEMPORARY) else MAX_SNAPSHOT_AGE_MS
-        with suppress(FileNotFoundError):  # other processes of the program clean too
+        with suppress(FileNotFoundError):  # Another process may have removed the file already.
             if _is_spilled(name) and now_ms - files.modified_ms(path) > MAX_SNAPSHOT_AGE_MS:
                 shutil.rmtree(path, ignore_errors=True)
             elif _is_ours(name) and now_ms - files.modified_ms(path) > kept_ms:
@@ -112,7 +113,8 @@ def _names(directory: str) -> list[str]:
 
 def _is_spilled(name: str) -> bool:
     """Return whether a name belongs to a snapshot's directory of spilled state."""
-    return _SUFFIX in name and name.removesuffix(TEMPORARY).endswith(_SPILLED)  # RocksDB builds it under that suffix
+    # RocksDB adds the temporary suffix while it creates the directory.
+    return _SUFFIX in name and name.removesuffix(TEMPORARY).endswith(_SPILLED)
 
 
 def _is_ours(name: str) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import polars as pl
 
-_KEYS_MAX = 1 << 20  # beyond this, all groups are emitted instead of remembered
+_KEYS_MAX = 1 << 20  # With more changed keys than this, tracking stops and all groups are emitted.
 
 
 class ChangedGroups:

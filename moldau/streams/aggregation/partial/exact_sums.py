@@ -3,8 +3,8 @@
 A sum has two columns: the float that is nearest to it, and its remainder, which is one of
 
     null        the float is exact, or NaN or an infinity was added
-    8 bytes     a little-endian double; the sum is the float plus this one
-    9 or more   the whole sum as the text of a fraction, padded with spaces
+    8 bytes     a little-endian double; the sum is the float plus this double
+    9+ bytes    the whole sum as the text of a fraction, padded with spaces
 
 NumPy computes the first two forms for all groups at once. The third is for sums of more than about 106 bits.
 """
@@ -55,7 +55,7 @@ def sum_values(values: pl.Series, groups: Numbers, count: int) -> ExactSums:
         for group, cell in zip(groups.tolist(), cells.to_list(), strict=True):
             totals[group] += cell
         return _sums(np.empty(0), groups[:0], count, {at: Fraction(total, unit) for at, total in enumerate(totals)})
-    low = cells.to_numpy() & 0xFFFF_FFFF  # each half fits into a float
+    low = cells.to_numpy() & 0xFFFF_FFFF  # Split the integers into 32-bit halves, which floats hold exactly.
     return _sums(np.concatenate([cells.to_numpy() - low, low]).astype(np.float64), np.tile(groups, 2), count, {})
 
 
@@ -139,6 +139,7 @@ def _two_sum(left: Floats, right: Floats) -> tuple[Floats, Floats]:
 
 
 def _rounded(number: Fraction) -> float:
+    """Return the float nearest to `number`, or an infinity if the number is too large."""
     try:
         return float(number)
     except OverflowError:

@@ -58,8 +58,8 @@ PARTITION = "\0partition"
 OFFSET = "\0offset"
 PROVENANCE = (RECORDS, PARTITION, OFFSET)
 
-RecordPlaces = tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]  # partitions and offsets, by origin
-OnFailure = Callable[[Sequence[Any], Exception], None]  # takes the values of a group
+RecordPlaces = tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]  # the partition and offset of each input record
+OnFailure = Callable[[Sequence[Any], Exception], None]  # called with the key values of the failed group
 
 _SINGLE = "\0single"
 _MEMBERS = "\0members"  # the row numbers of a group
@@ -68,7 +68,7 @@ _NOTHING = np.empty(0, np.uint32)
 
 
 class PartialAggregates(NamedTuple):
-    """The partial aggregates of one batch, and the origins of the records that were dropped.
+    """The partial aggregates of one batch, and the input indexes of the records that were dropped.
 
     `frame` has one row per group and window, and includes the columns RECORDS and ORIGIN.
     """
@@ -116,7 +116,7 @@ class Aggregator:
         self._calls_functions = what.calls_functions
         # Group columns get a prefix, because a group's name may equal a field that an aggregate reads.
         self._by = {f"\0by_{name}": expr for name, expr in what.group.by.items()}
-        self._plain = {  # the fields that need no check of their range
+        self._plain = {  # These group fields are used directly, because they need no range check.
             name: expr.name
             for (name, expr), kind in zip(self._by.items(), what.group.kinds.values(), strict=False)
             if isinstance(expr, FieldExpr) and (kind.is_exact or kind is FieldType.ANY)
@@ -134,7 +134,7 @@ class Aggregator:
         if what.reduces:
             return f"a reduced {what.of.type.__name__} by ({groups}){window}"
         aggregates = ", ".join(f"{name}={aggregate!r}" for name, aggregate in what.aggregates.items())
-        # Stored Decimals would be rounded to a smaller scale.
+        # Include the scales of Decimals, because a smaller scale would round the stored values.
         scales = "".join(f", {part.name} as {part.kind.value}" for part in self.parts if part.kind.family == "decimal")
         return self.layout.stored_shape(f"{aggregates} by ({groups}){window}{scales}")
 
@@ -151,7 +151,7 @@ class Aggregator:
 
     @property
     def columns_shape(self) -> str:
-        """The state schema with its column types, which a snapshot also depends on."""
+        """The state schema and its column types. A snapshot can be restored only if this text matches."""
         kinds = self.kinds[: len(self.kinds) - len(self.remainders)]
         return f"{self.shape} as ({', '.join(kind.value for kind in kinds)})"
 
@@ -182,9 +182,9 @@ class Aggregator:
         `places` holds the partitions and offsets that break ties between equal timestamps. It is ignored if the batch
         has these columns. An integer overflow raises pl.exceptions.InvalidOperationError.
         """
-        # A polars call costs as much as a thousand rows, so unnecessary calls are avoided.
+        # Avoid unnecessary polars calls: each takes as long as processing a thousand rows.
         if self._calls_functions and self.what.fields is None:
-            batch = batch.copied()  # the function may change its arguments
+            batch = batch.copied()  # Use a copy, because a user function may modify its arguments.
         fields = batch.with_fields(self._fields)
         groups = self._groups(fields)
         frame = fields.hstack(groups)
@@ -193,7 +193,8 @@ class Aggregator:
             has_null = frame.select(pl.any_horizontal(column.is_null() for column in groups)).to_series()
             without_key, frame = frame[ORIGIN].filter(has_null).to_numpy(), frame.filter(~has_null)
         group = self.what.group
-        if group.window is not None and not group.window.by_clock:  # the table applies its own clock
+        # Clock-time windows are assigned later, by the table.
+        if group.window is not None and not group.window.by_clock:
             times = frame[STREAM_TIME].to_numpy()
             starts, in_time = assign_panes(group.fixed_window, group.grace_ms, frame[TIME].to_numpy(), times)
             if not in_time.all():
@@ -224,7 +225,7 @@ class Aggregator:
         return PartialAggregates(parts, late, future, without_key)
 
     def _partial_by_polars(self, frame: pl.DataFrame, by: Sequence[str], *, in_order: bool) -> pl.DataFrame:
-        """Compute partial aggregates with polars, and recompute exactly any float sums that it may have rounded."""
+        """Compute partial aggregates with polars. Float sums that polars may have rounded are recomputed exactly."""
         computed = [part.compute.alias(part.name) for part in self.parts]
         computed += [*([pl.first(GROUP)] if self._summaries else ()), pl.len().alias(RECORDS), pl.first(ORIGIN)]
         terms = frame.select(**self._float_sums).get_columns() if self._float_sums else []
@@ -362,7 +363,10 @@ class Aggregator:
         return finished
 
     def _summary_results(self, summary: Summary, parts: pl.DataFrame, name: str, failed: OnFailure | None) -> list[Any]:
-        """Return the result of each state in the column `name`. A failure that is passed to `failed` gives None."""
+        """Return the result of each state in the column `name`.
+
+        If a result cannot be computed, call `failed` and use None as the result. Without that callback, raise.
+        """
         values: list[Any] = []
         for state in parts[name].to_list():
             try:
@@ -386,12 +390,16 @@ class Aggregator:
         function = self.what.aggregates[part.name].function
         assert function is not None
         folded = [self._format.encode(reduce(function, rows(group))) for group in parts[part.name].to_list()]
-        self._format.decode(folded)  # a result of another type must not reach the state
+        self._format.decode(folded)  # Decoding raises if a result has the wrong type, before it is stored.
         return parts.with_columns(pl.Series(part.name, folded, dtype=pl.Binary))
 
 
 def ignore_failure(_group: Sequence[Any], _error: Exception) -> None:
-    """Ignore a result that fails in a query or as an old value. The failure is reported when it is emitted."""
+    """Do nothing. This is an error callback for aggregate results that cannot be computed.
+
+    It is used when a result is recomputed for a query or a retraction. The same error is already reported when the
+    table emits the result.
+    """
 
 
 def _aggregated(
@@ -410,6 +418,7 @@ def _sums_of(parts: pl.DataFrame, name: str) -> ExactSums:
 
 
 def _with_sums(parts: pl.DataFrame, sums: dict[str, ExactSums]) -> pl.DataFrame:
+    """Replace the float sums in `parts`, and their remainder columns, with the given exact sums."""
     return parts.with_columns(
         column
         for name, (nearest, remainders) in sums.items()

@@ -13,7 +13,7 @@ from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.state.aggregate_store import AggregateStore
 
 _ROWS_PER_MS = 100  # a million rows are scanned at most every ten seconds
-_DELETES_MAX = 200_000  # in one commit
+_DELETES_MAX = 200_000  # the maximum number of rows that one commit's scan deletes
 
 
 class RowExpiry:
@@ -51,7 +51,7 @@ class RowExpiry:
             frames.append(rows.filter(pl.Series(times <= until)).head(_DELETES_MAX - expired))
             expired += frames[-1].height
             if expired == _DELETES_MAX:
-                return frames  # the next commit continues
+                return frames  # The next commit scans for the remaining rows.
             oldest_ms, count = int(times[times > until].min(initial=oldest_ms)), count + rows.height
         self._oldest_ms, self._next_scan_ms = oldest_ms, now_ms + count // _ROWS_PER_MS
         return frames

@@ -49,7 +49,8 @@ class TableChangelog:
         self._write_many = write_many
         self._inputs = dict(inputs)
         self._format = ChangelogFormat(aggregator)
-        # Later steps hold the early results only if the earlier runs have sent them.
+        # Store whether early results are sent, so that a change is detected. Otherwise the table could retract early
+        # results that a previous run never sent.
         sends_early = retracts and aggregator.what.group.early_ms == 0
         self._grouping = aggregator.grouping + (" with early results" if sends_early else "")
         self._has_shape = False
@@ -100,7 +101,7 @@ class TableChangelog:
         """Restore `store` and return the last checkpoint. Raise StateMismatch if the state does not fit the program."""
         with stored_values(self._aggregator.what.name):
             metadata = self._restore_rows(log, store)
-        # After an edit of the columns, the changelog may still have an earlier shape.
+        # If columns were added or removed, the changelog may have an old schema, so write the schema again.
         self._has_shape = (SHAPE_KEY in metadata or log.saved is not None) and not self._aggregator.layout.is_edited
         self.offset = log.end
         stored = restored_checkpoint(metadata, log.saved.times if log.saved is not None else b"")
@@ -120,9 +121,9 @@ class TableChangelog:
             metadata.update((key, value) for key, value in last.items() if is_metadata(key))
             shape = (metadata.get(SHAPE_KEY) or b"").decode()
             if shape not in ("", self._aggregator.shape, *self._aggregator.layout.earlier_shapes):
-                raise self._mismatch(f"it holds {shape}, and the program {self._aggregator.shape}")
+                raise self._mismatch(f"it holds {shape}, and the program needs {self._aggregator.shape}")
             store.restore(*self._format.decode_changes(last))
-        if self._aggregator.what.reduces:  # checked last, because overwritten values may have an older type
+        if self._aggregator.what.reduces:  # Check types only now, because overwritten values may have an old type.
             for window in store.windows():
                 for rows in store.slices(window):
                     self._aggregator.check(rows)
@@ -132,7 +133,7 @@ class TableChangelog:
     def _check(self, stored: TableCheckpoint) -> None:
         """Raise StateMismatch if the grouping or the input topics have changed since the checkpoint."""
         if stored.grouping not in (None, self._grouping):
-            raise self._mismatch(f"it is grouped by {stored.grouping}, and the program by {self._grouping}")
+            raise self._mismatch(f"it is grouped by {stored.grouping}, and the program groups by {self._grouping}")
         for topic, topic_id in stored.inputs.items():
             if self._inputs and self._inputs.get(topic) != topic_id:
                 why = "was deleted and created again" if topic in self._inputs else "the table no longer reads"

@@ -62,8 +62,8 @@ class TablePartition:
         self.aggregator = aggregator
         self.changelog, self.partition = place
         self.state = AggregateStore(aggregator, memory)
-        self.least_closing = UNKNOWN  # a rebuild closes the windows whose results are written already
-        self.owns_total = False  # whether the group of `group_all` belongs to this partition
+        self.least_closing = UNKNOWN  # A rebuild raises this time to close windows that were already emitted.
+        self.owns_total = False  # whether this partition holds the single row of a `group_all`
         self.times = SourceTimes()  # used if the input is repartitioned
         self._advanced = advanced
         self._once = once
@@ -74,11 +74,11 @@ class TablePartition:
         self._expiry = None if group.ttl_ms is None else RowExpiry(self.state, group.ttl_ms)
         self._closings = ClosedWindows(group)
         self._windows: TableWindows | None = None
-        # As of the last commit:
+        # These attributes describe the state as of the last commit.
         self.now_ms = 0
-        self.progress = TimeProgress()  # of its input
+        self.progress = TimeProgress()  # the time progress of the input
         self.queried = window_view(self.state.view, aggregator, self._closings)
-        self.queried_before = UNKNOWN  # the windows that start earlier are closed
+        self.queried_before = UNKNOWN  # Queries treat windows that start before this time as closed.
 
     @property
     def offset(self) -> int:
@@ -108,7 +108,7 @@ class TablePartition:
         self.times = SourceTimes(stored.expected, stored.shown)
         if group.window is None:
             return
-        if (final_before := stored.final_before) is None:  # earlier versions stored times only
+        if (final_before := stored.final_before) is None:  # An older checkpoint lacks this field, so derive it.
             time = self.times.progress().shown if stored.expected else time
             final_before = UNKNOWN if time == UNKNOWN else group.closed_before(time)
         self._closings.restore(final_before, stored.revisable, stored.expired, stored.cursor)
@@ -135,7 +135,7 @@ class TablePartition:
         added = pl.concat(self._new) if self._new else None
         self.now_ms, self._new = now_ms, []
         if self._windows is None:
-            self.progress = progress  # joins that wait for the results also read this
+            self.progress = progress  # Even without windows, downstream joins need the time progress.
             self._commit_rows(added)
         else:
             progress = progress._replace(closing=max(progress.closing, self.least_closing))

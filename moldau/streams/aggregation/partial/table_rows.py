@@ -77,7 +77,7 @@ class TableRows:
         """Count the records of `parts` as dropped, and return their number."""
         records, last = int(parts[RECORDS].sum()), parts.row(-1, named=True)
         self._policy.dropped[EXPIRED] += records
-        if last[OFFSET] is not None and last[OFFSET] >= 0:  # parts in the earlier format have no position
+        if last[OFFSET] is not None and last[OFFSET] >= 0:  # Parts in the older format have no offset.
             self._policy.remember(EXPIRED, (self._policy.source.topic, last[PARTITION], last[OFFSET]))
         return records
 
@@ -95,6 +95,7 @@ class TableRows:
         return pl.concat(self.combined(part, combine) for part in parts)
 
     def _fail_group(self, group: Sequence[Any], error: Exception) -> None:
+        """Report the error of one group to the error policy, and count one dropped record."""
         name = self.aggregator.what.name
         self._policy.fail(OriginalRecord(name, self._partition, None, key_of(group), None, None), error)
         self._policy.dropped[BROKEN] += 1
@@ -136,4 +137,5 @@ def fail_part(aggregator: Aggregator, policy: ErrorPolicy, part: dict[str, Any],
 
 
 def _marked(results: pl.DataFrame, kind: ChangeKind) -> pl.DataFrame:
+    """Return the results with a column that gives each row the change kind `kind`."""
     return results.with_columns(pl.lit(int(kind), pl.Int8).alias(CHANGE))

@@ -21,7 +21,7 @@ from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
 
 _PIECE_ROWS = 1 << 17
-_WHOLE_ROWS = 1 << 17  # up to this size, a window in memory closes at once, which saves ordering its groups
+_WHOLE_ROWS = 1 << 17  # An in-memory window up to this size closes in one step, so its groups need no sorting.
 
 
 class TableWindows:
@@ -38,9 +38,9 @@ class TableWindows:
         self._budget = budget
         self._view = window_view(rows.store, rows.aggregator, closings)
         self._changed = ChangedGroups(rows.aggregator.keys)
-        self._unlogged: set[int] = set()  # the panes that began in this commit
-        self._closing: Iterator[tuple[pl.DataFrame, bytes]] | None = None  # the pages after the cursor
-        self._deleting: Iterator[pl.DataFrame] | None = None  # the rest of the first retired pane
+        self._unlogged: set[int] = set()  # new panes that are not in the changelog yet
+        self._closing: Iterator[tuple[pl.DataFrame, bytes]] | None = None  # the remaining pages of a closing window
+        self._deleting: Iterator[pl.DataFrame] | None = None  # the remaining pages of the pane being deleted
         self.rules = WindowRules(rows.aggregator.what, closings, self, self._in_pieces, once=once)
         self.has_backlog = False
         self.retire(UNKNOWN, FUTURE)
@@ -55,7 +55,8 @@ class TableWindows:
         changed = None if parts is None else self._add(self._admitted(parts, now_ms))
         progress = self.rules.advance(progress, now_ms)
         if changed is not None:
-            # Write the changelog last. In a backfill, most panes begin and end in one commit and need no records.
+            # Write the changelog last. In a backfill, most panes are created and deleted within one commit, so they
+            # never have to be logged.
             gone = [pane for pane in _row_counts(changed) if pane not in self._store]
             self._log.put(changed.filter(~pl.col(WINDOW).is_in(gone)) if gone else changed)
             self._unlogged.clear()
@@ -95,10 +96,14 @@ class TableWindows:
         return changed
 
     def _touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
-        """Return the rows that the groups and panes in `keys` contribute to, in the windows at `starts`."""
+        """Return the window rows that are affected by the groups and panes in `keys`.
+
+        Only windows whose start time is in `starts` are included.
+        """
         return self._combined(self._view.touched(keys, starts))
 
     def _combined(self, rows: pl.DataFrame) -> pl.DataFrame:
+        """Merge the rows of panes into one row per group and window."""
         return self._rows.combined(rows, self._view.combine)
 
     def _in_pieces(self, work: Callable[[int], int]) -> bool:
@@ -129,7 +134,7 @@ class TableWindows:
         return [ClosedRows(0)]
 
     def _small_windows(self, starts: Sequence[int], most_rows: int) -> Sequence[int]:
-        """Return the leading window starts whose windows are in memory and small enough to close in one step."""
+        """Return the longest prefix of `starts` whose windows are in memory and can be closed in one step."""
         for count, start in enumerate(starts):
             panes = self._view.panes(start)
             rows = max(map(self._store.memory_rows, panes), default=0)
@@ -139,6 +144,7 @@ class TableWindows:
         return starts
 
     def _emit_results(self, rows: pl.DataFrame) -> pl.DataFrame:
+        """Merge the rows of panes into window rows, emit their final results, and return the window rows."""
         rows = self._combined(rows)
         self._rows.emit(rows if self._group.early_ms == 0 else None, rows)
         return rows
@@ -186,6 +192,6 @@ class TableWindows:
 
 def _row_counts(rows: pl.DataFrame) -> dict[int, int]:
     """Return the number of rows of each window."""
-    windows = np.sort(rows[WINDOW].to_numpy(), kind="stable")  # mostly in order already
+    windows = np.sort(rows[WINDOW].to_numpy(), kind="stable")  # A stable sort is fast on nearly sorted data.
     firsts = np.flatnonzero(np.append(len(windows) > 0, windows[1:] != windows[:-1]))
     return dict(zip(windows[firsts].tolist(), np.diff(firsts, append=len(windows)).tolist(), strict=True))

@@ -66,6 +66,7 @@ def window_end(window: FixedWindow, start: pl.Expr, starts: pl.Series) -> pl.Exp
 
 
 def _ends(window: FixedWindow, starts: Timestamps) -> Timestamps:
+    """Return the end time of each window in `starts`."""
     if not isinstance(window, Calendar):
         return starts + window.size_ms
     distinct, places = np.unique(starts, return_inverse=True)

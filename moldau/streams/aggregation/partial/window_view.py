@@ -39,7 +39,7 @@ class WindowView:
         return self._stored(since, before)
 
     def _stored(self, since: int, before: int) -> list[int]:
-        """Return the stored pane ids in a range. Bisection matters here, as there may be tens of thousands."""
+        """Return the stored pane ids in `[since, before)`. There may be very many, so a binary search is used."""
         panes = self._store.windows()
         return panes[bisect_left(panes, since) : bisect_left(panes, before)]
 
@@ -81,6 +81,7 @@ class WindowView:
         return self._store.get(keys.filter(pl.col(WINDOW).is_in(starts)))
 
     def windows_of(self, panes: pl.Series) -> set[int]:
+        """Return the starts of the windows that the given panes belong to."""
         return set(panes.unique().to_list())
 
     def combine(self, rows: pl.DataFrame) -> pl.DataFrame:
@@ -96,7 +97,7 @@ class WindowView:
             yield rows.with_columns(pl.lit(start, pl.Int64).alias(WINDOW)), last_group
 
     def unused_panes(self, since: int, before: int) -> list[int]:
-        """Return the panes in a range of window starts that no retained window needs."""
+        """Return the panes that are no longer needed, among the windows that start in `[since, before)`."""
         return [pane for pane in self._stored(since, before) if not self._closings.is_kept(pane)]
 
 
@@ -133,8 +134,8 @@ class HoppingView(WindowView):
         panes = self._reaching(start, start + 1)
         first, last = pane_bounds(self._window, panes)
         is_wanted = (first <= start) & (start <= last)
-        # A reduce may depend on this order. Of two panes with the same last window, the pane with more windows is
-        # older.
+        # Sort by age, because the result of a reduce may depend on the order. If two panes have the same last window,
+        # the pane that belongs to more windows is older.
         return [
             pane
             for _, _, pane in sorted(zip(*(array[is_wanted].tolist() for array in (last, first, panes)), strict=True))
@@ -185,6 +186,7 @@ class HoppingView(WindowView):
         return pl.concat(frames)
 
     def windows_of(self, panes: pl.Series) -> set[int]:
+        """Return the starts of the retained windows that the given panes belong to."""
         starts = {start for pane in panes.unique().to_list() for start in pane_windows(self._window, pane)}
         return set(filter(self._closings.is_kept, starts))
 

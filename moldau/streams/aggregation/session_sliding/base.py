@@ -70,10 +70,10 @@ logger = logging.getLogger("moldau.streams")
 ENTRY_BYTES = 100  # an entry's overhead besides its key and partial aggregates
 _BUFFERED_ROWS = 1 << 18
 _BUFFERED_VALUES = 1 << 15  # the row limit if an aggregate keeps a Python object per row
-_ROUNDS_AT_ONCE = 32  # with emit="record"; each takes milliseconds
-_KEY_TYPES = (FieldType.STR, FieldType.INT, FieldType.BYTES)  # a group of one such value can be decoded from its key
+_ROUNDS_AT_ONCE = 32  # Limits the records per key in one step with emit="record", which is slow.
+_KEY_TYPES = (FieldType.STR, FieldType.INT, FieldType.BYTES)  # types whose group value can be decoded from the key
 
-# Key, `Timeline.group`, start, end, parts, change and headers.
+# The items are the key, encoded group values, start, end, partial aggregates, change kind and headers.
 WindowResult = tuple[bytes, bytes, int, int, bytes, ChangeKind, bytes | None]
 
 
@@ -105,10 +105,10 @@ class DynamicWindows(ABC):
     """
 
     _END_OFFSET: int
-    _final_delay_ms = 0  # how long a record that is not late can still change a closed window
+    _final_delay_ms = 0  # how long after closing a window can still be changed by on-time records
     _backdated_ms = 0  # how far a result's timestamp precedes its window's last millisecond
     _prepares_singly = False  # whether `_prepare` itself gives an early result for each record
-    _entry_life_ms = 0  # from an entry's time to the end of the last window that needs it
+    _entry_life_ms = 0  # how long after its timestamp an entry is still needed by a window
 
     def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
         self._what = what = node.aggregation
@@ -132,7 +132,7 @@ class DynamicWindows(ABC):
             _BUFFERED_VALUES if any(aggregate.grows for aggregate in what.aggregates.values()) else _BUFFERED_ROWS
         )
         self._waiting = RowQueue(context.store, b"")
-        self._has_changed = False  # windows were closed or deleted since the retention was stored
+        self._has_changed = False  # whether windows were closed or deleted since `_retention` was saved
         self._results: list[WindowResult] = []
         self._warnings = LogLimiter(logger, interval_ms=60_000)
         self._added_ms = UNKNOWN  # the processing time of the last record
@@ -150,7 +150,10 @@ class DynamicWindows(ABC):
 
     @abstractmethod
     def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
-        """Close the keys' windows that end by `until`, and set new timers. Yield the ends and sizes in bytes."""
+        """Close the windows of `keys` that end at or before `until`, and set new timers.
+
+        Yield the end time and the size in bytes of the closed windows.
+        """
 
     @abstractmethod
     def _emit_early(self, keys: list[bytes]) -> None:
@@ -158,16 +161,16 @@ class DynamicWindows(ABC):
 
     @abstractmethod
     def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
-        """Return the windows of a key that end from `since` to `until`."""
+        """Return a key's windows whose end time is between `since` and `until`, inclusive."""
 
-    # Queries. They change nothing.
+    # Read-only methods for queries.
 
     def keys(self, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
         """Yield the group keys that have state, in byte order."""
         return self._timelines.keys(start, stop)
 
     def windows(self, key: bytes, since: int = UNKNOWN, until: int = FUTURE) -> pl.DataFrame:
-        """Return result rows for the open and retained windows of a key that end from `since` to `until`."""
+        """Return the results of a key's open and retained windows that end between `since` and `until`."""
         return self._finished(self._stored(key, max(since, self._retention.horizon + 1), until))
 
     def last_time(self, end: int) -> int:
@@ -225,12 +228,12 @@ class DynamicWindows(ABC):
             timers.flush()
         shown = UNKNOWN if time.shown == UNKNOWN else passed - delay_ms - self._backdated_ms
         if self._window.by_clock and shown != UNKNOWN and self._context.clock.follows is ClockMode.NONE:
-            shown -= shown % IDLE_STEP_MS  # each step is a transaction
+            shown -= shown % IDLE_STEP_MS  # Round down, because every advance of this time costs a transaction.
         closing = UNKNOWN if time.closing == UNKNOWN else max(shown, until - self._backdated_ms)
         return time._replace(shown=shown, closing=closing)
 
     def closing_time(self, time: int) -> int:
-        """Return the input's time at which all results before `time` are emitted."""
+        """Return the time that the input must reach before all results earlier than `time` are emitted."""
         return time + self._backdated_ms + self._group.grace_ms + self._final_delay_ms * self._waits_until_final
 
     @cached_property
@@ -239,11 +242,11 @@ class DynamicWindows(ABC):
         return not self._context.has_idleness or feeds_final_results(self._context.plan.step)
 
     def _clock_time(self, now_ms: int) -> int:
-        """Return the clock time, raised if necessary so that a clock that went back cannot reopen a window."""
+        """Return the clock time, but never a time inside a closed window, even if the clock was set back."""
         return max(now_ms, self._retention.closed + self._END_OFFSET + 1, self._retention.horizon + 1)
 
     def _close_due(self, until: int, passed: int, now_ms: int, most: int) -> int:
-        """Close the windows that end by `until` for about `most` keys, and return the number of keys handled.
+        """Close windows that end at or before `until`. Handle about `most` keys, and return the actual number.
 
         Windows that end after `passed` close only because the input is idle, so they stay revisable.
         """
@@ -264,11 +267,11 @@ class DynamicWindows(ABC):
             self._flush_if_large()
 
     def _delete_due(self) -> None:
-        """Delete the state before the retention horizon, after emitting any results that it still owes."""
+        """Delete the state that is older than the retention horizon. Emit its pending results first."""
         horizon = self._retention.horizon
-        while self._close_due(horizon, horizon, 0, _BUFFERED_VALUES):  # nothing is deleted without a result
+        while self._close_due(horizon, horizon, 0, _BUFFERED_VALUES):  # Close all windows before deleting them.
             pass
-        if self._delete(1):  # try first, or `in_pieces` might report a false backlog
+        if self._delete(1):  # Check that there is work, because `in_pieces` could report a backlog without any.
             self._has_changed = True
             self._context.in_pieces(self._delete)
 
@@ -434,6 +437,7 @@ class DynamicWindows(ABC):
         return frame.hstack([*bounds, *self._aggregates(parts)])
 
     def _aggregates(self, parts: Sequence[bytes]) -> pl.DataFrame:
+        """Compute the final aggregate values from encoded partial aggregates."""
         return self._parts.finish(parts)
 
     def _emit(self, results: Sequence[WindowResult], frame: pl.DataFrame) -> None:

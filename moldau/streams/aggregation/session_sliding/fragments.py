@@ -69,7 +69,7 @@ class SessionCombiner:
     def combine(self, batch: ColumnBatch) -> Sequence[ColumnBatch]:
         """Return the batches to send. A batch that is small, or fails to aggregate, is sent unchanged."""
         if len(batch) >= _ROWS_MIN:
-            with suppress(Exception):  # the operator hits the error again and finds the failing record
+            with suppress(Exception):  # Ignore errors here. The session operator will report the failing record.
                 return self._combined(batch)
         return [batch]
 

@@ -34,7 +34,7 @@ _INLINE_BYTES = 4096  # a session with more bytes of values is long
 _MOVED_AT_ONCE = 1 << 14
 _VALUES, _CLOSED = b"v", b"x"
 _ID_BYTES = 12
-_WITH_RESULTS = b"\xc1"  # no msgpack value starts with it
+_WITH_RESULTS = b"\xc1"  # Marks a snapshot that includes results. This byte never starts a msgpack value.
 
 _encode = msgspec.msgpack.encode
 _decode_cells = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
@@ -53,7 +53,8 @@ class LongSessions:
         self._store = store
         places = dict(zip(parts.names, parts.order.positions, strict=True))
         self._names = {place: name for name, place in places.items()}
-        # Snapshots are stored, so a result's key must survive the renaming of its column and must never be reused.
+        # These keys identify results in stored snapshots. A key must stay the same when its column is renamed, and must
+        # never be reused for another column.
         first = dict(enumerate(layout.first_cells or parts.names))
         self._keys = {place: first.get(place) or f"\0{place}" for place in self._names}
         self._tallies = {
@@ -85,7 +86,7 @@ class LongSessions:
         if session.values is None:
             if sum(len(cells[place]) for place in self._tallies) <= _INLINE_BYTES:
                 return
-            # No other session of the key ever contains this time.
+            # The key and start time give a unique id, because a key's sessions never overlap.
             session.values = StoredValues(blake2b(time_key(session.start) + key, digest_size=_ID_BYTES).digest())
         for place in self._tallies:
             if state := _decode_state(cells[place]):
@@ -94,7 +95,7 @@ class LongSessions:
         session.parts = _encode(cells)
 
     def snapshot(self, session: Entry) -> bytes:
-        """Encode the session's current aggregates for `finish`. Later changes to the session do not affect them."""
+        """Encode a copy of the session's current aggregates, from which `finish` can compute the results later."""
         if session.values is None:
             return session.parts
         cells = self._cells(session)
@@ -150,6 +151,7 @@ class LongSessions:
         values.states[place] = self._tallies[place].updated(values.states.get(place), counts, multiset)
 
     def _multiset(self, values: StoredValues, place: int) -> Multiset:
+        """Return the stored multiset of one session's values for the aggregate at position `place`."""
         return Multiset(self._store, _VALUES + values.id + place.to_bytes(2))
 
 

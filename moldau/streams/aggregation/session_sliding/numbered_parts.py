@@ -24,7 +24,7 @@ from moldau.streams.dsl.values.schema import FieldType
 ID = "\0id"
 Numbers = npt.NDArray[np.int64]
 
-_DIRECT_ROWS = 20_000  # up to this many, merging every range on its own takes fewer polars calls
+_DIRECT_ROWS = 20_000  # Up to this total length, merging ranges directly is faster than sharing blocks.
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -90,7 +90,10 @@ class NumberedParts:
         return [parts[name].alias(other) for name, other in self._portable.items()]
 
     def merge_portable(self, frame: pl.DataFrame) -> list[bytes]:
-        """Merge the columns that `portable` produced by ID, and encode them. Missing columns count as empty."""
+        """Merge the partial aggregates in `frame` that have the same ID, and encode them.
+
+        The frame has the columns that `portable` produced. A missing column counts as empty.
+        """
         parts = pl.DataFrame(
             {
                 name: frame[other] if other in frame else self._empty[name].clear(frame.height)
@@ -150,6 +153,7 @@ class NumberedParts:
         return self._rows.encode(self._merged(pl.concat(pieces)[order], owners[order]))
 
     def _merged(self, parts: pl.DataFrame, numbers: Numbers) -> pl.DataFrame:
+        """Merge the partial aggregates that have the same group number, and sort the result by that number."""
         return sorted_by(self._aggregator.merge([self._empty, self._numbered(parts, numbers)]), [ID])
 
     def _numbered(self, parts: pl.DataFrame, numbers: Numbers) -> pl.DataFrame:

@@ -1,9 +1,11 @@
 """The operator for session windows.
 
-A session is emitted at its end plus `grace`. A record is late only if the session that it would form alone has closed.
-A record can therefore still extend a session for one gap after it has closed. The old result is then retracted at once,
-and the corrected session is emitted when it closes. With `idle=None`, or if a later step needs final results, the
-operator waits for that extra gap instead.
+A session closes and is emitted at its end plus `grace`. To decide whether a record is late, the operator considers a
+session that contains only this record. The record is late if that session would already be closed.
+
+An on-time record can therefore extend a closed session, for up to one session gap after closing. The old result is then
+retracted at once, and the corrected session is emitted when it closes. With `idle=None`, or if a later step needs final
+results, the operator avoids corrections by closing each session one gap later.
 
 Each entry of a key's timeline is one session. For a new key with a single session, creating the timeline is deferred
 until the end of the commit. In a backfill, most such sessions are closed and deleted by then.
@@ -64,7 +66,8 @@ class Sessions(DynamicWindows):
         self._backdated_ms = self._window.gap_ms - 1 if self._window.at_last_record else 0
         self._exact_times = self._window.exact_times
         self._long = LongSessions(self._what, self._parts, context.store, context.plan.layout)
-        # Long sessions and users' functions need each session's parts before the next record is added.
+        # Per-record results can be computed in bulk, except with long sessions or user functions. These need a
+        # session's aggregates to be complete before the next record is added.
         self._prepares_singly = self._group.emits_each and not (self._long.is_used or self._what.calls_functions)
         self._defers_timelines = self._group.early_ms is None and not self._long.is_used
         self._deferred: dict[bytes, WindowResult] = {}  # open sessions without a timeline, by key
@@ -83,7 +86,7 @@ class Sessions(DynamicWindows):
         self._create_timelines()
         gap_ms, times = self._window.reach_ms, records.times
         is_new_key, latest = records.is_new_key, times
-        if LAST in records.batch.frame.columns:  # the fragments of several senders overlap
+        if LAST in records.batch.frame.columns:  # Pre-aggregated rows from different senders may overlap in time.
             latest = _running_maxima(records.ordered.numbers, records.column(LAST))
         is_first = is_new_key | (times - np.roll(latest, 1) >= gap_ms)
         first = np.flatnonzero(is_first)
@@ -103,7 +106,7 @@ class Sessions(DynamicWindows):
         )
         others, bounds = np.flatnonzero(~is_deferred).tolist(), offsets.tolist()
         keys = [records.keys[at] for at in others]
-        is_exact = self._exact_times is not None  # sessions that only touch may then still merge
+        is_exact = self._exact_times is not None  # With sub-millisecond times, adjacent sessions may overlap.
         changes: list[_Change] = []
         joins: list[_Join] = []
         for at, key, line in zip(others, keys, self._timelines.load(keys), strict=True):
@@ -143,7 +146,7 @@ class Sessions(DynamicWindows):
         return joined
 
     def _is_within_gap(self, earlier: list[Entry], later: list[Entry]) -> bool:
-        """Return whether sessions that only touch at millisecond precision overlap at full precision."""
+        """Return whether two adjacent sessions must be merged, judging by their sub-millisecond timestamps."""
         if self._exact_times is None:
             return False
         first, last = self._exact_times
@@ -152,7 +155,7 @@ class Sessions(DynamicWindows):
         return bool(start - end < timedelta(milliseconds=self._window.reach_ms))
 
     def _prepare_singly(self, records: SortedRecords) -> Callable[[], None]:
-        """Compute the session as it is after each record, and return a function that applies and emits them.
+        """Compute the state of the session after each record. Return a function that stores and emits these versions.
 
         Each version of a session is the merge of a prefix of a growing list of partial aggregates.
         """
@@ -223,17 +226,20 @@ class Sessions(DynamicWindows):
         session.replaces += member.replaces
         if member.emitted == EMITTED_EARLY:
             session.replaces += ((member.start, member.time, self._long.snapshot(member)),)
-        elif member.emitted == CLOSED:  # retract now, while downstream windows still accept it
+        elif member.emitted == CLOSED:  # Retract now, before downstream windows close.
             parts = self._long.snapshot(member)
             self._results.append((key, line.group, member.start, member.time, parts, ChangeKind.RETRACT, None))
 
     def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
-        """Close the keys' sessions that end by `until`, and set new timers. Yield the ends and sizes in bytes."""
+        """Close the sessions of `keys` that end at or before `until`, and set new timers.
+
+        Yield the end time and the size in bytes of the closed sessions.
+        """
         deferred = self._deferred
         lines = iter(self._timelines.load([key for key in keys if key not in deferred]))
         for key in keys:
             if (result := deferred.get(key)) is not None:
-                if result[3] <= until:  # else the timer is left from a deleted session
+                if result[3] <= until:  # Otherwise this is a stale timer of a deleted session.
                     self._results.append(deferred.pop(key))
                     self._deferred_closed.append(result)
                     yield result[3], ENTRY_BYTES + len(key) + len(result[4])
@@ -279,7 +285,7 @@ class Sessions(DynamicWindows):
         session.emitted, session.replaces = kind, ()
 
     def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
-        """Return the sessions of a key that end from `since` to `until`."""
+        """Return a key's sessions whose end time is between `since` and `until`, inclusive."""
         line = self._timelines.read(key, since)
         wanted = (session for session in line.entries if since <= session.time <= until)
         return [
@@ -288,6 +294,7 @@ class Sessions(DynamicWindows):
         ]
 
     def _aggregates(self, parts: Sequence[bytes]) -> pl.DataFrame:
+        """Compute the final aggregate values from encoded session snapshots."""
         return self._long.finish(parts)
 
     def _create_timelines(self) -> None:
@@ -302,7 +309,7 @@ class Sessions(DynamicWindows):
         self._deferred, self._deferred_closed = {}, []
 
     def _delete(self, most: int) -> int:
-        self._create_timelines()  # every commit gets here, once its horizon is known
+        self._create_timelines()  # Done here because every commit calls this after updating the horizon.
         return super()._delete(most) + (self._long.delete(self._retention.horizon, most) if self._long.is_used else 0)
 
 

@@ -96,7 +96,10 @@ class SlidingWindows(DynamicWindows):
             yield key, line.group, end, line.entries, ranges, [(_INSERT, headers)]
 
     def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
-        """Close the keys' windows that end by `until`. Yield each key's last closed end and the bytes closed."""
+        """Close the windows of `keys` that end at or before `until`.
+
+        For each key, yield the end of its last closed window and the size in bytes of the newly closed entries.
+        """
         requests: list[_Request] = []
         results = [(_BEFORE, EARLY), (_INSERT, None)] if self._group.early_ms == 0 else [(_INSERT, None)]
         for key, line in zip(keys, self._timelines.load(keys), strict=True):
@@ -125,7 +128,7 @@ class SlidingWindows(DynamicWindows):
         self._request(requests)
 
     def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
-        """Return the windows of a key that end from `since` to `until`."""
+        """Return a key's windows whose end time is between `since` and `until`, inclusive."""
         line = self._timelines.read(key, since - self._entry_life_ms)
         windows = self._windows(line.entries, since, until)
         return self._computed(
@@ -133,7 +136,7 @@ class SlidingWindows(DynamicWindows):
         )
 
     def _next_end(self, entries: list[Entry], after: int) -> int:
-        """Return the first time after `after` at which an entry enters or leaves the window, or NEVER."""
+        """Return the earliest time later than `after` at which an entry enters or leaves the window, or NEVER."""
         return min(self._ends(entries, after + 1, NEVER, self._entry_life_ms), default=NEVER)
 
     @staticmethod
@@ -148,14 +151,14 @@ class SlidingWindows(DynamicWindows):
         return {end for end in ends if since <= end <= until}
 
     def _windows(self, entries: list[Entry], since: int, until: int) -> Iterator[tuple[int, _Ranges]]:
-        """Yield the end and the entry ranges of each non-empty window that ends from `since` to `until`."""
+        """Yield the end and the entry ranges of each non-empty window that ends between `since` and `until`."""
         times = list(map(entry_time, entries))
         delayed = [at for at, entry in enumerate(entries) if entry.time > entry.start]
         longest = max((entries[at].time - entries[at].start for at in delayed), default=0)
         for end in sorted(self._ends(entries, since, until, None if self._per_record else self._entry_life_ms)):
             start = end - self._size_ms
             first, after, ranges = bisect_left(times, start), bisect_right(times, end), []
-            if delayed:  # delayed entries near the start may have left the window already
+            if delayed:  # Exclude entries that arrived late and whose own timestamp is before the window's start.
                 near = min(after, bisect_left(times, start + longest))
                 for at in delayed[bisect_left(delayed, first) : bisect_left(delayed, near)]:
                     if entries[at].start < start:
@@ -175,7 +178,7 @@ class SlidingWindows(DynamicWindows):
         if not requests:
             return []
         parts: list[bytes] = []
-        offsets: dict[int, int] = {}  # of each list of entries in `parts`
+        offsets: dict[int, int] = {}  # where each list of entries starts in `parts`
         rows = []
         for number, (_, _, _, entries, ranges, _) in enumerate(requests):
             offset = offsets.get(id(entries))

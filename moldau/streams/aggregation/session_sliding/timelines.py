@@ -2,11 +2,11 @@
 
     "k" + group key                          a `Timeline`, with the key's latest entries
     "p" + key_prefix(group key) + time       a page of its earlier entries, up to that time
-    "c", "d" or "e" + time + group key       up to 256 pairs of time and group key, from that pair on: when to close
-                                             windows, to delete entries, and (by the clock) to emit early results
+    "c", "d" or "e" + time + group key       up to 256 timers, keyed by the earliest one. "c" timers close windows,
+                                             "d" timers delete entries, and "e" timers emit early results by the clock
     "r"                                      the `Retention`
     "v", "x"                                 the values of long sessions; see `long_sessions`
-    "q", "Q"                                 with emit="record", a `RowQueue` of the records that wait
+    "q", "Q"                                 with emit="record", a `RowQueue` of unprocessed records
 
 Most keys have one small record. Pages bound the cost of updating a key with a long history. Timers are stored in bulk,
 because a changelog record costs more than the rest of a session's handling.
@@ -76,12 +76,12 @@ class Timeline(msgspec.Struct, array_like=True, gc=False):
     """
 
     entries: list[Entry]
-    due: int = NEVER  # the end of its first open window; a close timer is set for no later than this
+    due: int = NEVER  # the end of the first open window; a close timer fires by this time
     group: bytes = b""
     pages: list[int] = []
-    changed: int = NEVER  # windows that end from here on wait for an early timer
-    closed: int = UNKNOWN  # sliding windows that end up to here have a result
-    revision: int = 0  # of its last corrected sliding window
+    changed: int = NEVER  # Windows that end at or after this time need a new early result.
+    closed: int = UNKNOWN  # Sliding windows that end at or before this time have been emitted.
+    revision: int = 0  # the revision number of the latest correction to a sliding window
 
 
 entry_time = attrgetter("time")

@@ -41,11 +41,11 @@ class RankFilter:
 
         `sent` is the time progress that was sent before these rows. `progress` will be sent after them.
         """
-        # After idleness, rows may have expired. The operator needs all of them to count them.
+        # Do not filter after the input was idle. Rows may then have expired, and the operator must count them all.
         if frame.height < ROWS_MIN or CHANGE in frame.columns or (sent is not None and sent.idle):
             return frame
         is_final = frame[STREAM_TIME] < progress.shown
-        with suppress(pl.exceptions.PolarsError):  # the operator hits the error again and finds the failing row
+        with suppress(pl.exceptions.PolarsError):  # Ignore errors here. The operator will report the failing row.
             if is_final.all():
                 return self._ranked(frame)
             return pl.concat([self._ranked(frame.filter(is_final)), frame.filter(~is_final)])

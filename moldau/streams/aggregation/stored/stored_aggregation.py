@@ -63,20 +63,20 @@ class StoredAggregation(QueryableOperator):
         self._group = what.group
         self._context = context
         self._groups = StoredGroups(node, context.store, context.clock.size_limit, context.plan.layout)
-        committed = cast(KeyedStore, CommittedStore(context.store.view))  # queries only read
+        committed = cast(KeyedStore, CommittedStore(context.store.view))  # The cast is safe, because queries only read.
         self._queried = StoredGroups(node, committed, context.clock.size_limit, context.plan.layout)
         self._results = RowChanges(context, ChangeKind.DELETE if what.group.window is None else ChangeKind.RETRACT)
         self._by = {f"\0by{at}": to_polars(expr, what.of.schema) for at, expr in enumerate(what.group.by.values())}
         self._by = self._by or {"\0by": pl.col(GROUP_KEY).cast(pl.String)}
         self._new: list[tuple[Sender, pl.DataFrame]] = []
-        self._changed: dict[bytes, tuple[Any, Any]] = {}  # in this commit: the first old and the last new result
+        self._changed: dict[bytes, tuple[Any, Any]] = {}  # each group's result before and after this commit
         self._windows: StoredWindows | None = None
         if what.group.window is not None:
             self._windows = StoredWindows(what, context, self._groups, self._results, self._fail_group)
         self._needs_initial_row = what.group.has_initial_row
         self._now_ms = 0
         self._is_idle = False
-        self._watermark = UNKNOWN  # as of the last commit, as a retraction may arrive with a newer one
+        self._watermark = UNKNOWN  # Lags by one commit, because a retraction may arrive with the next watermark.
 
     @property
     def pending_rows(self) -> int:
@@ -91,7 +91,7 @@ class StoredAggregation(QueryableOperator):
             return self._advance(progress, now_ms)
 
     def _advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
-        """Expire old groups, aggregate the buffered records, and emit results. Return their time progress."""
+        """Expire old groups, aggregate the buffered records, and emit results. Return the output's time progress."""
         self._now_ms, times, windows = now_ms, progress.combined, self._windows
         if windows is not None:
             times = windows.rules.input_time(times, now_ms, has_records=bool(self._new))
@@ -115,11 +115,11 @@ class StoredAggregation(QueryableOperator):
         return times
 
     def finish_replay(self) -> None:
-        """Make sure that a total has a row after a replay, even if all of its input rows had been deleted."""
+        """Make sure that a global aggregate has a result row after a replay, even if all its input was deleted."""
         self._needs_initial_row |= self._node.is_total and not self._what.reduces
 
     def _add_initial_row(self) -> None:
-        """Create the row of a total that has no records yet."""
+        """Create the result row of a global aggregate that has no records yet."""
         self._needs_initial_row = False
         total = GroupChange(group_id(0, TOTAL.encode()), 0, (TOTAL,), 0, UNKNOWN)
         if self._groups.get(total.group) is None:
@@ -161,7 +161,7 @@ class StoredAggregation(QueryableOperator):
         shown = [progress.senders.get(sender, TimeProgress()).shown for sender, _ in new]
         watermarks = pl.Series(np.repeat(shown, [rows.height for _, rows in new]))
         time = pl.col(STREAM_TIME)
-        # A retraction may arrive together with the watermark that has passed it.
+        # A row is not final if this batch has a retraction for its time, even if the watermark has passed that time.
         is_open = (time >= watermarks) | time.is_in(frame[STREAM_TIME].filter(frame[SIGN] < 0).unique().to_list())
         return frame.with_columns(pl.when(is_open).then(time).alias(FINAL_AT))
 
@@ -180,7 +180,8 @@ class StoredAggregation(QueryableOperator):
         """Add a column with each row's window, or its list of hopping windows. Drop late and expired rows."""
         window = self._group.fixed_window
         times = frame[STREAM_TIME if window.by_clock else TIME].to_numpy()
-        # A retraction must not be dropped as late when the row that it retracts was accepted.
+        # If the input has retractions, treat no row as late. Otherwise a row could be accepted and its retraction
+        # dropped.
         now = times if self._node.takes_retractions else frame[STREAM_TIME].to_numpy()
         panes, in_time = assign_panes(window, self._group.grace_ms, times, now)
         if not in_time.all():
@@ -248,6 +249,7 @@ class StoredAggregation(QueryableOperator):
             self._changed[group] = self._changed.get(group, (old,))[0], new
 
     def _fail_group(self, group: bytes, error: Exception) -> None:
+        """Report an error for the group with the given id."""
         self._context.fail(0, {GROUP_KEY: key_of_group(group)}, error)
 
     def _grouped(self, frame: pl.DataFrame, rows: Sequence[Any]) -> tuple[list[GroupChange], GroupedRows]:
@@ -299,6 +301,7 @@ class StoredAggregation(QueryableOperator):
             self._emit_rows(key_time(window), list(rows))
 
     def _emit_rows(self, window: int, rows: Sequence[tuple[bytes, Any, Any]]) -> None:
+        """Emit the changed results of one window. Each row holds a group id, the old result and the new result."""
         time, headers = self._now_ms, None
         if self._windows is not None:
             added_rows = sum((old is None) - (new is None) for _, old, new in rows)

@@ -2,10 +2,10 @@
 
     "g" + group                                     msgpack [group values, row count, highest FINAL_AT, the states]
     "m" + group + tally + element                   the element's count, in decimal digits
-    "f" + time + size + group + tally + element     the part of that count that is final once the watermark passes time
+    "f" + time + size + group + tally + element     how many occurrences become final when the watermark passes `time`
 
-`group` is the `time_key` of its window's start, or of 0, and the `key_prefix` of its key; `size` is its length (u32).
-`tally` is the aggregate's position in the `ColumnLayout` (u16).
+`group` is the `time_key` of the window's start (0 without windows), followed by the `key_prefix` of the group's key.
+`size` is the length of `group` (u32). `tally` is the aggregate's position in the `ColumnLayout` (u16).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from moldau.streams.state.size_limit import SizeLimit
 _GROUP, _MEMBER, _FINAL = b"g", b"m", b"f"
 _STATES = 3  # the place of the first state in a group's row
 
-OnFailure = Callable[[bytes, Exception], None]  # called with a group whose accumulator has no result
+OnFailure = Callable[[bytes, Exception], None]  # called with the group id when computing a result fails
 
 _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
@@ -52,8 +52,8 @@ class GroupChange(NamedTuple):
 class PreparedBatch(NamedTuple):
     """The changes of a batch, ready to be written to the store.
 
-    `old` holds each group's stored row. In `new`, only the tallies without store entries are updated so far. `changes`
-    holds each tally's changes by group number.
+    `old` holds each group's stored row, and `new` holds its updated row. Tallies that write their own store entries are
+    not updated in `new` until `apply` runs. `changes` holds each tally's changes by group number.
     """
 
     groups: Sequence[GroupChange]
@@ -108,7 +108,7 @@ class StoredGroups:
     def prepare_changes(self, groups: Sequence[GroupChange], changes: list[Mapping[int, Any]]) -> PreparedBatch:
         """Compute the new rows of the groups without changing the store.
 
-        This method and `changes` do all the work that a bad record can make fail, so that `apply` is safe.
+        A bad record can raise only here or in `changes`. Therefore `apply` cannot fail halfway through a batch.
         """
         stored = self._store.get_many([_GROUP + delta.group for delta in groups])
         old = [None if data is None else self._decode(data) for data in stored]
@@ -130,7 +130,7 @@ class StoredGroups:
         return PreparedBatch(groups, old, new, changes)
 
     def apply(self, batch: PreparedBatch, expires_ms: int | None) -> None:
-        """Write a prepared batch to the store. Delete groups that have no rows left, but keep an empty total."""
+        """Write a prepared batch to the store. Delete the groups that become empty, except for a global aggregate."""
         for (place, number, tally), by_group in zip(self._numbered, batch.changes, strict=True):
             if tally.has_entries:
                 for delta, row in zip(batch.groups, batch.new, strict=True):
@@ -221,7 +221,7 @@ class StoredGroups:
     def expire(self, now_ms: int, watermark: int, renewed_ms: int) -> list[tuple[bytes, Any]]:
         """Delete the groups whose time to live has passed, and return their last results.
 
-        A group lives on while one of its rows may be retracted.
+        A group is kept until `renewed_ms` instead if one of its rows may still be retracted.
         """
         expired = []
         for key, stored in self._store.expire(now_ms):

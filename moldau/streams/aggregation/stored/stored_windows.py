@@ -1,14 +1,14 @@
-"""Keeps track of the windows of a stored aggregation, under these keys beside those of `StoredGroups`:
+"""Keeps track of the windows of a stored aggregation. It adds these keys to the store of `StoredGroups`:
 
     "w" + window    empty: the window has had records
-    "c" + window    a `ClosedWindow`: it has a result that may be corrected
+    "c" + window    a `ClosedWindow`: the window has a result that may be corrected
     "r" + window    empty: the window is retired, and some of its entries are not deleted yet
     "d" + group     empty: the group has changed since the last early results
     "t"             msgpack [the first window that is not final, the ranges of expired ones, a `ClosingCursor` or nil]
 
 These earlier formats are still read:
 
-    "c" + window    without its size
+    "c" + window    a `ClosedWindow` that lacks the size field
     "o" + window    empty: the window has no result yet
     "t"             msgpack [the first window that is not final, the first that has not expired]
 """
@@ -65,7 +65,7 @@ class StoredWindows:
         self._failed = failed
         self._saved_times = self._store.get(_TIMES) or _encode(_Times(UNKNOWN, []))
         self._closings = self._restored()
-        self._deleted = b""  # the last deleted key, so that the next scan need not skip the deleted ones
+        self._deleted = b""  # the last deleted key, where the next scan resumes
         self.rules = WindowRules(what, self._closings, self, context.in_pieces, once=context.clock.once)
 
     def _restored(self) -> ClosedWindows:
@@ -124,7 +124,7 @@ class StoredWindows:
         time, early_ms, rows = self.rules.result_time(window), self._group.early_ms, 0
         start = key_of_group(after) + b"\0" if after else b""
         for group, result in self._groups.results(window, start, failed=self._failed):
-            early = self._groups.get(group) if early_ms == 0 else None  # a copy, as functions may mutate it
+            early = self._groups.get(group) if early_ms == 0 else None  # Read a separate copy, which may be mutated.
             self._results.add(key_of_group(group), time, early, result)
             if early_ms:
                 self._store.delete(_CHANGED + group)

@@ -14,9 +14,9 @@ With event time, also:
 
     "w" + time + id     an `AsofRow` that waits for its time
     "f" + time + id     empty: the order in which the "l" rows become final
-    "x" + time + id     the join key of a right row. After the history, the key's earlier rows are deleted.
+    "x" + time + id     the join key of a right row. It schedules the deletion of the key's earlier right rows.
 
-Input that a commit had no time for waits in the `RowQueue`s "0" and "1".
+Input that could not be processed within a commit's time limit waits in the `RowQueue`s "0" and "1".
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, t
 from moldau.streams.state.row_queue import RowQueue
 
 _STATE, _RIGHT, _EMITTED, _WAITING, _FINAL, _REPLACING = b"s", b"r", b"l", b"w", b"f", b"x"
-_ID = slice(9, None)  # of an entry that starts with a time
+_ID = slice(9, None)  # extracts the row id from a "w", "f" or "x" key
 _REVISE_MS = milliseconds(REVISE_FOR, "revise_for")
 
 
@@ -95,8 +95,8 @@ class AsofJoin:
         self._now_ms, before = now_ms, _encode(self._state)
         time, grace_ms = progress.combined, self._node.grace_ms or 0
         time = time._replace(shown=max(time.shown - grace_ms, UNKNOWN), closing=max(time.closing - grace_ms, UNKNOWN))
-        # If all inputs are idle, `closing` follows the most advanced one. An earlier step may delay the other input by
-        # days.
+        # Base finality on the slowest input. If all inputs are idle, the combined `closing` follows the most advanced
+        # input, although an earlier step may delay the other input by days.
         slowest = min((side.closing for side in progress.inputs if side.closing >= 0), default=UNKNOWN) - grace_ms
         final = max(time.shown, min(time.closing, slowest) - _REVISE_MS)
         is_done = self._context.in_pieces(partial(self._work, time, final))
@@ -113,7 +113,10 @@ class AsofJoin:
         return TimeProgress(min([time.shown, *pending]), min([time.closing, *pending]))
 
     def _work(self, time: TimeProgress, final: int, most: int) -> int:
-        """Do up to `most` rows of the first stage that has work left, and return the number of rows handled."""
+        """Process queued input, or else emit due results, or else delete old state.
+
+        Handle up to `most` rows, and return their number.
+        """
         count = self._take(RIGHT, most) or self._take(LEFT, most)
         if self._is_timed and not count:
             count = self._release(time, most) or self._finalize(final, most) or self._prune(final, most)
@@ -222,6 +225,7 @@ class AsofJoin:
         return next((value for _, value in earlier), None)
 
     def _join(self, identity: bytes, row: AsofRow) -> None:
+        """Find the nearest right row for a left row, and emit the result."""
         row.partner = self._nearest(row.key, identity)
         self._emit(row, 1)
 
@@ -240,11 +244,12 @@ class AsofJoin:
                 self._store.put(entry, _encode(row))
 
     def _emit(self, row: AsofRow, sign: int) -> None:
+        """Buffer a left row's result, or its retraction if `sign` is -1. Only a left join emits unmatched rows."""
         if row.partner is not None or self._node.how == "left":
             times = (row.time, max(row.time, row.stream_time)) if self._is_timed else (self._now_ms, self._now_ms)
             self._results.add(Result(row.value, row.partner, row.key, *times, row.headers), sign)
 
-    # Event time. Each method returns how many entries it has handled.
+    # These methods are used only with event time.
 
     def _release(self, time: TimeProgress, most: int) -> int:
         """Join and emit up to `most` waiting left rows whose time has passed. Return their number."""
@@ -281,7 +286,10 @@ class AsofJoin:
         return row
 
     def _prune(self, final: int, most: int) -> int:
-        """Delete right rows whose successor is older than the history. Return the number of successors handled."""
+        """Delete right rows that were superseded longer ago than the history period.
+
+        Return the number of index entries handled.
+        """
         due = list(islice(self._before(_REPLACING, final - self._node.history_ms), most))
         for entry, key in due:
             self._store.delete(entry)
@@ -294,4 +302,5 @@ class AsofJoin:
         return self._store.range(prefix, prefix_end(prefix))
 
     def _before(self, kind: bytes, time: int) -> Iterator[tuple[bytes, bytes]]:
+        """Return the entries of the time index `kind` that are earlier than `time`."""
         return self._store.range(kind, kind + time_key(time))

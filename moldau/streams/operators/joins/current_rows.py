@@ -2,7 +2,7 @@
 
     "0" or "1" + key_prefix(join key) + digest(value)     a `StoredRow` of the left or the right side, in msgpack
 
-Input that a commit had no time for waits in the `RowQueue`s "0" and "1". Changes are applied to one side at a time, so
+Input that is not processed yet waits in the `RowQueue`s "0" and "1". Changes are applied to one side at a time, so
 that each pair is counted once. Rows without a join key are not stored.
 """
 
@@ -58,7 +58,7 @@ class _Change:
     index: int
 
 
-_Candidate = tuple[_Change, bytes, StoredRow]  # with the entry and the row of the other side
+_Candidate = tuple[_Change, bytes, StoredRow]  # a change, and the store key and row of a possible partner
 
 
 class CurrentJoin:
@@ -88,7 +88,7 @@ class CurrentJoin:
     def _take(self, most: int) -> int:
         """Apply up to `most` queued input rows, emit the changed results, and return the number of rows."""
         taken = 0
-        for side in RIGHT, LEFT:  # in this order, a left join emits fewer rows without a partner
+        for side in RIGHT, LEFT:  # Apply the right side first, so that a left join emits fewer unmatched rows.
             queue = self._queues[side]
             if len(queue) and taken < most:
                 frame = queue.peek(most - taken)
@@ -172,7 +172,7 @@ class CurrentJoin:
                 self._add(1 - side, change.key, other.value, None, count)
 
     def _add_alone(self, side: int, key: bytes | None, row: StoredRow, count: int) -> None:
-        """Emit a row without a partner's columns if the join asks for it.
+        """Emit a row on its own, without columns from the other side, if the join type requires that.
 
         A semi join emits matched rows in this way. Outer and anti joins emit unmatched rows.
         """
@@ -180,5 +180,6 @@ class CurrentJoin:
             self._add(side, key, row.value, None, count)
 
     def _add(self, side: int, key: bytes | None, own: bytes, other: bytes | None, count: int) -> None:
+        """Buffer `count` copies of a result. `own` is the value from `side`, and `other` is its partner's value."""
         left, right = (own, other) if side == LEFT else (other, own)
         self._results.add(Result(left, right, key, self._now_ms, self._now_ms), count)

@@ -49,4 +49,5 @@ class PairTest:
 
     def _evaluated(self, pairs: pl.DataFrame, part: slice) -> list[bool | None]:
         results = pairs.select(self._predicate).to_series().to_list()
-        return results * int(part.stop - part.start) if len(results) == 1 else results  # a constant has one row
+        # A constant condition gives only one result, so repeat it for every pair.
+        return results * int(part.stop - part.start) if len(results) == 1 else results

@@ -10,7 +10,7 @@ from moldau.streams.state.sorted_rows import SEQUENCE, in_order
 
 
 class SemiJoinOperator(StreamJoinOperator):
-    """Emits a left row when it gets its first partner, and retracts it when it loses its last."""
+    """Emits a left row when it gets its first partner, and retracts the row when no partner remains."""
 
     def _insert(self, side: int, frame: pl.DataFrame) -> None:
         """Store new rows, and emit the left rows that now have a partner for the first time."""
@@ -39,4 +39,5 @@ class SemiJoinOperator(StreamJoinOperator):
             self._retracted.append(self._alone(LEFT, unmatched))
 
     def _is_awaited(self, side: int) -> bool:
+        """Return whether rows of `side` must be kept so that the other side can look for partners again."""
         return side == RIGHT and self._node.sides[RIGHT].is_updating

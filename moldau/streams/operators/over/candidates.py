@@ -23,7 +23,7 @@ from moldau.streams.dsl.values.expressions import FieldExpr, fields_of
 from moldau.streams.engine.error_handling import RECORD_ERRORS
 from moldau.streams.engine.stream_time import TimeProgress
 
-ROWS_MIN = 32  # smaller batches are cheaper to store than to rank
+ROWS_MIN = 32  # For smaller batches, filtering costs more than it saves.
 
 
 def due_times(node: OverNode, times: pl.Series) -> pl.Series:
@@ -52,10 +52,13 @@ class CandidateFilter:
             self._leads_all, self._leads_group = rank <= limit, rank.over("group") <= limit
 
     def combine(self, batch: ColumnBatch) -> list[ColumnBatch]:
-        """Drop stream records that cannot be within the rank limit. Keep late and future records for counting."""
+        """Drop stream records that cannot be within the rank limit.
+
+        Late records and records from the future are kept, so that later steps can count them as dropped.
+        """
         node = self._node
         if len(batch) >= ROWS_MIN:
-            with suppress(*RECORD_ERRORS):  # the failing record is found later
+            with suppress(*RECORD_ERRORS):  # Ignore errors here. A later step will report the failing record.
                 frame = batch.with_fields(self._fields)
                 if node.window is None:
                     return [batch.having(_detached(self._leading(frame, [], None)))]
@@ -106,7 +109,10 @@ def _group_numbers(columns: Sequence[pl.Series]) -> npt.NDArray[Any]:
 
 
 def _best_rows(lead: pl.Series, groups: Sequence[pl.Series], *, is_descending: bool) -> npt.NDArray[Any]:
-    """Return the indexes of the rows with the best integer of their group, without the cost of a query."""
+    """Return the indexes of the rows that rank first in their group by the integer column `lead`.
+
+    This uses NumPy, which is faster than a polars query.
+    """
     values, better = lead.to_numpy(), np.maximum if is_descending else np.minimum
     if not groups:
         return np.flatnonzero(values == better.reduce(values))
@@ -126,7 +132,7 @@ def candidate_filter_of(node: TopologyNode, *, of_results: bool) -> CandidateFil
     """
     if not isinstance(node, OverNode) or node.limit is None or not node.order or node.takes_retractions != of_results:
         return None
-    # A record for which an expression fails later must not outrank others.
+    # Allow only plain fields. A computed expression could fail for a record after that record has displaced others.
     if not all(isinstance(expr, FieldExpr) for expr in [*node.by, *node.expressions]):
         return None
     if node.calls_functions or (node.window is None and (of_results or node.is_timed)):

@@ -25,7 +25,8 @@ class Evaluator:
     def evaluate(self, rows: Sequence[Row], affected: range) -> None:
         """Set the ranks, running totals and results of the `affected` rows.
 
-        `rows` must include every row in their window frames, and one more row before those if the group has one.
+        `rows` must include the complete window frames of the affected rows. It must also include the row just before
+        the first frame, if there is such a row.
         """
         for index in affected if self.is_cumulative else ():
             set_ranks(rows[index], rows[index - 1] if index else None)
@@ -101,7 +102,8 @@ def _edges(offset: float | None, unit: str, rows: Sequence[Row], affected: range
     if unit == "groups":
         numbers = list(accumulate((left.order != right.order for left, right in pairwise(rows)), initial=0))
         return [search(numbers, numbers[index] + offset) for index in affected]
-    # Rows with a position are adjacent. For a row without one, the frame is the rows that sort equal to it.
+    # This is a RANGE frame. Rows whose sort value is null or NaN have no position, and sort before or after all other
+    # rows. The frame of such a row consists of the rows with the same sort key.
     positions, orders = [row.position for row in rows], [row.order for row in rows]
     known = [position for position in positions if position is not None]
     skipped = positions.index(known[0]) if known else 0

@@ -193,6 +193,7 @@ def _quantiles(moves: Iterable[_Move], fraction: float) -> Iterator[bytes]:
 
 
 def _accumulated(accumulation: Accumulation, failed: Callable[[Exception], None], state: bytes | None) -> bytes:
+    """Return an accumulator's result as JSON. If computing it fails, call `failed` and return null."""
     try:
         return to_json(accumulation.result(state), write_internal)
     except ResultFailed as error:

@@ -2,11 +2,12 @@
 
     "p" + due + group key + a row's key     a `_Pending` change in msgpack
     "r" + window + group key + ...          the rows; see `sorted_groups`
-    "a" + due + group key                   msgpack [the group key, the clock's time]: it has rows that are not final
+    "a" + due + group key                   msgpack [the group key, the clock's time]: the group has non-final rows
     "t"                                     the first due time that has not expired
 
-A row is due at its timestamp, or at the last millisecond of its window, which also identifies that window. Where there
-is no such time or window, it is 0. Times are written by `time_key`, and group keys in keys by `key_prefix`.
+A row is due at its timestamp. With windows, it is due at the last millisecond of its window, and this time also
+identifies the window. In the keys, `due` is 0 if the input has no event time, and `window` is 0 if there are no
+windows. Times are encoded with `time_key`, and group keys with `key_prefix`.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class OverOperator:
         self._context = context
         self._store = context.store
         self._builder = RowBuilder(node)
-        self._failures: list[Exception] = []  # of the group that is being updated
+        self._failures: list[Exception] = []  # errors from the group that is being updated
         self._groups = SortedGroups(node, context.store, self._failures.append)
         self._results = Results(node, context)
         self._expired_before = key_time(self._store.get(_EXPIRED_BEFORE) or time_key(UNKNOWN))
@@ -61,7 +62,8 @@ class OverOperator:
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002
         node = self._node
         if node.is_timed:
-            if not node.takes_retractions:  # a retraction must not be late when its row was accepted
+            # With retractions, treat no row as late. Otherwise a row could be accepted and its retraction dropped.
+            if not node.takes_retractions:
                 frame = self._without(LATE, frame, due_times(node, frame[TIME]) < frame[STREAM_TIME] - node.grace_ms)
             frame = self._without(EXPIRED, frame, due_times(node, frame[TIME]) < self._expired_before)
         if frame.height:
@@ -102,12 +104,14 @@ class OverOperator:
         try:
             rows = self._builder.rows(frame, values)
             key_bytes = max(len(key) for key, _ in rows) + max(map(len, group_keys))
-            self._context.clock.size_limit.check(3 * key_bytes, node.name)  # the value repeats most of the key
+            # Allow for three times the key's size, because the stored value repeats most of the key.
+            self._context.clock.size_limit.check(3 * key_bytes, node.name)
         except RECORD_ERRORS as error:
             if frame.height > 1:
                 self._hold(frame[: frame.height // 2])
                 self._hold(frame[frame.height // 2 :])
-            elif signs[0] > 0:  # a retraction's row has already been reported
+            # Report only inserts. A failing retraction was already reported when its row was inserted.
+            elif signs[0] > 0:
                 self._context.fail(0, reported_row(frame, 0), error)
             return
         dues = due_times(node, frame[TIME]).to_list() if node.is_timed else repeat(0)
@@ -167,6 +171,7 @@ class OverOperator:
         return count
 
     def _expire_before(self, time: int) -> None:
+        """Record that rows due before `time` are no longer accepted."""
         if time > self._expired_before:
             self._expired_before = time
             self._store.put(_EXPIRED_BEFORE, time_key(time))

@@ -36,7 +36,7 @@ class Results:
         self._results: list[_Result] = []
 
     def add(self, group_key: bytes, update: GroupUpdate, time: int) -> None:
-        """Buffer the output records for a group's update. `time` is the latest timestamp among its causes."""
+        """Buffer the output records for a group's update. `time` is the latest timestamp of the changed input rows."""
         results = self._results
         if self._node.is_timed:
             headers = revision_headers(update.revision) if update.revision else None

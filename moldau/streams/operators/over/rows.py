@@ -1,9 +1,10 @@
 """Turns input records into the rows that `over` stores.
 
-    a row's key     the sort keys of the order, those of the tiebreak, a hash of the value (16 bytes)
+    a row's key     the encoded sort columns, the encoded tiebreak, and a hash of the value (16 bytes)
     its value       a `Row` in msgpack
 
-The tiebreak consists of timestamp, partition and offset. Parts that a retraction would not repeat are omitted.
+The tiebreak consists of timestamp, partition and offset. A retraction must get the same key as its row, so any of these
+that could differ in a retraction is omitted.
 """
 
 from __future__ import annotations
@@ -38,10 +39,10 @@ class Row(msgspec.Struct, array_like=True, gc=False):
     value: bytes
     time: int
     order: bytes  # the sort key, without the tiebreak
-    stored_position: int | float | str | None  # as text if it needs more than 64 bits
+    stored_position: int | float | str | None  # `position`, stored as text if it needs more than 64 bits
     terms: list[Any]
     totals: Sequence[Any] = ()
-    ranks: tuple[int, int, int] = (0, 0, 0)  # as in RANKS; valid only if a function is cumulative
+    ranks: tuple[int, int, int] = (0, 0, 0)  # row number, rank and dense rank; valid only with a cumulative function
     results: bytes | None = None  # a JSON array; None unless the row was emitted
     revision: int = 0
 

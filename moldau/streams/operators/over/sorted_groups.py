@@ -69,13 +69,16 @@ class SortedGroups:
         for _, row in changed:
             row.revision = revision
         for key, row in new:
-            # In a stream, a row that is beyond the limit never returns.
+            # Without retractions, a row beyond the rank limit can never move back within it, so it need not be stored.
             is_kept = row.results is not None or self._node.takes_retractions
             self._store.put_or_delete(key, encode_row(row) if is_kept else None)
         return GroupUpdate(outdated, changed, revision)
 
     def trim(self, group: bytes, time: int) -> None:
-        """Delete the rows that no row after `time` can need. The group must be sorted by time."""
+        """Delete the rows that cannot be in the window frame of any row after `time`.
+
+        The group must be sorted by time.
+        """
         if self._back.is_unbounded or self._node.limit is not None:
             return
         stop = group + b"\1" + time_key(time + 1)
@@ -101,7 +104,7 @@ class SortedGroups:
 
     def _copies(self, prefix: bytes) -> int:
         """Return the number of equal rows that are stored under `prefix`."""
-        for number in (0, 1):  # cheaper than a range
+        for number in (0, 1):  # Try direct lookups first, because they are cheaper than a range scan.
             if self._store.get(_with_number(prefix, number)) is None:
                 return number
         last, _ = next(self._store.range(prefix, prefix_end(prefix), reverse=True))

@@ -6,7 +6,7 @@ the results in `RowTimelines`, and these keys:
 
     "P" + time + order                      msgpack [group key, row key, value]: a pending change
     "A" + key_prefix(group) + time + order  the same, once it is applied
-    "O" + time + order                      the group key of an applied change; the order in which they are pruned
+    "O" + time + order                      the group key of an applied change; this index gives the pruning order
     "N"                                     msgpack [the number of the next change, the count of applied ones, floor]
 
 `order` is one byte (0 to add a row, 1 to retract it) followed by the change's number (u64). Additions sort first, so
@@ -82,7 +82,8 @@ class GroupVersions(VersionsOperator):
     def _finish(self, time: TimeProgress) -> TimeProgress:
         """Apply the pending changes once the input has caught up, and return the time progress of the output."""
         context = self._context
-        # A replay reads partitions and topics unevenly. Waiting for their ends avoids undoing a group many times.
+        # Wait until the input has reached its end offsets. A replay reads partitions at different speeds, so changes
+        # that are applied sooner would often have to be undone.
         self._awaited = self._awaited or dict(context.source_ends)
         topics = context.plan.inputs[0].table_topics
         if not len(self._queue) and has_reached(context.output_offsets, self._awaited, topics):
@@ -97,6 +98,7 @@ class GroupVersions(VersionsOperator):
         return time
 
     def _pending_time(self) -> int:
+        """Return the time of the earliest pending change, or FOREVER if there is none."""
         return next((key_time(entry[1:]) for entry, _ in self._store.range(_PENDING, prefix_end(_PENDING))), FOREVER)
 
     def _apply(self, before: int, most: int) -> int:
@@ -125,7 +127,10 @@ class GroupVersions(VersionsOperator):
         return len(changes)
 
     def _undo(self, times: dict[bytes, int], most: int) -> int:
-        """Undo and requeue up to `most` changes after each group's time, latest first. Return their number."""
+        """Undo up to `most` applied changes, latest first, and make them pending again. Return their number.
+
+        `times` gives, for each group, the time after which its changes are undone.
+        """
         changes: list[Change] = []
         for group, time in times.items():
             prefix = _APPLIED + key_prefix(group)
@@ -141,7 +146,8 @@ class GroupVersions(VersionsOperator):
     def _prune(self) -> None:
         """Delete applied changes that exceed the history's age or row limit. They can then no longer be undone."""
         most = max(self._applied - self._saved[1], 0) + PRUNED_AT_ONCE
-        prunable = self._store.range(_ORDER, _ORDER + time_key(self._pending_time()))  # later ones may be undone
+        # Keep the changes after the first pending change, because they may have to be undone.
+        prunable = self._store.range(_ORDER, _ORDER + time_key(self._pending_time()))
         for entry, group in islice(prunable, most):
             if key_time(entry[1:]) >= self._horizon.time and self._applied <= self._options.history_rows:
                 break
@@ -153,6 +159,7 @@ class GroupVersions(VersionsOperator):
             self._store.put(_NUMBERS, _encode(numbers))
 
     def _forget(self, place: bytes, group: bytes) -> None:
+        """Delete the store entries of an applied change."""
         self._store.delete(_APPLIED + key_prefix(group) + place)
         self._store.delete(_ORDER + place)
         self._applied -= 1

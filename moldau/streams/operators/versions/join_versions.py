@@ -1,4 +1,4 @@
-"""Joins the versions of two tables, by key or by foreign key. The keys of its `RowTimelines`:
+"""Joins the row versions of two tables, by key or by foreign key. Its `RowTimelines` use these keys:
 
 "r" + key                           a right row
 "l" + key_prefix(key) + left key    a left row, for the times at which it refers to that key
@@ -31,6 +31,7 @@ class JoinVersions(VersionsOperator):
         self._no_left, self._no_right = node.join.optional
 
     def _take(self, frame: pl.DataFrame) -> None:
+        """Group the incoming versions by row. Apply the right rows first, and then the left rows."""
         rights: dict[bytes, list[Span]] = defaultdict(list)
         lefts: dict[tuple[bytes | None, bytes], list[Span]] = defaultdict(list)
         for (input, key, own_key), span in zip(frame[INPUT, GROUP_KEY, KEY].iter_rows(), spans_of(frame), strict=True):
@@ -84,5 +85,5 @@ class JoinVersions(VersionsOperator):
     def _combined(self, left: Any, right: Any) -> Any:
         try:
             return self._join.combine(left, right)
-        except TypeError:  # the fields of two dicts collide, which the join itself reports
+        except TypeError:  # Skip two dicts with a key in common. The main join operator reports this error.
             return None

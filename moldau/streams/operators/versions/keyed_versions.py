@@ -1,8 +1,11 @@
-"""Chooses one row for each key and time of a re-keyed table. The keys of its `RowTimelines`:
+"""Decides which row is visible for each key and time, when several rows of a re-keyed table share a key.
 
-key_prefix(key) + the row's earlier key    the row, for the times at which it has that key
+Its `RowTimelines` use this key:
 
-As in `KeyedRows`, the greatest earlier key wins. A backdated row counts only while no row actually has the key.
+    key_prefix(new key) + original key    the row, for the times at which it has the new key
+
+As in `KeyedRows`, the row with the greatest original key wins. A backdated row, which is treated as valid before its
+own timestamp, is used only at times when no other row has the key.
 """
 
 from __future__ import annotations
@@ -25,10 +28,10 @@ _SHARED_PIECE_MAX = 1 << 15  # rows
 
 
 class KeyedVersions(VersionsOperator):
-    _read_rows = 0  # rows read by the last `_take`, beyond one per key
+    _read_rows = 0  # how many extra rows the last `_take` had to read because they share a key
 
     def _take_piece(self, most: int) -> int:
-        # Each call reads all rows that share its keys. Smaller batches would only repeat that work.
+        # Use larger batches if many rows share a key, because every batch has to read all of those rows again.
         return super()._take_piece(max(most, min(self._read_rows, _SHARED_PIECE_MAX)))
 
     def _take(self, frame: pl.DataFrame) -> None:

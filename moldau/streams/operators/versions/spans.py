@@ -4,8 +4,10 @@ A record inserts or deletes a row's value for the time span `[TIME, UNTIL)`. An 
 from t on, and inserts the new one. The span of an out-of-order version ends at the next version. Stateless steps treat
 these records like any other changes, and the result does not depend on the order of the senders.
 
-A value in a `Span` starts with ACTUAL, or with BACKDATED where a row counts before its own time.
-Besides the keys of `RowQueue` and `RowTimelines`, a store has:
+The first byte of a value in a `Span` is its rank. The rank is BACKDATED if the span extends a row to times before its
+own timestamp, and otherwise ACTUAL.
+
+Besides the keys of `RowQueue` and `RowTimelines`, a store has this key:
 
     "H"    a `Horizon`, in msgpack
 """
@@ -34,7 +36,7 @@ logger = logging.getLogger("moldau.streams")
 
 UNTIL, OWNER, RANK, INPUT = "\0until", "\0owner", "\0rank", "\0input"
 BACKDATED, ACTUAL = b"\0", b"\1"
-PRUNED_AT_ONCE = 20_000  # per commit, in addition to the number of versions added
+PRUNED_AT_ONCE = 20_000  # A commit prunes at most this many more versions than it adds.
 
 _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, UNTIL: pl.Int64, CHANGE: pl.Int8, OWNER: pl.Binary, RANK: pl.Binary}
 _INSERT, _DELETE = int(ChangeKind.INSERT), int(ChangeKind.DELETE)
@@ -60,7 +62,7 @@ def decoded(context: OperatorContext, input: int, values: Sequence[bytes | None]
 
 
 class HistoryWarning:
-    """Warns once when `history_rows` has removed versions that `history` would have kept."""
+    """Warns once if the row limit `history_rows` removes versions that are still within the `history` period."""
 
     def __init__(self, name: str, history_rows: int) -> None:
         self._details = (name, history_rows)
@@ -82,7 +84,7 @@ class SpanWriter:
     """
 
     def __init__(self, context: OperatorContext, decode: Callable[[list[Any]], list[Any]]) -> None:
-        self.earliest = BEGINNING  # spans are cut off here
+        self.earliest = BEGINNING  # Parts of spans before this time are not emitted.
         self._context = context
         self._decode = decode
         self.metadata_parts = stored_metadata(context.plan.step)
@@ -113,8 +115,9 @@ class SpanWriter:
 class Horizon(msgspec.Struct, array_like=True):
     """The event time before which replaced versions may be deleted.
 
-    `time` advances to `next_time` once the length of `history` has passed on the clock. Event time alone is not safe,
-    because a replay may read one input to its end before it starts another.
+    `next_time` is the event time that the input had reached at the clock time `noted_ms`. It becomes the new `time` one
+    `history` period later, measured on the clock. Event time alone would not be safe, because a replay may read one
+    input to its end before it starts another.
     """
 
     time: int = UNKNOWN
@@ -133,7 +136,7 @@ class VersionsOperator(ABC):
         self._queue = RowQueue(context.store, b"")
         stored = context.store.get(_HORIZON)
         self._horizon = msgspec.msgpack.decode(stored, type=prepared(Horizon)) if stored else Horizon()
-        self._latest_time = UNKNOWN  # of the input since the horizon was noted
+        self._latest_time = UNKNOWN  # the latest input timestamp since the horizon last moved
         self._warning = HistoryWarning(node.name, node.history_rows)
 
     @abstractmethod
@@ -154,8 +157,8 @@ class VersionsOperator(ABC):
         """Process the queued input, prune old versions, and return the time progress of the output."""
         history, known = self._rows.history, self._rows.history.prunable
         if self._options.backdating is Backdating.NONE and not self._options.is_exact:
-            # An aggregation may only get deletions of rows that it has received, and those are unknown for pruned
-            # times.
+            # Emit no changes for pruned times. The rows that were emitted for those times are no longer known, and a
+            # downstream aggregation must never get the deletion of a row that it has not received.
             self._results.earliest = max(BEGINNING, history.pruned_until)
         self._context.in_pieces(self._take_piece)
         self._queue.save()
@@ -168,6 +171,7 @@ class VersionsOperator(ABC):
         return time
 
     def _take_piece(self, most: int) -> int:
+        """Process up to `most` queued rows, emit the results, and return the number of rows."""
         if not len(self._queue):
             return 0
         frame = self._queue.peek(most)
@@ -178,7 +182,7 @@ class VersionsOperator(ABC):
         return frame.height
 
     def _move_horizon(self, now_ms: int, limit: int) -> None:
-        """Advance the pruning horizon if the length of the history has passed on the clock since it last moved."""
+        """Advance the time before which versions are pruned. This happens at most once per `history` period."""
         horizon = self._horizon
         if self._latest_time != UNKNOWN and now_ms >= horizon.noted_ms + self._options.history_ms:
             self._horizon = Horizon(max(horizon.time, horizon.next_time), min(self._latest_time, limit), now_ms)

@@ -1,6 +1,6 @@
 """Turns the records of a table's topic into row versions with time spans.
 
-It follows the same rules as a lookup in the topic itself. Its `RowHistory` stores each record as one version.
+The versions are the same as a direct lookup in the topic would see. A `RowHistory` stores each record as one version.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from moldau.streams.operators.versions.spans import ACTUAL, BACKDATED, VersionsO
 from moldau.streams.state.replaced_rows import Version
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines, differences
 
-# Optional columns that mark a row as older than its record. If such a row is its key's first, it is valid from the
-# beginning of time.
-SNAPSHOT = "\0snapshot"  # it was read from a database's table
-STORED = "\0stored"  # it was in the table before this operator was added; skipped if the key is known
+# These optional columns mark a row that already existed before its record was written. If it is the first row of its
+# key, it is valid from the beginning of time.
+SNAPSHOT = "\0snapshot"  # The row comes from a database snapshot.
+STORED = "\0stored"  # The row was in the table before this operator was added. It is used only for new keys.
 
 _LAST_TIME = 1 << 61
 
@@ -84,7 +84,7 @@ class TopicVersions(VersionsOperator):
             self._put(key, time, value)
         time, value = versions[0]
         if not old and len(versions) == 1 and value is not None and self._backdating is Backdating.PLAIN:
-            self._results.add(key, BEGINNING, FOREVER, None, value)  # a new key, as in most of a first load
+            self._results.add(key, BEGINNING, FOREVER, None, value)  # This is a fast path for a new key.
             return
         for change in differences(old, self._timeline(key, before)):
             self._results.add(key, *change)
@@ -92,7 +92,8 @@ class TopicVersions(VersionsOperator):
     def _timeline(self, key: bytes, time: int) -> list[Version]:
         """Return the part of a key's history that new versions after `time` can change.
 
-        With backdating, the key's oldest row is also valid from the beginning of time, so it may be included.
+        With backdating, the key's oldest row is also valid from the beginning of time. The result may then start with
+        an extra version for that period.
         """
         versions = self._history.versions_from(key, time)
         if self._backdating is Backdating.NONE or not versions:

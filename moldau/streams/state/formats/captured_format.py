@@ -19,8 +19,9 @@ ROW_PREFIX, REMOVALS_KEY = b"r", b"s"
 class EventOrigin(msgspec.Struct, array_like=True, frozen=True):
     """Where an event is in its table's history.
 
-    `writer` and `table` are checksums of the names of its connector and its table, and `snapshot` is the id in its
-    `SnapshotMark`; each is 0 if unknown. `order` is `ChangeEvent.order`, or else it begins with the record timestamp.
+    `writer` is a checksum of the connector's name, and `table` is a checksum of the table's name. `snapshot` is the id
+    in the event's `SnapshotMark`. Each of these is 0 if unknown. `order` is `ChangeEvent.order` if the event has one,
+    and otherwise starts with the record's timestamp.
     """
 
     writer: int
@@ -82,7 +83,8 @@ class OpenSnapshot(msgspec.Struct, array_like=True):
 class Removals(msgspec.Struct, array_like=True):
     """Tracks the truncates and snapshots that remove rows.
 
-    Rows from before any of the `cutoffs` count as removed. Their deletion from the store has reached the key `cursor`.
+    A row counts as removed if it precedes any of the `cutoffs`. Such rows are deleted from the store gradually.
+    `cursor` is the next key to check, or None if no deletion is in progress.
     """
 
     snapshots: dict[tuple[int, int], OpenSnapshot] = {}  # by writer and id

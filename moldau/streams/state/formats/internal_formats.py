@@ -10,14 +10,16 @@
     of a join    key    the table's key               value  a `JoinRecord`
                  key    null                          value  [4, source partition, their count, shown, closing, idle]
 
-`window` is the window's start in ms, 0 without windows, and the id of a pane for hopping windows. These earlier formats
-are still read; their times count as `shown`, and null is a partition without records:
+`window` is the window's start in ms, 0 without windows, and the id of a pane for hopping windows.
+
+The following older formats are still read. In them, `time` is read as `shown`, and a null time means that the partition
+has had no records:
 
     "times"      [partition count, {source partition: time or null}]
     repartition  [1, window, group..., part...] and [2, source partition, their count, time or null]
     part...      without the remainders of float sums, which come last; see `exact_sums`
 
-After an edit of the columns, `part...` is in the order of the `ColumnLayout`.
+After columns are added or removed, the `ColumnLayout` defines the order of `part...`.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ from moldau.streams.state.formats.part_chunks import CHUNK_TAG, decode_chunk
 
 TIMES_KEY = msgspec.msgpack.encode("times")
 SHAPE_KEY = msgspec.msgpack.encode("shape")
-NO_KEY = b"\0moldau.null"  # for a left join's record without a key: null keys mark stream time records
+NO_KEY = b"\0moldau.null"  # Replaces a null key in a left join, because null keys are reserved for time records.
 
 _EARLIER_PARTS = 1
 _PARTS = 3
@@ -51,18 +53,21 @@ _CLOSED = "closed:"
 class TableCheckpoint(msgspec.Struct):
     """The state of a table partition besides its rows. Fields that an older version did not store may be None."""
 
-    expected: int = 0  # source partitions
+    expected: int = 0  # the number of source partitions
     shown: dict[int, int] = {}
     final_before: int | None = None
     expired: list[tuple[int, int]] = []
     grouping: str | None = None
     inputs: dict[str, str] = {}  # topic ids by name
-    revisable: dict[int, ClosedWindow] = {}  # in snapshots only: a changelog has a record for each
+    revisable: dict[int, ClosedWindow] = {}  # Only snapshots use this. A changelog has one record per window.
     cursor: ClosingCursor | None = None
 
 
 class JoinRecord(msgspec.Struct, array_like=True):
-    """A repartitioned record for a join, with its source location. Earlier versions wrote the first two fields."""
+    """A repartitioned record for a join, with its source location.
+
+    Older versions wrote only the first two fields.
+    """
 
     stream_time: int
     value: bytes
@@ -174,14 +179,18 @@ def _decode_checkpoint(value: bytes) -> TableCheckpoint:
     decoded = _checkpoint.decode(value) if value else TableCheckpoint()
     if isinstance(decoded, TableCheckpoint):
         return decoded
-    # In the older format, a partition without records held no window open, so it gets the least time of the others.
+    # In the older format, a partition without records had no time and did not delay windows. To keep that behaviour,
+    # give it the lowest time of the other partitions.
     expected, times = decoded
     least = min((time for time in times.values() if time is not None), default=UNKNOWN)
     return TableCheckpoint(expected, {partition: least if time is None else time for partition, time in times.items()})
 
 
 class SourceTimes:
-    """The progress of each source partition of a repartition topic. Idleness is not restored: sources repeat it."""
+    """The time progress of each source partition of a repartition topic.
+
+    Whether a source is idle is not restored, because the sources report it again.
+    """
 
     __slots__ = ("_sources", "expected")
 

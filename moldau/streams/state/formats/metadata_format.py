@@ -16,7 +16,7 @@ from moldau.streams.columnar.batch import ROW_HEADERS, ROW_TIME, row_metadata
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.dsl.row_metadata import EVERYTHING, HEADER, TIMESTAMP
 
-_MARK = b"\xc1\xffmoldau.row.1\xff\xc1"  # cannot start JSON, UTF-8 or msgpack
+_MARK = b"\xc1\xffmoldau.row.1\xff\xc1"  # No JSON, UTF-8 or msgpack value starts with these bytes.
 _HEAD = struct.Struct(">16sqI")
 
 

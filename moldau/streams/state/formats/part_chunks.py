@@ -18,7 +18,7 @@ from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes, row_bytes
 
 CHUNK_KEY = b"chunk"
-ROWS_MIN = 64  # for each target partition
+ROWS_MIN = 64  # Chunks are used only with at least this many rows per target partition.
 CHUNK_TAG = 5
 
 _CHUNK_BYTES = 1 << 18

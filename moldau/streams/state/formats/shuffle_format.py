@@ -1,4 +1,4 @@
-"""The records of an operator's repartition topic, and what its task keeps in the changelog. All in msgpack.
+"""Defines the msgpack records of an operator's repartition topic, and the checkpoint in its changelog.
 
     repartition  key    null          value  a `ShuffleChunk` of rows, or a `ShuffleProgress`
     changelog    key    "checkpoint"  value  an `OperatorCheckpoint`; the other records are the store's
@@ -28,17 +28,20 @@ class ShuffleProgress(msgspec.Struct, array_like=True, tag=2, omit_defaults=True
     partition: int
     partitions: int
     progress: tuple[int, int, bool, bool]
-    offsets: list[tuple[str, int, int]] = []  # of the source topics that a lookup waits for: topic, partition, offset
+    offsets: list[tuple[str, int, int]] = []  # (topic, partition, offset) of the sources that a lookup waits for
 
 
 class OperatorCheckpoint(msgspec.Struct):
-    """The schema and input progress that an operator's task stores. Idleness is omitted, as senders repeat it."""
+    """The schema and input progress that an operator's task stores.
+
+    Whether a sender is idle is not stored, because the senders report it again.
+    """
 
     shape: str
     shown: int
-    partitions: dict[int, int] = {}  # of each input
+    partitions: dict[int, int] = {}  # the partition count of each input
     senders: list[tuple[int, int, int]] = []  # input, partition, shown
-    labels: list[str] = []  # of the inputs
+    labels: list[str] = []  # the label of each input
     relayed: dict[str, bytes | None] | msgspec.UnsetType = msgspec.UNSET  # see `TableRelay`
 
 
@@ -48,14 +51,15 @@ decode_checkpoint = msgspec.msgpack.Decoder(OperatorCheckpoint).decode
 
 
 def frame_to_bytes(frame: pl.DataFrame) -> bytes:
-    # In a list or struct, polars writes string views with all buffers of the frame that this one was sliced from.
+    # Use the oldest Arrow format for lists and structs. In the newer format, a sliced frame would be written with all
+    # the string buffers of the original frame.
     level = pl.CompatLevel.oldest() if any(dtype.is_nested() for dtype in frame.dtypes) else None
     return frame.write_ipc_stream(None, compat_level=level).getvalue()
 
 
 def row_bytes(frame: pl.DataFrame) -> int:
     """Estimate the serialized size of one row of a non-empty frame."""
-    views = sum(dtype in (pl.String, pl.Binary) for dtype in frame.dtypes)  # polars does not count them
+    views = sum(dtype in (pl.String, pl.Binary) for dtype in frame.dtypes)  # `estimated_size` omits string views.
     return int(frame.estimated_size()) // frame.height + _VIEW_BYTES * views + 1
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from moldau.streams.state.keyed_store import key_time, time_key
 
-UNTIMED = -(1 << 62)  # the time of a row that an earlier version has copied
+UNTIMED = -(1 << 62)  # the time given to rows in the older format, which has no times
 
 _ROW, _OFFSET, _READ = b"\0moldau.row:", b"\0moldau.offset:", b"\0moldau.read:"
 _TIME_END = len(_ROW) + 8
