@@ -34,14 +34,15 @@ from moldau.worker.rest import RestError
 
 CACHE_S = 15.0
 CALLERS_MAX = 1000
-NAMES_MAX = 20_000  # topics, and groups, cached per caller
+NAMES_MAX = 20_000  # the most topics, and the most groups, to cache per caller
 TOPICS_PER_REQUEST = 1000
 CLIENT_ID = "moldau-http-caller"
 UNAUTHORIZED = 401
 FORBIDDEN = 403
 UNAVAILABLE = 503
 FAILED_LOGIN = (ErrorCode.SASL_AUTHENTICATION_FAILED, ErrorCode.ILLEGAL_SASL_STATE)
-# FindCoordinator checks DESCRIBE on the group before it looks for the coordinator.
+# These FindCoordinator results mean that DESCRIBE on the group is allowed, because the broker checks that permission
+# first.
 _MAY_DESCRIBE = (ErrorCode.NONE, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
 
@@ -58,7 +59,7 @@ class _AuthorizedOperations:
     mechanism: str = ""
     cluster: int | None = None
     cluster_id: str = ""
-    is_foreign: bool = False  # its tenant is not the server's
+    is_foreign: bool = False  # true if the user belongs to a different tenant than the server
     topics: dict[str, int] = field(default_factory=dict)
     groups: dict[str, bool] = field(default_factory=dict)
 
@@ -77,7 +78,7 @@ class BrokerAuthenticator:
         client_id: str = CLIENT_ID,
         cluster_id: str = "",
     ) -> None:
-        self._cluster_id = cluster_id  # of the server's own login; empty until it is needed
+        self._cluster_id = cluster_id  # the server's own cluster id; looked up on first use
         self._client_id = client_id
         self._connection = connection
         self._now_s = now_s
@@ -140,7 +141,7 @@ class BrokerAuthenticator:
     def _password_mechanisms(self, first: str) -> Iterator[str]:
         """Yield `first`, and only then ask the broker for its other mechanisms."""
         yield first
-        with suppress(MoldauError):  # the caller reports the first rejection
+        with suppress(MoldauError):  # if this lookup fails, the first mechanism's error is reported
             accepted = accepted_mechanisms(without_login(self._connection), self._client_id)
             yield from (mechanism for mechanism in PASSWORD_MECHANISMS if mechanism in accepted and mechanism != first)
 
@@ -152,8 +153,8 @@ class BrokerAuthenticator:
         self, credentials: Mapping[str, str], mechanism: str, rights: _AuthorizedOperations
     ) -> _BrokerCaller:
         rights.mechanism = mechanism
-        # Drop the server's own SASL login. Its TLS certificate stays: with SASL it is not an identity, and a listener
-        # may require one from every client.
+        # Remove the server's own SASL login, but keep its TLS certificate. With SASL, the certificate grants no
+        # identity, and the broker may require one from every client.
         kept = {name: text for name, text in self._connection.settings.items() if not name.startswith("sasl.")}
         kept.pop("transactional.id", None)
         settings = {**kept, **credentials, "sasl.mechanism": mechanism, "client.id": self._client_id}
@@ -217,7 +218,7 @@ class _BrokerCaller:
         try:
             with BrokerPool(self._connection) as brokers:
                 yield brokers
-        except TlsFailed as error:  # this server's problem, not the caller's
+        except TlsFailed as error:  # a TLS failure is not the caller's fault, so do not answer 401
             raise RestError(UNAVAILABLE, f"Could not get your permissions from the cluster: {error}") from None
         except LoginFailed as error:
             raise RestError(UNAUTHORIZED, f"The cluster does not accept this login: {error}") from None

@@ -23,7 +23,7 @@ def peer_context(certificate: str, ca_file: str | None, ca_pem: str | None = Non
     def load() -> ssl.SSLContext:
         context = load_trust(ca_file, ca_pem)
         for file in own_files:
-            with suppress(OSError):  # it is either a file or a directory, and ca.crt is optional
+            with suppress(OSError):  # only some of these candidate files exist
                 context.load_verify_locations(file)
         return context
 

@@ -1,7 +1,7 @@
 """Compiles the expressions of console filters and log transforms, which use a subset of Python's syntax.
 
-Python only parses the text. Each node of the tree becomes one closure, so an expression can reach nothing but the
-record's data, and evaluates each node at most once.
+Python only parses the text, and never executes it. Each node of the syntax tree becomes one closure. An expression can
+therefore access only the record's data, and evaluates each node at most once.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ class ExpressionCompiler(ABC):
 
     example: ClassVar[str]
     depth_max: ClassVar[int]
-    functions: ClassVar[Mapping[str, tuple[int, Callable[..., Any]]]]  # with the number of their arguments
-    operators: ClassVar[Mapping[type, Callable[..., Any]]]  # arithmetic, by the type of its node
+    functions: ClassVar[Mapping[str, tuple[int, Callable[..., Any]]]]  # by name: (argument count, function)
+    operators: ClassVar[Mapping[type, Callable[..., Any]]]  # arithmetic functions, by syntax node type
     _is_true: Callable[[Any], bool] = bool
 
     def __init__(self, source: str, error: Callable[[str], Exception]) -> None:
@@ -46,7 +46,7 @@ class ExpressionCompiler(ABC):
         if not any(map(str.strip, self._lines)):
             raise self._error("must not be empty")
         try:
-            with parsing():  # hides the warning about escapes such as "\d", which patterns need
+            with parsing():  # hides the warning about escapes such as "\d", which regular expressions use
                 return ast.parse(self.text, mode="eval").body
         except SyntaxError as error:
             line, column = (error.lineno or 2) - 1, error.offset or 1

@@ -21,8 +21,8 @@ from moldau.security.redaction import Redactor
 E = TypeVar("E", bound=BaseException)
 R = TypeVar("R", ProgramReport, ProjectionReport)
 
-RECENT_MAX = 10  # errors that are kept as examples, by task or by reason
-MESSAGE_MAX = 1000  # characters
+RECENT_MAX = 10  # the most errors to keep as examples, per task or per reason
+MESSAGE_MAX = 1000  # the maximum length of a message, in characters
 
 _CAUSE = "_moldau_cause"
 _without_passwords = Redactor(())
@@ -66,7 +66,7 @@ def _message(error: BaseException) -> str:
 def readable_errors(
     errors: list[PipelineError], inputs: list[str], caller: Permissions, joined: Sequence[str] = ()
 ) -> list[PipelineError]:
-    """Return the errors, with the messages removed that `caller` may not read.
+    """Return the errors, hiding each message that `caller` is not allowed to read.
 
     A message may quote a record, so the caller needs READ on that record's topic, or on all `inputs` if the record is
     unknown. The caller also needs READ on the `joined` topics, because a join adds their fields to a record.
@@ -94,7 +94,7 @@ class LastFailure(Generic[R]):
         self._file = LastReportFile(port)
         self.report: R = self._file.read(kind) or kind()
         self._error = next((error for error in self.report.errors if error.fatal), None)
-        self._has_failed = False  # once this process has failed, a late request must not remove its report
+        self._has_failed = False  # prevents a late request from deleting this process's own failure report
 
     def added_to(self, report: R, is_past: Callable[[RecordPosition | None], bool]) -> R:
         """Return the report, marked as FAILED with the previous process's error.

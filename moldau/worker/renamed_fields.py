@@ -40,7 +40,7 @@ class RenamedFields:
         origin, parts = get_origin(kind), [part for part in get_args(kind) if part is not NoneType]
         if origin in (Union, UnionType, Annotated):
             for part in parts[:1] if origin is Annotated else parts:
-                # Only a tag tells which of several classes a value has.
+                # In a union of several classes, check only structs. Their tags show which class the value belongs to.
                 if len(parts) == 1 or origin is Annotated or hasattr(part, "__struct_config__"):
                     self.check(part, value, place)
         elif parts and value and isinstance(value, list):

@@ -12,8 +12,8 @@ import msgspec
 from moldau.client.permissions import ALL_PERMISSIONS, Permissions
 
 JSON_DEPTH_MAX = 100
-JSON_DEPTH_CEILING = 250  # the highest configurable depth: handlers copy and compare values recursively
-REQUESTS_MAX = 32  # handled at the same time
+JSON_DEPTH_CEILING = 250  # the highest configurable depth; limited because handlers process values recursively
+REQUESTS_MAX = 32  # the most requests that are handled at the same time
 
 JSON = "application/json"
 NO_CONTENT = 204
@@ -110,7 +110,8 @@ def route(method: str, path: str, handler: RestHandler, access: AccessRule | Non
 def find_route(routes: Sequence[RestRoute], method: str, path: str) -> tuple[RestHandler, dict[str, str]]:
     """Return a request's handler and its decoded path parameters. Raise RestError if no route matches.
 
-    `path` is matched while still percent-encoded, so a parameter may contain `/`. Starlette's router decodes it first.
+    `path` is matched while still percent-encoded, so that a parameter may contain `/`. Starlette's router is not used,
+    because it decodes the path before matching.
     """
     allowed = set()
     for candidate in routes:

@@ -44,15 +44,18 @@ logger = logging.getLogger("moldau.worker")
 
 BODY_MAX = 1 << 20
 HEADERS_MAX = 1 << 16  # bytes
-CHUNK_SIZE = 1 << 16  # a larger response is written in parts, and each part that the client reads counts as activity
-CONNECTIONS_MAX = 1000  # with keep-alive; above half of it, each closes after its next response
+# Larger responses are written in chunks of this size. Each chunk that the client reads resets its inactivity timeout.
+CHUNK_SIZE = 1 << 16
+# The connection limit with keep-alive. When more than half are in use, each connection closes after its next response.
+CONNECTIONS_MAX = 1000
 INACTIVITY_S = 30
-SHUTDOWN_S = 3.0  # for requests in progress
+SHUTDOWN_S = 3.0  # how long a shutdown waits for requests in progress
 BACKLOG = 2048
 METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE")
 _HEAD_END = re.compile(rb"\n(\r?\n)")
 
-# uvicorn warns of every malformed request and of every HTTP/2 upgrade offer, which Java's client always sends.
+# Log only uvicorn's errors. It would warn about every malformed request, and about the HTTP/2 upgrade that Java's
+# client always offers.
 _uvicorn_logger = logging.Logger(logger.name, logging.ERROR)
 _uvicorn_logger.parent = logger
 
@@ -62,7 +65,7 @@ def listen(host: str, port: int) -> socket.socket:
     listening = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
     try:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # inherited by its connections
+        listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # accepted connections inherit this option
         listening.bind((host, port))
         listening.listen(BACKLOG)
     except OSError:
@@ -140,7 +143,7 @@ class RestServer:
                 connection.shutdown()
         if self._state.tasks:
             await asyncio.wait(self._state.tasks, timeout=SHUTDOWN_S)
-        if self._connections:  # an idle TLS client never confirms the close, so the rest is cancelled
+        if self._connections:  # wait only briefly, because an idle TLS client never confirms the close
             await asyncio.wait(self._connections, timeout=0.1)
 
     def _accept(self) -> None:
@@ -286,7 +289,8 @@ class _RestApplication:
         except requests.ClientDisconnect:
             pass
         except asyncio.CancelledError:
-            await asyncio.sleep(0)  # the server stops: let the connection be aborted, or uvicorn logs an error
+            # The server is stopping. Yield once so that the connection is aborted first, or uvicorn logs an error.
+            await asyncio.sleep(0)
 
     async def _respond(self, incoming: requests.Request) -> Response:
         """Validate a request, run its handler in a thread, and return the response or a JSON error."""

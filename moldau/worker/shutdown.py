@@ -17,7 +17,7 @@ class ShutdownFlag:
 
     def __init__(self) -> None:
         self._requested = threading.Event()
-        self.was_interrupted = False  # the first request came from a signal, so work may be left
+        self.was_interrupted = False  # true if a signal caused the shutdown, so work may be unfinished
 
     def request(self) -> None:
         self._requested.set()

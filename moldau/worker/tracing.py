@@ -16,7 +16,7 @@ from moldau.core.base.extras import install_command
 
 HEADER = "traceparent"
 
-# A batch may come from as many producers as it has records.
+# The most links per span. A limit is needed because each record of a batch may belong to a different trace.
 LINKS_MAX = 128
 
 _ENDPOINTS = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
@@ -55,7 +55,7 @@ class Tracer:
 
     def __init__(self, provider: Any) -> None:
         self._provider = provider
-        self.opentelemetry_tracer = provider.get_tracer("moldau")  # also for a library that creates its own spans
+        self.opentelemetry_tracer = provider.get_tracer("moldau")  # public, for libraries that create their own spans
 
     def start(self, name: str, parents: Iterable[str | bytes | None], **attributes: str | int) -> Span:
         """Start a span for a batch whose records have the `traceparent` headers `parents`.

@@ -49,7 +49,7 @@ def user_failure(error: BaseException | None) -> UserFailure | None:
 def _user_frames(error: BaseException) -> list[tuple[str, int, str]]:
     """Return the frames of a traceback that belong to the user's code.
 
-    The first package that Moldau called counts as the user's, even if it is installed like a library.
+    The first package that Moldau calls into is treated as user code, even if it is installed like a library.
     """
     frames: list[tuple[str, int, str]] = []
     own_package = None
@@ -70,7 +70,7 @@ def error_text(error: BaseException) -> str:
     """Return `str(error)` without the query plan that polars appends, or a placeholder if `__str__` fails."""
     try:
         return str(error).partition(_POLARS_CONTEXT)[0]
-    except Exception:  # noqa: BLE001 - it is a user's method
+    except Exception:  # noqa: BLE001 - a user's `__str__` may raise anything
         return "(its message cannot be formatted)"
 
 

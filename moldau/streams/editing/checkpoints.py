@@ -1,12 +1,14 @@
-"""Stores what a rebuild has computed so far in the topic `APP-rebuild-checkpoint`, so that it survives a kill.
+"""Saves the progress of a rebuild in the topic `APP-rebuild-checkpoint`, so that it can resume after a crash.
 
-A checkpoint is a complete copy. Each key starts with its random id, because several processes may write at once:
+Each checkpoint is a full copy of the rebuild's state. The state is serialized as pages, which are split into pieces
+that fit in a record. Several processes may write at once, so each key starts with the checkpoint's random id:
 
     id + "+"    a piece of a page
     id + "."    the last piece of a page
     id + "!"    a `CheckpointEnd`, as JSON
 
-A checkpoint that lacks a record is ignored. Only the release that has written the pages reads them.
+An incomplete checkpoint is ignored. The format of the pages may change, because each release reads only its own
+checkpoints.
 """
 
 from __future__ import annotations

@@ -31,7 +31,8 @@ _COLUMN = re.compile(rf"(?:^|, )([^=,]+)=(?=(?:count|sum|min|max|mean|quantile|a
 _SCALE = re.compile(r", ([^=,]+) as (decimal\[\d+\])")
 _GROWS = re.compile(r"=(count_distinct|quantile|collect)\(")
 _SQL_SUFFIX = re.compile(r"_[0-9a-f]{8}\b")  # SQL names a column after its function and a hash of the arguments
-_CALLS_FUNCTION = re.compile(r"(accumulate|map_columns)\(")  # equal texts may then stand for different aggregates
+# Two columns that call a user's function may differ even if their descriptions are equal.
+_CALLS_FUNCTION = re.compile(r"(accumulate|map_columns)\(")
 
 
 def new_layout(stage: Stage) -> ColumnLayout:
@@ -85,10 +86,12 @@ class ColumnEdit:
         if not self._is_comparable or (self.added and self.removed and self._stage.step.label in graph.plan.sql_stages):
             advice = " (count_distinct, quantile and collect have another kind of state: aggregate them separately)"
             has_moved = bool(_GROWS.search(old)) != bool(_GROWS.search(new))
-            return f"it holds {old}, and the program {new}{advice * has_moved}"
+            return f"it holds {old}, and the program needs {new}{advice * has_moved}"
         for name, text in self._before.items():
             if self._now.get(name, text) != text:
-                return f"it holds {name}={text}, and the program {self._now[name]} (a new name starts a new column)"
+                return (
+                    f"it holds {name}={text}, and the program needs {self._now[name]} (a new name starts a new column)"
+                )
         if self.added and isinstance(node, StoredAggregationNode) and node.takes_retractions:
             return f"{self}, and it would retract input rows that it has not added"
         if _misuses_added(self._stage.step, set(self.added), set(self.kept.values())):
@@ -96,11 +99,14 @@ class ColumnEdit:
         if not self._stored_cells():
             return f"{self}, and the type of a removed sum is unknown (start the unedited program once to record it)"
         if isinstance(self._stage, OperatorPlan) and not self._reads_earlier_records() and has_waiting_records():
-            return f"{self}, and waiting records lack what it reads (run the earlier version with --once first)"
+            return f"{self}, and waiting records lack the needed fields (run the earlier version with --once first)"
         return ""
 
     def layout(self) -> ColumnLayout:
-        """Return the stored layout with new names, without the removed cells, and with the added ones at its end."""
+        """Return the stored layout, updated for the edit.
+
+        Cells of renamed columns get the new names. Removed cells become None, and added cells are appended.
+        """
         old, stored, wanted = self._old.layout, self._stored_cells(), self._new.layout.cells
         names, cells = {**self.kept, "": ""}, list[str | None]()  # UPDATED belongs to no column
         for cell in stored:
@@ -110,7 +116,7 @@ class ColumnEdit:
         cells += [cell for cell in wanted if cell not in cells]
         shapes = old.earlier_shapes
         if (shape := self._old.shape) != self._new.shape:
-            if isinstance(self._stage, TablePlan):  # its changelog stores the end of the manifest's shape separately
+            if isinstance(self._stage, TablePlan):  # remove the suffix, which the changelog stores separately
                 shape = shape.removesuffix(self._new.shape.removeprefix(Aggregator(self._what).shape))
             shapes += (old.stored_shape(shape),)
         return ColumnLayout(tuple(cells), old.first_cells or stored, shapes)
@@ -133,7 +139,9 @@ class ColumnEdit:
             if is_mean or is_needed:
                 remainders.append(name + total + REMAINDER)
             elif name in self.removed and text.startswith("sum("):
-                remainders.append(None)  # Only a float sum had a remainder. A spare cell at the end is harmless.
+                # Only a float sum had a remainder cell, but the type is unknown. Assume that the cell exists, because a
+                # spare cell at the end is harmless.
+                remainders.append(None)
         return (*cells, *[UPDATED] * (UPDATED in self._new.layout.cells), *remainders)
 
     def _reads_earlier_records(self) -> bool:
@@ -146,7 +154,7 @@ class ColumnEdit:
         if sent is None:
             return True
         if what.fields is None or any(re.match(_TAKES_VALUES, self._before[name]) for name in self.removed):
-            return False  # one version may send whole values, and the other one fields
+            return False  # one version may send whole values, while the other sends only some fields
         return all(
             sole_field(column) or set(column.columns(what.of)) <= set(sent) for column in what.aggregates.values()
         )
@@ -176,6 +184,7 @@ def _misuses_added(step: Step, added: set[str], kept: set[str]) -> bool:
 
 
 def _takes_whole_rows(what: AggregationNode | None) -> bool:
+    """Return whether a stage may store whole input rows. `what` is its aggregation, if it has one."""
     if what is None or what.fields is None:
         return True
     return any(column.passes_values and column.of is None for column in what.aggregates.values())

@@ -1,4 +1,7 @@
-"""Decides whether a program starts, stops or is rebuilt first. `moldau streams diff` shows the same decision."""
+"""Decides whether an edited program can start, must stop, or needs a rebuild first.
+
+`moldau streams diff` shows the same decision.
+"""
 
 from __future__ import annotations
 
@@ -38,8 +41,8 @@ class Decision:
     The constructor raises StateMismatch or ConfigError if the program must not start.
 
     Attributes:
-        rebuild: What must run first, if anything.
-        omission: Which steps are not rebuilt although the mode asks for that, and why.
+        rebuild: The rebuild that must run before the start, or None.
+        omission: A warning that names the steps that were left out of the requested rebuild, and the reason.
     """
 
     def __init__(
@@ -71,8 +74,8 @@ class Decision:
         comparison, lacks_history = self.comparison, isinstance(error, HistoryMissing)
         required = comparison.at_least(Severity.MEANING)
         optional = comparison.at_least(self._severity).keys() - required
-        # Skip edits with which the program has already run. Otherwise one old edit would block every later start with
-        # --rebuild.
+        # An optional rebuild may be skipped if the program has already run with the edited code. Otherwise one old edit
+        # would block every later start with --rebuild.
         has_run = not required and self._mode is not OnEdit.REBUILD_ALL and _has_run(comparison)
         may_omit = has_run or (lacks_history and (required or self._mode is OnEdit.WATCH))
         if not (optional and may_omit):
@@ -87,7 +90,7 @@ class Decision:
         """Return the reason why a rebuild is impossible, if any, so that no message recommends a rebuild."""
         try:
             self._plan_rebuild(Severity.MEANING)
-        except MoldauError as error:  # the rebuild itself reports other errors
+        except MoldauError as error:  # Other errors are ignored here. They are reported when the user runs the rebuild.
             return error if isinstance(error, HistoryMissing) else None
         return None
 
@@ -143,7 +146,7 @@ def _include_all(comparison: Comparison) -> None:
 
 def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
     """Return the lowest severity of the differences to rebuild, or None if nothing is rebuilt."""
-    # Watch mode rebuilds only after an edit. State from an earlier release just gets its fingerprints.
+    # Watch mode rebuilds only after an edit. It does not rebuild state that merely lacks fingerprints.
     least = Severity.MEANING if mode is OnEdit.WATCH and not comparison.saved else Severity.UNKNOWN
     if mode not in (OnEdit.STOP, OnEdit.KEEP_STATE) and comparison.at_least(least):
         return Severity.UNKNOWN

@@ -49,19 +49,19 @@ Progress = Mapping[tuple[str, int], TaskProgress]
 
 _INTEGERS = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
 _DECIMAL = re.compile(r"DECIMAL\((?P<digits>\d+),(?P<scale>\d+)\)")
-_REMOVED = "removed"  # in place of a fingerprint
+_REMOVED = "removed"  # stored as the fingerprint of an output that the program no longer writes
 RECREATED = Difference(Severity.FORWARD, "it was deleted, with the rows that it had")
 EDITED_STREAM = (
-    "its query or its steps have changed, but the rows that were written stay. For only the new version's rows, "
+    "its query or its steps have changed, but the rows that were written stay. To get only new rows, "
     "write to a new topic and rebuild. That topic then lacks the results of expired records"
 )
 DOWNGRADED = "it lacks the records that an earlier release has read meanwhile"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
 _DROPPED = "the waiting records are dropped"
 _OLD_RESULTS = "it keeps what the earlier code has computed for each row, until that row changes"
-_WRONG_RETRACTIONS = "it keeps its rows, and becomes wrong if the steps between a table and it now give other results"
-_OUTDATED = Difference(Severity.UNUSABLE, "the results that were stored for an earlier function before it are outdated")
-_REPLACED = Difference(Severity.UNUSABLE, "it was computed from another table than the one that it reads now")
+_WRONG_RETRACTIONS = "it keeps its rows, and becomes wrong if its upstream steps now give other results"
+_OUTDATED = Difference(Severity.UNUSABLE, "the stored results of an upstream function are outdated")
+_REPLACED = Difference(Severity.UNUSABLE, "it was computed from another table, which it no longer reads")
 _UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
 
 
@@ -116,7 +116,8 @@ class Comparison:
         self.outputs = {topic: change for topic in graph.sinks if (change := self._of_output(topic))}
         for log in () if self.stored.unfinished else self._existing.intersection(self.stored.retired, graph.plan.sent):
             root, *_, receiver = graph.plan.sent[log].path
-            later = set() if root.has_event_time else graph.after([receiver])  # the results of windows expire
+            # Windowed results expire, so they do not stay outdated.
+            later = set() if root.has_event_time else graph.after([receiver])
             self.stages |= {step: _OUTDATED for step in graph.stages if step in later}
             self.outputs |= {topic: _OUTDATED for topic in graph.sinks if later.intersection(graph.table_sinks(topic))}
         self.stages = {step: self._without_risk(change, [step], []) for step, change in self.stages.items()}
@@ -149,7 +150,8 @@ class Comparison:
         for step in self.graph.stages.keys() - set(() if replayed is None else cleared):
             old, new, what = self.stored.stages.get(step.label), stages[step.label], aggregation_of(step)
             if old and what and (step in self.column_edits or old.layout.is_edited):
-                # The stage stays mixed even with --keep-state, so that a later rebuild fills the added columns.
+                # Mark the stage as holding results of two program versions, even with --keep-state. A later rebuild
+                # then fills the added columns.
                 layout = ColumnEdit(self.graph.stages[step], what, old, new).layout()
                 stages[step.label] = replace(new, layout=layout, is_mixed=True)
         retired = sorted({*self.stored.retired, *self.stored.topics} - self.current.topics)
@@ -166,7 +168,8 @@ class Comparison:
             outputs | self.current.outputs,
             inputs,
             retired,
-            self.stored.rebuilds + bool(self.column_edits),  # so that no process joins with the earlier layout
+            # Count a column edit as a rebuild, so that no process with the earlier layout can join the group.
+            self.stored.rebuilds + bool(self.column_edits),
             output_ids=self._output_ids | ids,
             legacy_offsets=legacy_offsets if self.graph.plan.sql_stages or self.graph.created_streams else None,
             sent=self.current.sent,
@@ -178,7 +181,7 @@ class Comparison:
         )
 
     def include(self, stages: Iterable[Step], outputs: Iterable[str], severity: Severity) -> None:
-        """Give these stages and outputs at least `severity`, for changes that no fingerprint shows."""
+        """Raise the severity of these stages and outputs to at least `severity`, even if they look unchanged."""
         asked = Difference(severity, "everything is rebuilt")
         self.stages |= {step: max(asked, self.stages.get(step, asked)) for step in stages}
         self.outputs |= {topic: max(asked, self.outputs.get(topic, asked)) for topic in outputs}
@@ -252,7 +255,7 @@ class Comparison:
             if has_changed and any(self._storage.extent(topic).partitions):
                 before, now = ("appended", "updates") if is_table else ("updated", "appends")
                 raise ConfigError(
-                    f"topic {topic} has {before} rows, but the program now {now} them, so the old ones would stay. "
+                    f"topic {topic} has {before} rows, but the program now {now} them, so the old rows would stay. "
                     f"Write to another topic, or run `moldau topic delete {topic}`. Then rebuild"
                 )
 
@@ -340,7 +343,7 @@ class Comparison:
                 return Difference(Severity.UNUSABLE, refusal)
             self.column_edits[stage.step] = edit
         elif old.shape != new.shape:
-            return Difference(Severity.UNUSABLE, f"it holds {old.shape}, and the program {new.shape}")
+            return Difference(Severity.UNUSABLE, f"it holds {old.shape}, and the program needs {new.shape}")
         if not self._consumed:
             return None
         if old.lacks(new.fields):
@@ -354,7 +357,7 @@ class Comparison:
         if old.meaning != new.meaning and is_query_edited:
             return Difference(Severity.UNUSABLE, "its query has changed, so its rows could not be updated")
         retyped = [field for field, kind in old.column_types.items() if not _fits(kind, new.column_types.get(field))]
-        if retyped and old.logic != new.logic:  # stored values would neither equal new ones, nor sort among them
+        if retyped and old.logic != new.logic:  # The stored values could not be compared with values of the new type.
             return Difference(Severity.UNUSABLE, f"the type of the column {retyped[0]} has changed")
         if old.columns and new.columns and old.columns != new.columns and old.logic != new.logic:
             return _of_sql_columns(stage.step, set(old.columns[-1]), set(new.columns[-1]))
@@ -368,7 +371,8 @@ class Comparison:
         if old.logic != new.logic and is_query_edited and self._may_have_moved(old.query, new.query):
             reason = "its query has changed, and its state may belong to another input or query"
             return Difference(Severity.UNUSABLE, reason)
-        if old.logic != new.logic and name in self.graph.plan.sql_stages:  # a mixture would answer neither query
+        # A mixture of old and new state would be wrong for both versions of the query.
+        if old.logic != new.logic and name in self.graph.plan.sql_stages:
             reason = "its query, or a table, schema or function that it reads, has changed"
             return Difference(Severity.MEANING, reason, "earlier records still count as the earlier query read them")
         if old.logic != new.logic:
@@ -388,7 +392,7 @@ class Comparison:
         return step.is_table and step.label in known and self.has_read(new)
 
     def _add_column_edits(self) -> None:
-        """Add the column edits to the differences of the stages. Keep any other reason to stop."""
+        """Record each column edit as a difference of its stage, merged with any existing difference."""
         for step, edit in self.column_edits.items():
             difference = Difference(Severity.MEANING if edit.added else Severity.FORWARD, str(edit), edit.loss)
             self.stages[step] = difference.including(self.stages.get(step))
@@ -397,9 +401,10 @@ class Comparison:
                 self.stages[step] = Difference(Severity.UNUSABLE, f"it holds rows with other columns of {table.label}")
 
     def _corrected_columns(self, ends: list[Step]) -> list[str]:
-        """Return the old SQL column declarations before `ends` that were edited and may have skipped records.
+        """Return the old declarations of edited SQL columns that may have caused records to be skipped.
 
-        These need their own check, because unused columns are not part of any fingerprint.
+        Only the input topics upstream of the steps in `ends` are checked. This separate check is needed because unused
+        columns are not part of any fingerprint.
         """
         topics = self._consumed.intersection(self.stored.skipping, map(topic_read_by, self.graph.before(ends)))
         old, new = self.stored.declared, self.current.declared
@@ -499,7 +504,8 @@ class Comparison:
         if scope.reads_topics or not scope.seeds or any(map(clock_option, scope.replaced)):
             return None
         is_known = all(seed.label in self.stored.stages or aggregation_of(seed) for seed in scope.seeds)
-        # A step on a stream of changes has seen values that the current rows no longer show.
+        # A step that reads a stream of changes depends on past values, so the current rows are not enough to rebuild
+        # it.
         inputs = (sent for step in scope.replaced for sent in self.graph.remembered_inputs(step))
         return scope if is_known and all(map(is_updated, inputs)) else None
 
@@ -523,6 +529,7 @@ class Comparison:
         return not self._downgraded_inputs.isdisjoint(map(topic_read_by, self.graph.before(ends)))
 
     def _has_state(self) -> bool:
+        """Return whether any changelog topic of the program has records."""
         return any(map(self._storage.has_records, self._existing.intersection(self.graph.plan.changelogs)))
 
     def has_read(self, ends: list[Step]) -> bool:

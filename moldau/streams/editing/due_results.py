@@ -37,15 +37,18 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
     if topic not in stored.outputs:
         return _newest_result(topic, storage)
     leading = graph.before(graph.stream_sinks(topic))
-    # Windows and outer joins wait for time to pass, so they owe results even when all records are processed.
+    # Windows and outer joins wait for time to pass, so they may have pending results even when all records are
+    # processed.
     is_prompt = settled and not any(step.is_updating and step.has_event_time for step in leading)
-    # Records exactly at the frontier wait in the replay as they did before, provided that the steps are the same.
+    # If the steps are unchanged, records whose timestamp equals the frontier are still waiting after the replay. The
+    # due results then start just after the frontier.
     passes_frontier = is_prompt and stored.outputs[topic].stages == comparison.current.outputs[topic].stages
-    # A shorter gap divides the open sessions, which began before the frontier.
+    # A shorter session gap can split open sessions into sessions that end before the frontier.
     had_sessions = any(not stage.shape or "session(" in stage.shape for stage in stored.stages.values())
     is_divided = had_sessions and any(_has_other_sessions(step, comparison) for step in leading)
     times = [_newest_result(topic, storage)] if is_divided else []
-    # Smaller windows also divide the open ones. Use their own frontier, because later steps do not have it.
+    # A smaller window size can also split open windows. Use the frontier of the resized step itself, not only the
+    # frontiers of the steps that write the output.
     known = [step for step in leading if step.has_event_time and grouping_of(step) and step.label in stored.stages]
     resized = [
         step.label for step in known if stored.stages[step.label].shape != comparison.current.stages[step.label].shape
@@ -64,15 +67,15 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
 def written_times(topics: Collection[str], comparison: Comparison, storage: ProgramStorage) -> dict[Step, int]:
     """Return, for each step that leads to these outputs, the time before which its results were emitted.
 
-    A replay may still hold some of those results back, because it has a longer grace period or no pauses. They would
-    then be written twice.
+    A replay may still buffer some of those results, because its grace period is longer or its inputs never become idle.
+    Without these times, the results would be written twice.
     """
     graph, stored, times = comparison.graph, comparison.stored, dict[Step, int]()
     for topic in (topic for topic in topics if any(stored.outputs[topic].writers)):
         sinks = graph.stream_sinks(topic)
         for step in graph.before(sinks).intersection(graph.stages) - _around_final_results(comparison):
             names = [step.label] if step.label in stored.stages else stored.outputs[topic].writers
-            # An unfinished switch may have deleted some of the frontiers.
+            # Ignore the frontiers after an interrupted rebuild, which may have deleted some of them.
             frontiers = [] if stored.unfinished else _frontiers(names, comparison)
             time = max((frontier.written for frontier in frontiers), default=UNKNOWN)
             closes_in_order = step.what.is_timed if isinstance(step.what, OverNode) else grouping_of(step)
@@ -122,7 +125,8 @@ def _around_final_results(comparison: Comparison) -> set[Step]:
 def _has_other_windows(step: Step, comparison: Comparison) -> bool:
     """Return whether a step's window definition differs from the stored one."""
     group, old = grouping_of(step), comparison.stored.stages.get(step.label)
-    # A renamed step may continue any stored one. An empty shape is unknown.
+    # A step that is not in the manifest may have been renamed, so compare it with all stored steps. Skip empty shapes,
+    # which mean that the definition is unknown.
     shapes = [stage.shape for stage in ([old] if old else comparison.stored.stages.values()) if stage.shape]
     return group is not None and bool(shapes) and not any(repr(group.window) in shape for shape in shapes)
 

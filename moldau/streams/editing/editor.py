@@ -1,7 +1,7 @@
-"""Carries out the `Decision` of a start: rebuilds state, stores the manifest and logs the changes.
+"""Prepares the start of an edited program: rebuilds state, stores the manifest and logs the changes.
 
-State without fingerprints is assumed to match the program, and gets them at its first start. With `--rebuild`, that
-first start rebuilds everything.
+State from an earlier release may have no fingerprints. Such state is assumed to match the program, and the fingerprints
+are added at the next start. If that start uses `--rebuild`, all state is rebuilt.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class ProgramEditor:
         first, keeps = self.compare(storage), mode is OnEdit.KEEP_STATE
         self._assumed |= {name for name, stage in first.stored.stages.items() if not stage.shape}
         for topic in first.interrupted_streams:
-            logger.warning("output %r: %s. For all rows, write to a new topic and rebuild", topic, DOWNGRADED)
+            logger.warning("output %r: %s. To get all rows, write to a new topic and rebuild", topic, DOWNGRADED)
         decision = Decision(first, storage, mode, resources)
         if keeps and first.has_lost_offsets():
             _warn_of_repartitioned_records(self.graph.plan, storage)
@@ -63,17 +63,19 @@ class ProgramEditor:
             logger.warning("because of --keep-state, %s", losses)
         kept = first.graph.stages.keys() - (decision.rebuild.scope.replaced if decision.rebuild else ())
         for step in filter(first.has_outdated_calls, kept):
-            logger.warning("step %r: any records that wait in it have passed the old steps before it", step.label)
+            logger.warning("step %r: any records that wait in it were produced by the old code", step.label)
         comparison = self._rebuild(decision, storage, mode, resources)
         with ExitStack() as stack:
-            if comparison.column_edits:  # the earlier version cannot read the rows that this one writes
+            # The earlier version must have stopped, because it cannot read rows with the new columns.
+            if comparison.column_edits:
                 stack.enter_context(storage.exclusive(lambda: bool(self.compare(storage).column_edits)))
                 decision = Decision(self.compare(storage), storage, mode if keeps else OnEdit.STOP, resources)
                 comparison = decision.comparison
             manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()
             needs_manifest = comparison.saved is not None or self.graph.stages or self.graph.plan.created_outputs
             if needs_manifest and manifest != comparison.saved:
-                storage.replace_topics(())  # first, because a step of the manifest must have its topics
+                # Create the topics first, because every step in a stored manifest must have its topics.
+                storage.replace_topics(())
                 storage.save(manifest)
                 _log_changes(comparison, keeps=keeps)
         self.graph.plan.use_layouts(manifest.layouts)
@@ -98,8 +100,8 @@ class ProgramEditor:
     def distrust(self, storage: ProgramStorage, name: str) -> None:
         """Record that a step has rejected its state, so that a rebuild includes it.
 
-        If this start only assumed that the state matched, its fingerprints are removed. The earlier version of the
-        program can then start again.
+        If the state had no fingerprints before this start, the newly added fingerprints are removed again. This allows
+        the user to go back to the earlier version of the program.
         """
         manifest = storage.manifest()
         later = self.graph.after(step for step in self.graph.stages if step.label == name)
@@ -131,7 +133,7 @@ class ProgramEditor:
             if is_complete and mode is not OnEdit.KEEP_STATE:
                 mode = OnEdit.STOP
             elif mode is OnEdit.REBUILD_ALL and comparison.stored.rebuilds != decision.comparison.stored.rebuilds:
-                mode = OnEdit.REBUILD  # another process was faster
+                mode = OnEdit.REBUILD  # another process has already rebuilt everything
             decision = Decision(comparison, storage, mode, resources)
 
 
@@ -176,6 +178,7 @@ def _warn_of_repartitioned_records(plan: ExecutionPlan, storage: ProgramStorage)
 
 
 def _warn_of_earlier_rows(graph: ProgramGraph, storage: ProgramStorage) -> None:
+    """Warn about outputs that already have records when the program starts for the first time."""
     for topic in graph.plan.created_outputs:
         if any(storage.extent(topic).partitions):
             advice = "start again with --rebuild-all" if graph.table_sinks(topic) else "delete the topic, and rebuild"
@@ -185,6 +188,7 @@ def _warn_of_earlier_rows(graph: ProgramGraph, storage: ProgramStorage) -> None:
 
 
 def _log_removals(comparison: Comparison) -> None:
+    """Log the steps that were renamed or removed, and the outputs that are no longer written."""
     for name, old_name in comparison.renamed.items():
         logger.info("step %r is now named %r, and keeps its state", old_name, name)
     for name in sorted(comparison.stored.stages.keys() - comparison.current.stages.keys()):

@@ -14,7 +14,7 @@ REBUILD = "moldau streams run PACKAGE:APP --rebuild"
 KEEP_STATE = "moldau streams run PACKAGE:APP --keep-state"
 RESET = "moldau streams reset PACKAGE:APP"
 NOT_KEPT_ADVICE = (
-    "Several edits may work one at a time. A changed step on a stream can also start empty: give it a new name, and "
+    "Try deploying the edits one at a time. A changed step on a stream can also start empty: give it a new name, and "
     f"use `{KEEP_STATE}`"
 )
 RESET_ADVICE = (
@@ -33,7 +33,7 @@ class ProgramChanged(StateMismatch):
     def __init__(
         self, app: str, reasons: Mapping[str, str], losses: str, obstacle: HistoryMissing | None = None
     ) -> None:
-        # The rebuild comes first, because keeping the state after a real change leaves wrong results.
+        # Recommend the rebuild first, because keeping the state after a real change leaves wrong results.
         keep = f". Or keep it with `{KEEP_STATE}`; then {losses}" if losses else ""
         text = f"the stored state of {app} does not fit the program: {by_text(reasons)}"
         advice = f"Moldau {obstacle}" if obstacle else f"Compute it again with `{REBUILD}`{keep}"

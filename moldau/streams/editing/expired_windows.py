@@ -1,8 +1,8 @@
 """Decides whether the expired records of a stream belong only to windows that have closed.
 
-The timestamps of expired records are unknown. A partition's first remaining record is assumed not to be late, which
-means that no expired record had closed its windows. This gives an upper bound for the windows that a replay computes
-incompletely.
+The timestamps of expired records are unknown, so they are estimated from the first remaining record of each partition.
+That record is assumed to have arrived while its windows were still open. This limits how new the expired records can
+be, and therefore which windows are incomplete in a replay.
 """
 
 from __future__ import annotations
@@ -21,10 +21,11 @@ from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, com
 
 
 def incomplete_until(step: Step, time: int, closed: int, scope: RebuildScope) -> Iterator[tuple[Step, int]]:
-    """Yield `step` and each rebuilt step after it, with the time up to which its results lack expired records.
+    """Yield `step` and each rebuilt step after it, paired with the time until which its results are incomplete.
 
-    `time` is this limit for `step` itself. `closed` is the time up to which the program has closed its windows. A step
-    is yielded with FUTURE if its state would lack records too.
+    Results are incomplete if some of their input records have expired. `time` is this limit for `step` itself. `closed`
+    is the time up to which the program has closed its windows. The time FUTURE means that the step's current state
+    would be incomplete too.
     """
     yield step, time
     graph = scope.graph

@@ -1,4 +1,7 @@
-"""Finds how edited classes affect stored values: which fields the rows lack, and which are lost."""
+"""Finds how an edit of a class affects stored values.
+
+Stored rows may lack a field that was added, and the values of a removed field may be lost.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ class ComparedProgram(Protocol):
 
 
 class FieldEdits:
-    """Adds the differences that edited fields cause to a `Comparison`.
+    """Extends a `Comparison` with the differences caused by edited fields.
 
     `dropped` has the new `StoredStage.dropped_fields` of each processor.
     """
@@ -48,7 +51,7 @@ class FieldEdits:
         self.dropped: dict[str, list[str]] = {}
 
     def added_to(self, difference: Difference | None, stage: Stage) -> Difference | None:
-        """Return a stage's `difference`, combined with the differences that edited fields cause."""
+        """Return a stage's `difference`, combined with any differences caused by edited fields."""
         if difference and difference.severity is Severity.UNUSABLE:
             return difference
         difference = self._of_rows(stage.step, difference)
@@ -59,7 +62,8 @@ class FieldEdits:
     def lacking(self, cleared: set[Step], *, are_rebuilt: bool) -> dict[str, dict[str, bool]]:
         """Return the fields that each stage's rows may lack, to be stored as `Manifest.lacking`.
 
-        The steps in `cleared` were rebuilt if `are_rebuilt` is true. Otherwise `--keep-state` has accepted them.
+        If `are_rebuilt` is true, the steps in `cleared` were rebuilt and lack nothing. Otherwise the user has accepted
+        their missing fields with `--keep-state`.
         """
         lacking = dict(self._lacking)
         for step in filter(lacking.get, cleared):
@@ -94,20 +98,21 @@ class FieldEdits:
     def _lacking_fields(self, stage: Stage) -> dict[str, bool]:
         """Return the fields that a stage's stored rows or waiting records may lack.
 
-        A field maps to True if the user has accepted that it gets its default.
+        A field maps to True if the user has agreed that old rows get the field's default value.
         """
         step = stage.step
         old, new = self._stored.stages.get(step.label), self._current.stages[step.label]
         if old is None or not self._comparison.has_read([step]):
             return {}
         if not old.rows and any(new.rows) and step.is_table and old.meaning not in ("", new.meaning):
-            return {ANY_FIELD: True}  # an earlier release has not recorded the fields
+            return {ANY_FIELD: True}  # any field may be missing, because an earlier release did not record them
         rows = zip(old.rows, new.rows, strict=False)
         gained = {path: False for was, now in rows if was.keys() - {ANY_FIELD} for path in now if path not in was}
         declared = {ANY_FIELD}.union(*new.rows)
         earlier = self._stored.lacking.get(step.label, {})
         lacking = {path: earlier[path] for path in earlier if path in declared} | gained
-        only_waits = isinstance(step.what, ProcessNode | DeduplicationNode)  # their state is not made of their input
+        # These steps only buffer their input records, and do not keep them as state.
+        only_waits = isinstance(step.what, ProcessNode | DeduplicationNode)
         remembered = [] if only_waits else self._graph.remembered_inputs(step)
         inputs = zip(self._graph.inputs[step], new.rows, strict=True)
         held = {ANY_FIELD}.union(*(row for sent, row in inputs if sent in remembered)) if remembered else set()
@@ -132,7 +137,8 @@ class FieldEdits:
             return difference
         if gained := ", ".join(sorted(lacking.difference(self._stored.lacking.get(step.label, ())))):
             return Difference(Severity.FORWARD, f"it stores the new field {gained}; older rows may show its default")
-        return MIXED if self._lacking[step] else difference  # so that a rebuild reads the rows again, if it can
+        # Mark rows with missing fields as outdated, so that a later rebuild reads them again.
+        return MIXED if self._lacking[step] else difference
 
     def _of_stored_state(self, processor: OperatorPlan, other: Difference | None) -> Difference | None:
         """Return a difference if an edited processor would lose stored values, combined with `other`."""

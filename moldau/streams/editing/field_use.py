@@ -1,7 +1,7 @@
-"""Finds which fields of its classes a program uses, and which ones its steps store.
+"""Finds which fields of the record classes a program reads, and which fields its steps store.
 
-Fields are matched by name. A step that cannot be analyzed counts as using all fields. So at worst, the analysis stops a
-program needlessly.
+Fields are matched by name. A step that cannot be analyzed is assumed to use all fields. This is safe: at worst, a
+harmless edit is reported as incompatible.
 """
 
 from __future__ import annotations
@@ -35,15 +35,16 @@ from moldau.worker.class_fields import resolved
 from moldau.worker.fingerprints.code_fingerprints import type_fingerprint
 from moldau.worker.fingerprints.type_structure import class_options, field_options, has_structure, is_hook
 
-ANY_FIELD = "*"  # the fields of a dict, or unknown ones
+ANY_FIELD = "*"  # stands for all fields of a dict, or for unknown fields
 
-# These steps use only the fields that their `_SELECTORS` read. Other steps write whole values, or identify a row by its
-# content.
+# These steps use only the fields that are read by their options named in `_SELECTORS`. All other steps depend on every
+# field, because they write whole values or identify a row by its content.
 _STATELESS = SourceNode | FilterNode | MapNode | KeyNode | BranchNode | BranchArm | PeekNode
 _TABLES = LatestRowsNode | CapturedRowsNode | TableJoinNode | MatchNode | TopicVersionsNode | JoinVersionsNode
 _SELECTIVE = _STATELESS | _TABLES | JoinNode | TableLookupNode | MergeNode | DeduplicationNode | ProcessNode | AsyncNode
 _SELECTORS = ("timestamp", "predicate", "function", "key", "as_of", "on_record")
-_HARMLESS_OPTIONS = {"tag", "tag_field", "omit_defaults", "populate_by_name"}  # of classes
+# Class options that do not make one field depend on another.
+_HARMLESS_OPTIONS = {"tag", "tag_field", "omit_defaults", "populate_by_name"}
 
 
 class DeclaredField(NamedTuple):
@@ -77,7 +78,7 @@ def declared_fields(annotation: Any, seen: list[Any], *, is_nested: bool = False
 def _declared_table(cls: Any) -> RowFormat | None:
     """Return the row format if `cls` belongs to a SQL table with a primary key and declared columns.
 
-    Other SQL tables already leave out their unused columns.
+    Other SQL tables need no field analysis, because their rows contain only the columns that are used.
     """
     form = row_format(cls)
     return form if form and form.key_columns and form.schema is None else None
@@ -113,11 +114,15 @@ class FieldUse:
         names |= {name.partition(".")[0] for name in names}
         for join in (step for step in steps if isinstance(step.what, JoinNode) or step.input_count > 1):
             added = join.value.schema.keys() - self._graph.inputs[join][0].value.schema.keys()
-            names |= {name[start:] for name in names & added for start in range(len(name))}  # without any prefix
+            # A join may add a prefix to a field name, so treat every suffix of the name as used.
+            names |= {name[start:] for name in names & added for start in range(len(name))}
         return names
 
     def stored_by(self, stage: Step) -> list[list[DeclaredField]]:
-        """Return the fields of the whole values that a stage takes, for each input. Columns are not listed."""
+        """Return, for each input of a stage, the declared fields of the values that the stage receives.
+
+        The list is empty for an input from which the stage takes only selected columns.
+        """
         if isinstance(stage.what, CapturedRowsNode):
             return [self._fields(stage.value)]
         return [self._fields(sent.value) if _columns(stage, sent) is None else [] for sent in self._graph.inputs[stage]]
@@ -135,6 +140,7 @@ class FieldUse:
         return {field.path for field in fields if field.is_required and "." not in field.path} - {ANY_FIELD}
 
     def _fields(self, value: ValueType) -> list[DeclaredField]:
+        """Return the fields of a value type. A type that allows undeclared fields also gets ANY_FIELD."""
         if value.schema.is_open:
             return [DeclaredField(name, name, "", name == ANY_FIELD) for name in (ANY_FIELD, *value.schema)]
         return self.declared[value.type]
@@ -162,7 +168,10 @@ class FieldUse:
             yield from self._selected([what.table.timestamp], what.table.value)
 
     def _selected(self, selectors: Iterable[Any], value: ValueType) -> Iterator[str]:
-        """Yield the fields that names, expressions and functions read. A method or a property may read any."""
+        """Yield the fields read by `selectors`, which are field names, expressions or functions.
+
+        If a function uses a method or a property of the value, all fields are yielded.
+        """
         for selector in selectors:
             if isinstance(selector, str | Expr):
                 yield from [selector] if isinstance(selector, str) else fields_of(selector)
@@ -171,6 +180,7 @@ class FieldUse:
                 yield from attributes if attributes <= names and not value.is_dict else names
 
     def _names(self, value: ValueType) -> set[str]:
+        """Return the names of all top-level fields of a value type."""
         return {*value.schema, *(field.outer for field in self.declared[value.type])}
 
 
@@ -193,7 +203,8 @@ def _attributes_read(function: object) -> set[str]:
     code, attributes = function.__code__, set[str]()
     argument = code.co_varnames[0]
     for load, following in pairwise(dis.get_instructions(code)):
-        variables = load.argval if isinstance(load.argval, tuple) else (load.argval,)  # Python 3.13 may load two
+        # Since Python 3.13, one instruction may load two variables.
+        variables = load.argval if isinstance(load.argval, tuple) else (load.argval,)
         if load.opcode in dis.haslocal and argument in variables:
             is_read = following.opname == "LOAD_ATTR" and argument not in variables[:-1]
             attributes.add(following.argval if is_read else ANY_FIELD)

@@ -1,14 +1,16 @@
-"""Computes a program's manifest: two fingerprints for each step, each including those of the steps before it.
+"""Computes the fingerprints with which edits of a program are detected, and builds its manifest.
 
-    logic      everything that decides the step's records
-    meaning    only what must not change while later state exists
+Each step has two fingerprints, which also cover its upstream steps:
 
-A stream's records are never retracted, so a change to its steps can apply from then on. Rows that can be updated keep
-the results that the old code has computed. So every step after a table, or after other updated results, is part of the
-meaning.
+    logic      covers everything that affects the step's output
+    meaning    covers only the code whose change would invalidate downstream state
 
-Each fingerprint has a second variant that ignores unused fields. Steps are identified by their stored names; see
-`renames`.
+A stream's records are never retracted, so an edit of its steps can simply apply to future records. A table is
+different: downstream state still holds what the old code computed for each row. Therefore the `meaning` fingerprint
+includes every step that follows a table or other updatable results.
+
+Each fingerprint has a second variant that ignores unused fields. Steps are identified by the names under which they
+store their state; see `renames`.
 """
 
 from __future__ import annotations
@@ -50,13 +52,13 @@ from moldau.streams.engine.frontiers import flow_name
 from moldau.worker.fingerprints.code_fingerprints import function_fingerprint, type_fingerprint
 from moldau.worker.fingerprints.type_structure import class_options
 
-# Fields of nodes that affect no result, or that are derived from other fields.
+# These node fields are left out of fingerprints, because they affect no result or are derived from other fields.
 _IGNORED = frozenset(
     {"errors", "dead_letters", "idle_ms", "keep_ms", "revise_ms", "revise_bytes", "history_ms", "history_rows"}
     | {"concurrency", "timeout_ms", "retries", "combine", "output", "text", "is_named", "partitioned_by_key"}
     | {"snapshot_wait_ms", "new_topic", "checks_times"}
 )
-# Fields whose change leaves stored state valid.
+# These node fields are only part of the `logic` fingerprint, because changing them leaves stored state valid.
 _LOGIC_ONLY = frozenset({"grace_ms", "ttl_ms", "early_ms", "emits_each", "ahead_ms"})
 # In the text of a step, this marks the parts that are filled in later.
 _PLACEHOLDER = re.compile(r"<moldau (name|reader|type) ([^>]*)>")
@@ -105,7 +107,7 @@ class ProgramFingerprints:
             what = what.by
         elif isinstance(what, BranchNode):
             what = None
-        elif isinstance(what, BranchArm):  # it depends on the earlier conditions, but not on the later ones
+        elif isinstance(what, BranchArm):  # an arm depends on its own condition and on the earlier arms
             arms = self.graph.inputs[step][0].next
             what = [arm.what for arm in arms[: arms.index(step) + 1]]
         elif isinstance(what, SelectNode) and omits_passed:
@@ -166,8 +168,8 @@ class _Fingerprints:
         if isinstance(stage, JoinPlan) and stage.copied:
             own = self._program.copy_text(stage.what)
         meaning = _digest([own, *map(self.meaning, inputs)])
-        # Records that wait in an async step have passed the old steps before it. That does not justify a rebuild, which
-        # would repeat all async calls.
+        # An edit before an async step only affects the records that wait in the step. Ignore such an edit, because a
+        # rebuild would repeat all async calls.
         logic = meaning if isinstance(step.what, AsyncNode) and not inputs else self.logic(step)
         return StoredStage(topics_of(stage), shape, meaning, logic, _stored_fields(step), layout=new_layout(stage))
 
@@ -184,7 +186,7 @@ class _Fingerprints:
         return inputs[0] if isinstance(step.what, PeekNode) else _digest([self._own(step, _IGNORED), *inputs])
 
     def _meaning(self, step: Step) -> str:
-        """Return the fingerprint of what must not change in a step while later steps have state."""
+        """Return the fingerprint of the parts of a step whose change would invalidate downstream state."""
         inputs = self._graph.inputs[step]
         if isinstance(step.what, SourceNode):
             return self._own(step, _IGNORED | _LOGIC_ONLY) if step.is_table else step.what.topic
@@ -196,7 +198,8 @@ class _Fingerprints:
             return step.label
         if any(map(is_updated, inputs)):
             return _digest([self._own(step, _IGNORED | _LOGIC_ONLY), *map(self.meaning, inputs)])
-        return self._names.get(step.label, step.label)  # it retracts its stored rows, whichever code computed them
+        # The name is enough: the step retracts the rows that it has stored, whichever code computed them.
+        return self._names.get(step.label, step.label)
 
     def _own(self, step: Step, ignored: frozenset[str]) -> str:
         """Return the text that describes one step in a fingerprint, without the steps before it."""
@@ -208,7 +211,8 @@ class _Fingerprints:
         kind, text = placeholder.groups()
         if kind == "name":
             return self._names.get(text, text)
-        if kind == "reader":  # the reader's own stored name is chosen later, so take it from READER-final
+        # The reader's stored name is not known yet. Derive it from the stored name of its helper step, READER-final.
+        if kind == "reader":
             return self._names.get(text, text).rpartition("-final")[0]
         if self._used is None or (cls := self._program.classes.get(text)) is None:
             return text
@@ -263,7 +267,8 @@ def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
         return f"{value.name}{text([value.function, value.kind, value.of])}"
     if isinstance(value, OperationExpr):
         return f"{value.name}{text(value.of)}"
-    if isinstance(value, LiteralExpr) and isinstance(value.value, tuple):  # of `is_in`, often in the order of a set
+    # Sort the values of an `is_in` list, because they often come from a set, whose order varies.
+    if isinstance(value, LiteralExpr) and isinstance(value.value, tuple):
         return text(sorted(map(repr, value.value)))
     if value is None or isinstance(value, str | bytes | int | float | Expr):
         return repr(value)

@@ -14,7 +14,7 @@ FINGERPRINT_VERSION = 1
 
 
 class StoredStage(msgspec.Struct, omit_defaults=True):
-    """A step that has internal topics. An empty fingerprint is unknown, and the next start fills it in.
+    """Describes a step that has internal topics. An empty fingerprint means unknown; the next start fills it in.
 
     Attributes:
         topics: Its internal topics.
@@ -22,12 +22,12 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
         meaning: The fingerprint of the code that cannot change without making the state wrong.
         logic: The fingerprint of the step and all steps before it.
         fields: For a join of streams, the fields that it stores; None for whole values.
-        is_mixed: Earlier records were processed with other logic.
+        is_mixed: Whether part of the state was computed by an earlier version of the code.
         query: The fingerprint of the text of its SQL query, if it has one.
-        column_types: For a step of SQL, the type of each column of the tables and views that lead to it.
-        columns: For an operator of SQL, the columns of the rows that it takes and emits.
-        used: `meaning` and `logic` without the fields that neither it nor an earlier step uses.
-        rows: For each input, the fingerprints of the fields in the whole values that it takes, by their paths.
+        column_types: For a SQL step, the type of each column of the tables and views that lead to it.
+        columns: For a SQL operator, the columns of the rows that it takes and emits.
+        used: `meaning` and `logic` restricted to the fields used by this step or its upstream steps.
+        rows: For each input, a mapping from each field's path to the field's fingerprint.
         dropped_fields: For a processor, the fields of its stored state that the user has agreed to lose.
         layout: For an aggregation, where its rows store each column. Needed to read them after a column edit.
     """
@@ -58,12 +58,12 @@ class StoredOutput(msgspec.Struct, omit_defaults=True):
     """An output topic.
 
     Attributes:
-        meaning: The fingerprint of the tables that are written to it; None without one.
+        meaning: The fingerprint of the tables that are written to it; None if only streams are written.
         writers: The steps whose tasks write streams to it. "" stands for a source.
         stages: All steps with internal topics that lead to those streams.
         logic: For a topic that the program creates, the fingerprint of those streams.
         used: `meaning` and `logic` without the fields that do not affect the output.
-        direct: If it gets the unchanged rows of one aggregation, `meaning` without their columns.
+        direct: A variant of `meaning` that ignores the columns. Set only if an aggregation writes directly to it.
     """
 
     meaning: str | None = None
@@ -105,15 +105,17 @@ class Manifest(msgspec.Struct):
     retired: list[str] = []
     rebuilds: int = 0
     unfinished: UnfinishedRebuild | None = None
-    output_ids: dict[str, str] = {}  # of the topics that hold all rows of their tables or streams
-    legacy_offsets: dict[str, int] | None = None  # by TOPIC-PARTITION; other offsets without frontiers show a downgrade
+    output_ids: dict[str, str] = {}  # topic ids, used to detect that an output was recreated
+    # The known offsets committed by releases that ignore the manifest, by TOPIC-PARTITION. If such a release commits
+    # any other offset, the program was downgraded in the meantime.
+    legacy_offsets: dict[str, int] | None = None
     declared: dict[str, list[str]] = {}  # the columns and types of SQL tables, by topic
     skipping: list[str] = []  # the topics in `declared` whose unreadable records are or were skipped
     names: dict[str, str] = {}  # the stored name of each stage, if it differs from the current name
     # By stage, the fields that its rows may lack. True: the user has accepted that they get their defaults.
     lacking: dict[str, dict[str, bool]] = {}
-    sent: list[str] = []  # the changelogs of sent results
-    partly_sent: list[str] = []  # the changelogs in `sent` that lack the rows from before their creation
+    sent: list[str] = []  # the changelogs that store emitted results, so that these can be retracted
+    partly_sent: list[str] = []  # the changelogs in `sent` that were added later and lack older rows
     version: int = FINGERPRINT_VERSION
 
     def stored_name(self, name: str) -> str:

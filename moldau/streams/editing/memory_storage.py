@@ -16,14 +16,15 @@ from moldau.streams.engine.engine import Partition
 from moldau.streams.engine.error_handling import RecordWriter
 from moldau.streams.engine.topic_formats import SchemaIds
 
-_CHUNKS = 2  # as on a cluster, a replay has several commits
+_CHUNKS = 2  # read each partition in several chunks, so that a replay commits several times, as on a cluster
 
 
 @dataclass
 class MemoryStorage:
     """An in-memory `ProgramStorage`, in which every topic exists and no record expires.
 
-    `log` returns a topic's records by partition. `sent` has the output offsets that the test itself has written.
+    `log` returns a topic's records by partition. `sent` has the positions of the records that the test, rather than the
+    program, has written to output topics.
     """
 
     partitions: int

@@ -1,4 +1,8 @@
-"""Keeps a table's old rows from coming back in a replay, after added partitions have moved their keys."""
+"""Filters outdated table records out of a replay.
+
+Adding partitions to a topic can move a key to another partition. The key's record in the old partition must then not
+overwrite its newer record.
+"""
 
 from __future__ import annotations
 

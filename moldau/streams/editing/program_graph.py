@@ -1,4 +1,4 @@
-"""Describes a program's topology for edits: the steps with state, their inputs, and the outputs."""
+"""Describes a program's topology as a graph, which is used to find the steps that an edit affects."""
 
 from __future__ import annotations
 
@@ -51,7 +51,10 @@ class ProgramGraph:
 
     @property
     def created_streams(self) -> list[str]:
-        """The stream outputs that the program creates, such as SQL views. They should hold all results."""
+        """The stream outputs that the program creates, such as SQL views.
+
+        Such a topic is expected to hold the results of all input records, so a new one is filled by a rebuild.
+        """
         return [topic for topic in self.plan.created_outputs if not self.table_sinks(topic)]
 
     def remembered_inputs(self, step: Step) -> list[Step]:

@@ -2,7 +2,7 @@
 
     replay up to the committed offsets -> wait until the old version has stopped -> replay the rest -> `Switch`
 
-Before the switch, it writes only checkpoints.
+Until the final `Switch`, a rebuild writes only checkpoints, and leaves the program's state and outputs unchanged.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from moldau.streams.errors import TaskFailed, Unwritable
 
 logger = logging.getLogger("moldau.streams.progress")
 
-_CHECKPOINT_SHARE = 0.1  # of the time; each checkpoint copies the whole state
+_CHECKPOINT_SHARE = 0.1  # the largest fraction of time to spend on checkpoints, which copy the whole state
 
 
 class Rebuild:
@@ -56,7 +56,7 @@ class Rebuild:
         self._is_beside = storage.is_running()
         self._is_settled = not self._is_beside and is_settled(comparison)
         self._missing_fields, self._drops = MissingFields(), RecentDrops()
-        self._incomplete: dict[Step, int] = {}  # the time up to which each step's results lack expired records
+        self._incomplete: dict[Step, int] = {}  # each step's results are incomplete up to this time
         saved, changed = self._checkpoints.latest, comparison.changed(self._severity)
         settled = self._is_settled and (saved is None or saved.is_settled)
         try:
@@ -73,9 +73,9 @@ class Rebuild:
     def losses(self) -> Iterator[str]:
         """Yield warnings about how the results will differ from a run that always had the new code."""
         if self.history.expired:
-            yield "written windows stay, but queries and new outputs lack the closed ones whose records have expired"
+            yield "written windows stay, but queries and new outputs lack the closed windows whose records have expired"
         if not self.scope.has_versions:
-            yield "a table's topic has lost its history, so older records look up the rows that it has now"
+            yield "a table's topic has lost its history, so older records look up the table's current rows"
         tables = {topic_read_by(step) for step in self.scope.graph.inputs if reads_table(step)} - {""}
         known = {topic for topic, _ in self._comparison.progress}.union(self._comparison.stored.inputs)
         for topic in filter(self._has_lost_rows, sorted(tables - known)):
@@ -94,7 +94,7 @@ class Rebuild:
         for topic in self.scope.outputs_read_again():
             yield (
                 f"the program reads its own output {topic}, and a rebuild does not pass through a topic: the steps "
-                "after it keep the earlier results. Let them read the stream itself instead of the topic"
+                "after the topic keep the earlier results. Let those steps read the stream itself instead of the topic"
             )
         for topic in self._continued_streams():
             for problem in inexact_results(topic, self._comparison, self.scope.replaced):
@@ -204,13 +204,15 @@ class Rebuild:
         checkpoints = self._checkpoints
         with closing(ReplayStore(self._resources.memory(self.scope))) as self._store:
             if checkpoints.latest is not None and checkpoints.latest.identity == self._identity:
-                with suppress(HistoryMissing):  # the topics no longer hold its offsets, so it starts over
+                with suppress(HistoryMissing):  # start over if the input topics no longer hold the saved offsets
                     self._store.load(checkpoints.pages(), check=self._history)
                     logger.info("rebuild: continuing from its checkpoint; to start over, delete %s", checkpoints.topic)
             try:
                 yield
             except (HistoryMissing, TaskFailed, Unwritable):
-                self._storage.delete_topic(checkpoints.topic)  # the fix may be one that no fingerprint shows
+                # Discard the checkpoint. The user's fix may not change any fingerprint, and the next rebuild would then
+                # resume from outdated state.
+                self._storage.delete_topic(checkpoints.topic)
                 raise
 
     @contextmanager

@@ -96,7 +96,8 @@ def reads_table(step: Step) -> bool:
 def _may_read_ahead(topic: str, comparison: Comparison, scope: RebuildScope) -> bool:
     """Return whether a rebuild may read a table's topic past the committed offsets, to its end.
 
-    That helps the records that were waiting for the table. It is allowed only if no kept step would miss a row.
+    Reading ahead lets the stream records that were waiting for the table be joined. It is allowed only if every step
+    that uses the table runs in the rebuild, because any other step would miss those rows.
     """
     graph = comparison.graph
     for step in graph.inputs:

@@ -1,4 +1,4 @@
-"""Recognises steps that only have a new name.
+"""Detects steps that were renamed but are otherwise unchanged, so that they keep their state.
 
 A step keeps the name under which it first stored state. This *stored name* appears in its topics, frontiers and
 fingerprints, so a rename changes only the manifest. To detect a rename, the new step is fingerprinted with an earlier
@@ -21,7 +21,7 @@ def stored_names(prints: ProgramFingerprints, stored: Manifest, storage: Program
     """Return the stored names of a program's stages, where they differ from the current names."""
     earlier = {name: stored.stored_name(name) for name in stored.stages}
     stages = {step.label: stage for step, stage in prints.graph.stages.items()}
-    # Unchanged steps come first, so that a copy of a step does not take its state.
+    # Match unchanged steps first, so that a newly added copy of a step cannot take over the original's state.
     kept = (name for name in stages if name in earlier and prints.is_same(stages[name], stored.stages[name], earlier))
     names = {name: earlier[name] for name in kept}
     for name, stage in stages.items():
@@ -46,7 +46,7 @@ def renamed_stages(stored: Manifest, current: Manifest) -> dict[str, str]:
 
 def with_new_names(stored: Manifest, renamed: Mapping[str, str]) -> Manifest:
     """Return a manifest as if the renamed stages had always had their new names."""
-    # A removed step may have lost its name to a renamed one.
+    # A renamed step may now have the name of a removed step. Give the removed step a suffix to avoid the clash.
     names = {name: f"{name} (earlier)" for name in renamed} | {old: name for name, old in renamed.items()}
 
     def new(name: str) -> str:

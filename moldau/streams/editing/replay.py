@@ -4,8 +4,8 @@ A replay writes only to its own store, so a failure changes nothing. Tables are 
 waits. Internal topics are replaced by queues, which are emptied after each chunk of records. `peek`, `foreach` and dead
 letters are skipped.
 
-Because a replay has no pauses and reads tables first, some results can differ from a live run. The cases are listed in
-docs/reference/streams/rebuilds.md.
+Some results can differ from a live run, because a replay reads tables first and its inputs are never idle between
+records. The cases are listed in docs/reference/streams/rebuilds.md.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class ReplayResources:
     memory_bytes: int
     directory: str = ""
     report: Callable[[int, int], None] = lambda _done, _total: None
-    checkpoint_s: float = math.inf  # the least time between checkpoints
+    checkpoint_s: float = math.inf  # the minimum time between checkpoints
 
     def memory(self, scope: RebuildScope) -> MemoryBudget:
         """Return one share of the memory budget.
@@ -141,11 +141,12 @@ class Replay:
     ) -> dict[Partition, TaskProgress]:
         """End the last round, and return the offsets and metadata that belong to the new state.
 
-        First, each step in `written` emits its results up to the time given there. An output keeps these results only
-        from its time in `since` on.
+        First, each step in `written` is advanced to its time in that mapping, and emits the results up to that time.
+        `since` has a start time for each output. Results before that time are discarded.
         """
         engine, sources = self.engine, self._history.tables | self._history.streams
-        self._on_settled = lambda: None  # no more checkpoints: they would be wrong if the old version ran again
+        # Save no more checkpoints. They would be wrong if the old version of the program ran again.
+        self._on_settled = lambda: None
         self._catch_up(written, _first_times(self._writers, since))
         if stuck := [topic for (topic, _), records in self._queues.items() if records]:
             raise HistoryMissing(f"the records of {stuck[0]} wait for a table that does not catch up")
@@ -202,6 +203,7 @@ class Replay:
                 emit(None)
 
     def _changelog(self, place: Partition, offsets: range) -> Changelog:
+        """Return a `Changelog` that reads these offsets of a partition on demand."""
         return Changelog(lambda: (list(chunk.records.pairs()) for chunk in self._read({place: offsets})), offsets.stop)
 
     def _replay_streams(self, ranges: Ranges, stored: Mapping[Partition, TaskProgress]) -> None:
@@ -251,6 +253,7 @@ class Replay:
             self._resources.report(self._done, self._total)
 
     def _feed(self, place: Partition, records: RecordColumns, end: int) -> None:
+        """Fetch the schemas of these records, feed them to the engine, and advance the position to `end`."""
         if len(records):
             self._storage.fetch_schemas(self.engine.schema_ids(*place, records))
             self.engine.feed(*place, records)
@@ -286,7 +289,8 @@ class Replay:
     def _has_tables(self, place: Partition) -> bool:
         """Return whether a queued partition may be fed, because the tables that it looks up have caught up.
 
-        Only operators wait. Other joins either have their tables from the start, or do not run in this replay.
+        Only the partitions of operators have to wait. Other joins either have their tables from the start, or do not
+        run in this replay.
         """
         tables, history = self.engine.join_tables, self._history
         ranges = history.global_tables | history.streams | history.tables
@@ -336,7 +340,10 @@ def first_time(
 
 
 def _writing_steps(scope: RebuildScope, topic: str) -> list[Step]:
-    """Return the steps that write a stream output. A route writes its topics itself, so it replaces its sinks."""
+    """Return the steps that write a stream output.
+
+    A route writes to its topics directly, so the route is returned instead of its sink steps.
+    """
     pairs = ((scope.graph.inputs[sink][0], sink) for sink in scope.graph.stream_sinks(topic))
     return [before if isinstance(before.what, RouteNode) else sink for before, sink in pairs]
 

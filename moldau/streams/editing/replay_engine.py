@@ -42,7 +42,10 @@ class _ReplayedTime(StreamTime):
     final: TimeProgress | None = None
 
     def finish(self, quiet_ms: int, frontier: Frontier) -> None:
-        """Freeze the progress at the committed idle state. The partition had no records for `quiet_ms`."""
+        """Freeze the partition's time, with the idle state from the committed `frontier`.
+
+        `quiet_ms` is how long the partition had been without records at that commit.
+        """
         idle_ms, self._earlier_quiet_ms = self._source.idle_ms, quiet_ms
         has_idled = idle_ms is not None and quiet_ms >= idle_ms and self.shown != UNKNOWN
         self.final = TimeProgress(self.shown, self.shown + quiet_ms * has_idled, frontier.idle, frontier.ended)
@@ -61,7 +64,7 @@ class ReplayEngine(StreamEngine):
     def restrict(self, running: set[Step], since: Mapping[Step, int]) -> None:
         """Run only the steps in `running`. A step in `since` gets only records from that stream time on."""
         self._running, self._since = running, since
-        self.newest: dict[Step, int] = {}  # for the same steps, the highest stream time of their records
+        self.newest: dict[Step, int] = {}  # the highest stream time that each step in `since` has received
         self._readers: dict[Partition, list[StreamReader]] = {}
 
     def begin_streams(self) -> None:
@@ -79,7 +82,7 @@ class ReplayEngine(StreamEngine):
         quiet_ms = max(int(time.partition("+")[2] or 0) for time in stored.times.split(","))
         for reader in self._replayed(self._readers[place], is_table=False):
             assert isinstance(reader.time, _ReplayedTime)
-            # Earlier releases stored no frontier, and a new input has none.
+            # Estimate a frontier in case none is stored, as for a new input or after an upgrade.
             idle_ms, is_empty = reader.flow.policy.source.idle_ms, reader.time.shown == UNKNOWN
             is_idle = (is_empty and is_at_end) or (idle_ms is not None and quiet_ms >= idle_ms)
             assumed = Frontier(UNKNOWN, is_idle, is_at_end or bool(stored.times))
@@ -92,7 +95,8 @@ class ReplayEngine(StreamEngine):
         version had not written yet.
         """
         frontiers = (flows[step].frontier for flows in self._flows.values() if step in flows)
-        # Records with the time of the newest result may still have to wait. Windows can have a time for each partition.
+        # Do not advance a step that has already reached `written`, because records with that timestamp may still have
+        # to wait. Aggregations are always advanced, because each of their partitions can be at a different time.
         if grouping_of(step) is None and any(frontier.written >= written for frontier in frontiers):
             return
         self._since = since

@@ -64,7 +64,10 @@ class ReplayResults:
         return self._position.outputs - self.tables
 
     def forget_passed(self, since: Mapping[str, int | None]) -> None:
-        """Discard a stream output's collected results if the old version has meanwhile passed all of them."""
+        """Discard a stream output's collected results if they are all older than its time in `since`.
+
+        The old version of the program has written those results in the meantime.
+        """
         for topic in self.streams:
             time = since[output := self._output(topic)]
             if time is None or self._position.newest[output] < time:
@@ -74,7 +77,10 @@ class ReplayResults:
     def add(
         self, topic: str, key: bytes | None, value: bytes | None, time: int, partition: int, headers: Headers | None
     ) -> None:
-        """Store a record that the replay has written. Discard dead letters and the records of kept steps."""
+        """Store a record that the replay has written.
+
+        Dead letters are discarded, as are the records of steps that are not being rebuilt.
+        """
         store, output = self._store, self._output(topic)
         if topic in self._changelogs:
             store.put_or_delete(topic_prefix(STATE, topic) + time_key(partition) + (key or b""), value)
@@ -158,7 +164,7 @@ class ReplayResults:
     ) -> None:
         """Store a stream's result. For a retraction, delete the retracted result instead.
 
-        Temporary results are not kept, because they depend on the order of the replay.
+        Retracted results are not kept, because they depend on the order in which the records were replayed.
         """
         store, index = self._store, topic_prefix(_INDEX, topic) + sha256(encode((key, value, time))).digest()
         if RETRACTION not in dict(headers or ()):

@@ -1,12 +1,12 @@
 """Holds everything that a replay needs to continue, within a memory budget.
 
-Each key starts with its kind and a topic:
+Each key starts with a letter for its kind, and a topic name. The topic is omitted in this list of keys and values:
 
     "s" + partition + key        a changelog's last value
-    "d" + partition + key        the number of the last round that saw a stored table's row, and then the row
+    "d" + partition + key        a stored table's row, prefixed with the last replay round that saw it
     "m" + key                    the partition and the timestamp of a key's last record, for `moved_keys`
 
-`replay_results` has further kinds.
+The module `replay_results` defines further kinds of keys.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ class ReplayPosition(msgspec.Struct):
         times: The stream times of each task.
         frontiers: The frontiers of each task.
         queues: The records that wait in internal topics.
-        outputs: The topics that have results, including those that routes have chosen.
+        outputs: The topics that have results, including topics chosen by routes.
         newest: For each stream output, the highest stream time of its results.
         dropped: The number of dropped records, by reason.
         rounds: How often the replay was started or continued.
         commits: The number of the engine's commits.
-        results: The number of results of streams.
+        results: The number of stream results so far.
     """
 
     tables: dict[Partition, int] = {}
@@ -94,6 +94,7 @@ class ReplayStore(KeyedStore):
             yield page
 
     def entries(self, kind: bytes, topic: str) -> Iterator[tuple[bytes, bytes]]:
+        """Return the keys and values of one kind that are stored for a topic."""
         return chain.from_iterable(self.pages(topic_prefix(kind, topic)))
 
     def changelog(self, topic: str, partition: int) -> Changelog:

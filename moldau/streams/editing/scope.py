@@ -1,8 +1,9 @@
 """Determines which steps a rebuild runs, and which state and outputs it replaces.
 
 A rebuild computes the affected steps and all steps after them. It starts from the nearest unchanged stored table,
-called a seed, or else from the input topics. Windows, processors, joins of streams, and computed tables that a stream
-looks up do not store their earlier results. So they are rebuilt together with any step after them.
+called a seed, or else from the input topics. Some steps cannot be seeds, because they do not store their earlier
+results: windows, processors, stream-stream joins, and computed tables used for lookups. Such a step is rebuilt whenever
+a step after it is rebuilt.
 """
 
 from __future__ import annotations
@@ -32,8 +33,8 @@ class RebuildScope:
         replaced: The stages that get new topics.
         seeds: The stored tables whose rows are replayed.
         running: All steps that run in the replay.
-        table_outputs: The topics that get the differences.
-        stream_outputs: The topics that get the results that were still due.
+        table_outputs: The table topics, to which changed rows and tombstones are written.
+        stream_outputs: The stream topics, which get the results that the old version had not yet written.
     """
 
     def __init__(
@@ -67,7 +68,7 @@ class RebuildScope:
 
     @property
     def sent(self) -> set[str]:
-        """The changelogs of sent results that are replaced, because their receiving steps run again."""
+        """The changelogs of emitted results that must be replaced, because the receiving steps run again."""
         return {topic for topic, sent in self.graph.plan.sent.items() if sent.path[-1] in self.running}
 
     @property
@@ -104,7 +105,7 @@ class RebuildScope:
         needed = graph.before([*self.replaced, *self._table_sinks(), *stream_sinks], self._is_seed)
         self.seeds = set(filter(self._is_seed, needed))
         self.running = needed - self.seeds
-        # A lookup needs the earlier versions of rows too.
+        # A lookup needs earlier row versions, so the current rows of the tables before it cannot serve as seeds.
         versioned = graph.before(step for step in needed if isinstance(step.what, TableLookupNode))
         self._versioned |= {step for step in versioned if self.has_versions or not stores_topic_rows(step)}
         topics = set(self.topics)
@@ -119,9 +120,10 @@ class RebuildScope:
         stage = self.graph.stages.get(step)
         if stage is None or isinstance(stage, JoinPlan) or step in self.replaced or step in self._versioned:
             return False
-        if stored_metadata(step):  # `rows` has no headers and timestamps
+        if stored_metadata(step):  # the step's headers or timestamps are needed, but `rows()` omits them
             return False
-        if isinstance(stage, OperatorPlan):  # two kinds lack the rows from before an upgrade
+        # Output keys and async steps are excluded, because their state may lack the rows from before an upgrade.
+        if isinstance(stage, OperatorPlan):
             kind = type(stage.what)
             return step.is_table and hasattr(OPERATORS[kind], "rows") and kind not in (OutputKeysNode, AsyncNode)
         return step.is_table

@@ -1,4 +1,7 @@
-"""Turns the rows of a stored table into changes, because the old version updates the table during a rebuild."""
+"""Finds how a stored table has changed between two rounds of a replay.
+
+The old version of the program keeps updating the table during a rebuild, so each round must apply those changes.
+"""
 
 from __future__ import annotations
 

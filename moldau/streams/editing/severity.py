@@ -11,8 +11,8 @@ class Severity(IntEnum):
 
     UNKNOWN = 0  # there is no fingerprint to compare
     FORWARD = 1  # the change can apply from now on
-    MEANING = 2  # the program stops, unless its user accepts the loss
-    UNUSABLE = 3  # only a rebuild helps
+    MEANING = 2  # the program starts only after a rebuild or with --keep-state
+    UNUSABLE = 3  # the program starts only after a rebuild
 
 
 class Difference(NamedTuple):

@@ -24,7 +24,7 @@ class TaskProgress(NamedTuple):
     times: str
     frontiers: Frontiers
     start: int = 0
-    is_foreign: bool = False  # another client has committed it
+    is_foreign: bool = False  # true if another client has committed the offset
 
 
 class TopicExtent(NamedTuple):
@@ -79,7 +79,8 @@ class ProgramStorage(Protocol):
     def read(self, ranges: Mapping[Partition, range], *, transactional: bool = False) -> Iterator[Chunk]:
         """Yield the committed records at these offsets.
 
-        `transactional` skips records outside transactions, which no stream program can have written.
+        If `transactional` is true, records outside transactions are skipped. Stream programs always use transactions,
+        so such records come from other producers.
         """
 
     def read_output(self, topic: str) -> Iterator[tuple[Chunk, bool]]:
@@ -92,7 +93,7 @@ class ProgramStorage(Protocol):
         """Delete a topic if it exists."""
 
     def is_running(self) -> bool:
-        """Return whether a process of the program runs. A rebuild does not count."""
+        """Return whether a process of the program is running, not counting a process that is rebuilding."""
 
     def fetch_schemas(self, ids: SchemaIds) -> None: ...
 

@@ -1,9 +1,12 @@
-"""Replaces a stopped program's state by the rebuilt one, and corrects its outputs.
+"""Replaces a stopped program's state with the rebuilt state, and corrects its outputs.
 
-    mark the manifest -> replace the topics -> write state and outputs -> manifest and offsets
+1. Mark the rebuild as unfinished in the manifest.
+2. Recreate the internal topics.
+3. Write the state and the outputs.
+4. Commit the new manifest and the offsets.
 
-Nothing changes before the manifest is marked. After that, no version of the program starts until a rebuild has
-finished. If the switch is interrupted, the next rebuild compares the outputs again and writes what they still lack.
+Nothing changes before step 1. After it, no version of the program starts until a rebuild has finished. If the switch is
+interrupted, the next rebuild compares the outputs again and writes what they still lack.
 """
 
 from __future__ import annotations
@@ -43,7 +46,8 @@ class Switch:
         storage.replace_topics(scope.topics)
         self._write(results.state())
         self._write_outputs(results)
-        storage.delete_topic(checkpoint_topic(scope.graph.plan.app))  # first, or a later rebuild could continue it
+        # Delete the checkpoint before finishing. Otherwise a later rebuild could resume from it.
+        storage.delete_topic(checkpoint_topic(scope.graph.plan.app))
         manifest = comparison.accepted(scope.replaced, filled_outputs(comparison, scope), progress)
         manifest.partly_sent = sorted(set(manifest.partly_sent) - scope.sent)
         storage.finish(replace(manifest, rebuilds=self._next_number), progress)
@@ -58,7 +62,8 @@ class Switch:
         earlier = stored.unfinished or UnfinishedRebuild([], [], {})
         outputs = sorted({*earlier.outputs, *self._scope.table_outputs, *self._scope.stream_outputs})
         unfinished = UnfinishedRebuild(sorted({*earlier.stages, *names}), outputs, {**earlier.since, **since})
-        retired = sorted({*stored.retired, *self._scope.topics} - stored.topics)  # so that a reset finds new topics
+        # List the new topics as retired for now, so that a reset deletes them even if the rebuild never finishes.
+        retired = sorted({*stored.retired, *self._scope.topics} - stored.topics)
         self._storage.save(replace(stored, unfinished=unfinished, retired=retired, rebuilds=self._next_number))
 
     def _write_outputs(self, results: ReplayResults) -> None:
@@ -99,6 +104,7 @@ class Switch:
         return ""
 
     def _write(self, records: Iterable[Write]) -> int:
+        """Write the records and return their number."""
         written = 0
         for record in records:
             self._storage.write(record)

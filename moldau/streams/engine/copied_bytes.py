@@ -1,6 +1,6 @@
-"""Marks the keys and values that a stream may copy from another tenant's topic without decoding them.
+"""Adds an origin header to records whose bytes may be copied undecoded from another tenant's topic.
 
-Imported schema ids are not unique across tenants, so a header must say where such data comes from.
+Imported schema ids are not unique across tenants, so readers need the header to find the right schema.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from moldau.streams.dsl.topology import REGISTRY_FORMATS
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.error_handling import ErrorPolicy
 
-_SMALL_ID = b"\0\0"  # how data with an imported schema id begins
+_SMALL_ID = b"\0\0"  # the first bytes of data that has an imported schema id
 
 
 def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: ValueType) -> pl.Series | None:
@@ -29,7 +29,8 @@ def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: Valu
     origins, topic = policy.origins, policy.source.topic
     is_raw = value_type.type is bytes and policy.source.format not in REGISTRY_FORMATS
     has_keys = records.keys.null_count() < len(records)
-    copies_keys = has_keys and records.keys.bin.starts_with(_SMALL_ID).any()  # whatever the format of the values
+    # Keys may be copied undecoded regardless of the value format.
+    copies_keys = has_keys and records.keys.bin.starts_with(_SMALL_ID).any()
     if origins is None or not (is_raw or copies_keys) or not origins.may_be_foreign(topic):
         return records.headers
     copies_values = is_raw and any(schema_id < UNIQUE_IDS_FROM for schema_id in schema_ids(records))

@@ -58,7 +58,7 @@ _SHUFFLE_WRITERS: dict[type, type[ShuffleWriter]] = {
     RecentResultsNode: RecentShuffleWriter,
 }
 _COMMIT_BYTES = 16 << 20
-_TIGHT_ROWS = 1 << 14  # the most rows that aggregations take in one commit while memory is tight
+_TIGHT_ROWS = 1 << 14  # when memory is low, commit once aggregations have this many pending rows
 
 
 class StreamEngine:
@@ -84,19 +84,19 @@ class StreamEngine:
         self._warnings = LogLimiter(logging.getLogger("moldau.streams"))
         self.plan = plan
         self.write = write
-        self.write_many: BulkWriter | None = None  # a worker sets it
+        self.write_many: BulkWriter | None = None  # set by the worker
         self.dropped: Counter[str] = Counter()
         self.recent_drops = RecentDrops()
         self.missing_fields = MissingFields()
-        self.origins: OriginMarker | None = None  # for dead letters; a worker sets it
-        self.fed: Counter[str] = Counter()  # records, by topic
+        self.origins: OriginMarker | None = None  # adds origin headers to dead letters; set by the worker
+        self.fed: Counter[str] = Counter()  # the number of processed records, by topic
         self.tables: dict[tuple[str, int], TablePartition] = {}
         self.join_tables = JoinTables(plan, partitions, TableContext(self.formats, self.memory, write, self._drop))
         self.partitions = partitions
-        self.start_offsets: dict[Partition, int] = {}  # streams skip earlier records, tables do not
-        self.stored_frontiers: dict[Partition, Frontiers] = {}  # the committed ones, with which tasks are opened
+        self.start_offsets: dict[Partition, int] = {}  # streams start at these offsets; tables ignore them
+        self.stored_frontiers: dict[Partition, Frontiers] = {}  # the committed frontiers, used to open tasks
         self._tasks: dict[Partition, StreamTask] = {}
-        self._flows: dict[Partition, dict[Step, Subtopology]] = {}  # of each task, by their roots
+        self._flows: dict[Partition, dict[Step, Subtopology]] = {}  # each task's subtopologies, by first step
         self._merges = {table.repartition: table for table in plan.tables.values() if table.repartition}
         self._joins = {join.repartition: join for join in plan.joins.values() if join.repartition}
         self._operators = {operator.repartition: operator for operator in plan.operators.values()}
@@ -194,6 +194,7 @@ class StreamEngine:
             raise
 
     def _open(self, topic: str, partition: int, times: str, logs: Logs) -> None:
+        """Create and register the kind of task that the topic needs, and restore its state."""
         if topic in self._merges:
             table = self._table(self._merges[topic], partition)
             table.restore(logs[self._merges[topic].changelog], UNKNOWN)
@@ -253,7 +254,8 @@ class StreamEngine:
         `now_ms` is the time of the last empty fetch at the high watermark.
         """
         task = self._tasks[topic, partition]
-        if isinstance(task, SourceTask) and now_ms is not None:  # the other tasks get their time from their senders
+        # Only source tasks can become idle by themselves. Other tasks get their time from upstream tasks.
+        if isinstance(task, SourceTask) and now_ms is not None:
             task.wait(now_ms)
 
     def reached(self, positions: Mapping[Partition, int]) -> None:
@@ -271,7 +273,8 @@ class StreamEngine:
         for place, task in list(self._tasks.items()):
             had_time = budget.has_time
             task.commit(now_ms)
-            if had_time and not budget.has_time:  # this task used up the time, so it goes last next time
+            # If this task used up the time budget, move it to the end, so that the others go first in the next commit.
+            if had_time and not budget.has_time:
                 self._tasks = {other: kept for other, kept in self._tasks.items() if other != place} | {place: task}
         self.join_tables.commit()
         self.missing_fields.report()
@@ -300,7 +303,8 @@ class StreamEngine:
     def is_full(self) -> bool:
         """Whether so much input is pending that the caller should commit early.
 
-        Operators do their work during the commit, and must store any input that they have no time for.
+        Operators process their input during the commit. Input that exceeds the commit's time budget must be saved in
+        their state, which an early commit avoids.
         """
         if self.memory.is_tight:
             stored = (task.operator for task in self.operators.values() if isinstance(task.operator, StoredAggregation))
@@ -326,7 +330,9 @@ class StreamEngine:
         If `roots` is given, only these steps are included.
         """
         flows = self._flows.get((topic, partition), {})
-        ordered = sorted(flows, key=lambda root: not root.is_table)  # a topic's stream wins over its table
+        # If a topic is read both as a stream and as a table, both have the same key. Sort the stream last, so that its
+        # frontier is stored.
+        ordered = sorted(flows, key=lambda root: not root.is_table)
         return {self._frontier_key(root): flows[root].frontier for root in ordered if roots is None or root in roots}
 
     def _frontier_key(self, root: Step) -> str:
@@ -391,6 +397,7 @@ class StreamEngine:
         return task
 
     def _joining(self, join: JoinPlan, partition: int) -> StreamTableJoin:
+        """Create the stream-table join for one partition."""
         return StreamTableJoin(join, partial(self.join_tables.of, join, partition), self.formats)
 
     def _table(self, plan: TablePlan, partition: int) -> TablePartition:
@@ -439,10 +446,12 @@ class StreamEngine:
         return partition == partition_of(TOTAL.encode(), self.partitions[topic])
 
     def _policy(self, root: Step) -> ErrorPolicy:
+        """Return the error policy for the steps that start at `root`."""
         source = self.plan.stream_of(root)
         updates = root.label in self.plan.sql_stages and not root.has_event_time
         return ErrorPolicy(source, self.write, self.dropped, self.clock, self.recent_drops, self.origins, updates)
 
     def _drop(self, reason: str, record: tuple[str, int, int]) -> None:
+        """Count a dropped record, and keep its position as an example."""
         self.dropped[reason] += 1
         self.recent_drops.add(reason, record, self.clock.now_ms)

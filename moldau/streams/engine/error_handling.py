@@ -49,8 +49,8 @@ FUTURE = "future"
 BROKEN = "broken"
 REPEATED = "repeated"
 
-# The errors that computing with a record's values may raise. A polars panic is not an `Exception` at run time, although
-# it is declared as one. Nothing cancels the engine, so a CancelledError comes from a user's function.
+# The errors that processing a record may raise. PanicException is listed because it is not an `Exception` at run time,
+# despite its type stub. CancelledError can only come from a user's function, because the engine is never cancelled.
 RECORD_ERRORS = cast(tuple[type[Exception], ...], (Exception, PanicException, CancelledError))
 
 _HINT = '; errors="skip" skips such records, dead_letters="TOPIC" keeps them'
@@ -60,9 +60,9 @@ _INTERMEDIATE_HINT = (
 _CHANGES_HINT = '; the record is a change event, so read its topic with changes="debezium"'
 _CAPTURE_HINT = '; if the topic has change events, read it with changes="debezium"'
 _ERRORS = "__streams.errors."
-_EXAMPLES = RECENT_MAX // 2  # from one batch
-_MESSAGE_MAX = 2000  # characters in a header
-_BRIEF_MAX = 250  # where space is short; the name of a topic fits
+_EXAMPLES = RECENT_MAX // 2  # the most dropped records of one batch to keep as examples
+_MESSAGE_MAX = 2000  # the maximum number of characters in an error header
+_BRIEF_MAX = 250  # the length of shortened error texts; long enough for a topic name
 
 T = TypeVar("T")
 Headers = list[tuple[str, str | bytes | None]]
@@ -158,7 +158,7 @@ class ErrorPolicy:
         headers += _error_headers(details)
         if self.origins is not None and record.offset is not None:
             headers += self.origins.added_headers(record.topic, record.key, record.value, headers)
-        # The timestamp may be the very reason why the broker rejected the record.
+        # Leave out a negative or future timestamp, because the broker might reject the dead letter for it.
         time = record.timestamp if 0 <= (record.timestamp or 0) <= self.clock.now_ms else None
         try:
             self.write(self.source.dead_letters, record.key, record.value, time, headers=headers)
@@ -188,12 +188,13 @@ class DroppedRecords:
         self._counted = np.zeros(count, np.bool_)
         self._reported: set[int] = set()
         self._old_values: Places | None = None
-        self.replaced: set[int] = set()  # retractions that come from stored results, so their failures do not matter
+        # The indexes of retractions that are replaced by stored results. Failures of these records are ignored.
+        self.replaced: set[int] = set()
 
     def mark_old_values(self, places: Places) -> None:
         """Mark the records at these indexes as retractions, so that they are not counted as dropped.
 
-        If the retracted records were dropped, they were already counted and reported.
+        If an original record was dropped, it was counted at that time. Its retraction must not be counted again.
         """
         self._counted[places] = True
         self._old_values = places

@@ -11,11 +11,13 @@ from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 
 
 class Frontier(NamedTuple):
-    """Says how far a task has written: all results before the stream time `time` are out.
+    """Records the progress of a task: all results before the stream time `time` have been written.
 
-    `idle` and `ended` are as in `TimeProgress`. `time` goes back when idleness ends, but `written` never does.
-    `written` is the stream time just after the newest result that the frontier has ever passed. It is unknown for
-    sources, and in the state of earlier releases.
+    `idle` and `ended` have the same meaning as in `TimeProgress`. `time` advances with the clock while the input is
+    idle, and can decrease when records arrive again.
+
+    `written` never decreases. It is the stream time just after the newest emitted result, limited to the highest `time`
+    so far. It is unknown for sources, and in state from earlier releases.
     """
 
     time: int = UNKNOWN
@@ -27,8 +29,10 @@ class Frontier(NamedTuple):
         """Return the frontier of `root` after a commit. `newest` is the highest stream time of its results."""
         time, group = progress.closing, grouping_of(root)
         if time != UNKNOWN and group is not None and isinstance(group.window, FixedWindow):
-            time = group.window.start(time)  # a rebuild may divide the first open window
-        # Early results and the pairs of a join are ahead of the frontier, and say nothing about earlier results.
+            # Go back to the start of the first open window, because a rebuild may split it into smaller windows.
+            time = group.window.start(time)
+        # Limit `written` to the frontier. Early results and join matches can be newer than the frontier, while older
+        # results are still pending.
         written = newest + 1 if UNKNOWN < newest <= time else min(newest, time)
         return Frontier(time, progress.idle, progress.ended, max(self.written, written))
 

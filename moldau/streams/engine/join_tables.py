@@ -30,7 +30,7 @@ from moldau.streams.state.snapshot_file import PendingSnapshot
 logger = logging.getLogger("moldau.streams")
 
 LOOKUP_SHAPE = "versions by key"
-_PRUNED_AT_ONCE = 20_000  # versions per commit, plus as many as were added since the last one
+_PRUNED_AT_ONCE = 20_000  # each commit prunes at most this many versions more than were added
 _LAST_MS = 1 << 61
 
 Partition = tuple[str, int]
@@ -47,6 +47,7 @@ class RowTimes:
         self._read = None if table.timestamp is None else event_times(table.timestamp, table.value)
 
     def of(self, values: Sequence[bytes | None], timestamps: Sequence[int]) -> Sequence[int]:
+        """Return the event time of each record."""
         return timestamps if self._read is None else list(map(self._time, values, timestamps))
 
     def _time(self, value: bytes | None, timestamp: int) -> int:
@@ -67,8 +68,8 @@ class JoinTable:
     def __init__(self, joins: Sequence[JoinPlan], partition: int, context: TableContext) -> None:
         tables = [join.what.table for join in joins]
         self.offset = 0  # the next offset to read
-        self.source_offsets: dict[int, int] = {}  # by source partition: all earlier records are included
-        self.schema_ids: set[int | str] = set()  # of the values, which are decoded only when they are looked up
+        self.source_offsets: dict[int, int] = {}  # how far each source partition has been applied
+        self.schema_ids: set[int | str] = set()  # the values' schemas, needed to decode them at lookup
         self._place = (joins[0].table, partition)
         self._source_rows = LookupRows(tables[0], partition, context)
         self.changes = GlobalChanges(tables[0], context, self.put) if tables[0].changes else None
@@ -83,7 +84,7 @@ class JoinTable:
         self._context = context
         self._store = KeyedStore(context.memory, logged=False)
         self.rows = RowHistory(self._store)
-        self._added = 0  # since the last commit
+        self._added = 0  # the number of records added since the last commit
         self._watermark: int | None = None  # the lowest watermark that a join has reported since the last commit
         self._warnings = LogLimiter(logger)
         self.shape = table_shape(joins[0])
@@ -98,7 +99,7 @@ class JoinTable:
             )
         for pairs, timestamps in log.timed_batches():
             self.put(pairs, timestamps)
-            if not self._is_copy:  # a copy has the tombstones of what was pruned
+            if not self._is_copy:  # a copy needs no pruning here, because it has tombstones for pruned versions
                 self._prune()
             self._store.committed()
             self._context.memory.enforce()
@@ -144,6 +145,7 @@ class JoinTable:
         self.feed_partition(self._place[1], records)
 
     def feed_partition(self, partition: int, records: RecordColumns) -> None:
+        """Apply the records of one partition to the table."""
         if self.changes is not None:
             self.changes.feed(records, partition)
             return
@@ -177,8 +179,10 @@ class JoinTable:
         return pruned
 
     def _put(self, key: bytes, time: int, value: bytes | None) -> None:
+        """Store a version of a row, and remember its schema id."""
         self.sample_key = key
-        if value == JSON_NULL and self._is_json:  # a restore does not convert its records
+        # Treat a JSON null as a tombstone. Restored records have not been converted yet.
+        if value == JSON_NULL and self._is_json:
             value = None
         if self._has_field_times:
             self.rows.put_in_log_order(key, time, value)
@@ -219,7 +223,7 @@ class TableCopier:
             if key is None:
                 self._dropped(NULL_KEY, (*self._source, offset))
                 continue
-            try:  # the time is in the key, because the copy's topic might reject it as a timestamp
+            try:  # Store the event time in the key, because the broker might reject it as a record timestamp.
                 self._write(
                     self._topic, copy_format.version_key(key, time), copy_format.version_value(value), None, target
                 )
@@ -229,7 +233,7 @@ class TableCopier:
                 self._dropped(BROKEN, (*self._source, offset))
 
     def reached(self, offset: int) -> None:
-        """Write the copied offset to every target partition, so that waiting stream records can be joined."""
+        """Tell every target partition how far the source was copied, so that waiting stream records can be joined."""
         if offset > self._marked:
             self._marked = offset
             for target in range(self._targets):
@@ -242,8 +246,8 @@ class JoinTables:
     def __init__(self, plan: ExecutionPlan, partitions: Mapping[str, int], context: TableContext) -> None:
         self.context = context
         self._partitions = partitions
-        self.joins: dict[str, list[JoinPlan]] = {}  # by the topic that their table is read from; no global tables
-        self._waiting: dict[str, list[JoinPlan]] = {}  # by the topic of their stream
+        self.joins: dict[str, list[JoinPlan]] = {}  # the non-global joins, by the topic of their table
+        self._waiting: dict[str, list[JoinPlan]] = {}  # all joins, by the topic of their stream
         by_table: dict[TableSource, list[JoinPlan]] = {}
         for join in plan.joins.values():
             self._waiting.setdefault(join.waiting, []).append(join)
@@ -263,7 +267,8 @@ class JoinTables:
         except BaseException:
             table.close()
             raise
-        self.opened[topic, partition] = table  # only now, because other tasks commit during the restore
+        # Register the table only after the restore, because other tasks commit in the meantime.
+        self.opened[topic, partition] = table
         return table
 
     def close(self, topic: str, partition: int) -> None:
@@ -290,8 +295,9 @@ class JoinTables:
     def have_rows(self, topic: str, partition: int, ends: Mapping[Partition, int]) -> bool:
         """Return whether the tables that a stream's partition joins were read up to the offsets `ends`.
 
-        `ends` covers the partitions that `awaited` returns. An operator receives the table's rows in the same partition
-        as the stream's records, so that partition must not pause. The operator is given `ends`, and waits by itself.
+        `ends` covers the partitions that `awaited` returns. A join operator is a special case: its table rows and
+        stream records arrive in the same partition, so that partition must not be paused. Instead, `ends` is passed to
+        the operator, which buffers the stream records.
         """
         if self._awaited_topics.get(topic):
             self.source_ends(topic, partition).update(ends)
@@ -315,7 +321,7 @@ class JoinTables:
         return self.context.formats.schema_ids(topic, records)
 
     def prepare_lookups(self, topic: str) -> None:
-        """Tell the global change-event tables that `topic` joins that they have caught up.
+        """Mark the global tables joined by `topic` as caught up, if they are built from change events.
 
         Call this after `have_rows` has returned true, and before the stream's records are fed.
         """
@@ -328,6 +334,7 @@ class JoinTables:
             table.feed_partition(partition, records)
 
     def reached_global(self, positions: Mapping[Partition, int]) -> None:
+        """Tell the global tables up to which offsets their partitions were read."""
         for (topic, partition), offset in positions.items():
             for table in self._global_tables(topic):
                 table.reached(partition, offset)

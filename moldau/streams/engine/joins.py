@@ -1,4 +1,4 @@
-"""A stream-table join: looks up each record in a table that this process has, as of the record's time."""
+"""Implements the stream-table join, which looks up the row version that was valid at each record's time."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.operators.joined_rows import RetractionMarker
 from moldau.worker.renamed_fields import sampling
 
-_DECODED_BYTES = 4 << 20  # of encoded values
+_DECODED_BYTES = 4 << 20  # the size limit of the cache of decoded values, measured in encoded bytes
 
 
 class StreamTableJoin:
@@ -44,12 +44,13 @@ class StreamTableJoin:
 
     def matched(self, batch: ColumnBatch, rejections: DroppedRecords) -> list[ColumnBatch]:
         """Return the records joined with the table's values. A null key matches nothing."""
-        if not (self._what.table.is_global and self._what.on):  # else the key is the join key already
+        if not (self._what.table.is_global and self._what.on):  # the record key is already the join key
             return [self._matched(batch, batch.frame[KEY], rejections)]
         keyed = rejections.attempt(batch, lambda piece: (piece, join_keys(piece, self._what.on)))
         return [self._matched(piece, keys, rejections) for piece, keys in keyed]
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:  # noqa: ARG002
+        """Report the stream's watermark to the table, and sample a table key to detect mismatched encodings."""
         if table := self._table():
             table.passed(progress.shown)
             if not self._key_forms.is_decided:
@@ -90,7 +91,7 @@ class StreamTableJoin:
         if next(self._samples):
             self._formats.check_fields(self._what.table, self._what.table.value, data)
         (value,) = self._format.decode([data])
-        if not self._is_nested:  # records must not share nested values, which a function may change
+        if not self._is_nested:  # nested values are not cached, because a user's function may mutate them
             if self._decoded_bytes > _DECODED_BYTES:
                 self._decoded, self._decoded_bytes = {}, 0
             self._decoded[data] = value

@@ -66,6 +66,7 @@ def typed_key(key: bytes | None, kinds: Sequence[type]) -> bytes | None:
 
 
 def _typed_part(part: Any, kind: Any) -> Any:
+    """Parse one part of a key as `kind`. A datetime without a time zone is taken as UTC."""
     if part is None:
         return None
     text = str(part).rstrip(" ")
@@ -77,9 +78,9 @@ def _typed_part(part: Any, kind: Any) -> Any:
 
 
 def in_one_order(read: PayloadReader) -> PayloadReader:
-    """Wrap a key reader, so that it rejects a key with the previous key's fields in another order.
+    """Wrap a key reader, so that it raises ValueError if the order of the key's fields changes.
 
-    Keys are compared by their values in order, so such a key would identify a different row.
+    Keys are compared by position, not by field name. Reordered fields would therefore identify a different row.
     """
     known: list[str] = []
 
@@ -113,13 +114,15 @@ def captured_key(with_schema: PayloadReader | None, data: bytes) -> Payload:
     if data.startswith((b"\0", b"\1")):
         raise ValueError('it is binary; set key_format, for example to "avro" or "long"')
     if data.startswith(b"Struct{"):
-        raise ValueError("Java's StringConverter has lost its types; set the connector's key.converter to another")
+        raise ValueError("Java's StringConverter has lost its types; change the connector's key.converter")
     if data and data[0] in _MSGPACK_MAPS:
         return msgpack_payload(data)
-    return msgspec.Raw(data), UNKNOWN_TYPE  # a transform has extracted the column
+    return msgspec.Raw(data), UNKNOWN_TYPE  # a plain key, for example a column extracted by a transform
 
 
 def java_number_encoder(key_format: str) -> KeyEncoder:
+    """Return a function that encodes a key as Java's serializer for this number type does."""
+
     def write(number: float) -> bytes:
         data = JAVA_NUMBERS[key_format].pack(number)
         if key_format == "float" and str(rounded := java_number(key_format, data)[0]) != str(number):

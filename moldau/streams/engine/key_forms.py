@@ -18,7 +18,7 @@ from moldau.streams.dsl.topology import JoinNode, OperatorNode
 
 logger = logging.getLogger("moldau.streams")
 
-SAMPLE_KEYS = 16  # of a batch
+SAMPLE_KEYS = 16  # the number of keys to sample from each batch
 
 _TEXT, _OBJECT, _ARRAY, _QUOTED, _BINARY = "text", "a JSON object", "a JSON array", "a JSON string", "binary"
 _JSON_FORMS = {b"{}": _OBJECT, b"[]": _ARRAY, b'""': _QUOTED}
@@ -26,8 +26,8 @@ _NOT_TEXT = re.compile("[\0-\x08\x0e-\x1f\ufffd]")
 _JAVA_NUMBERS = {8: "long", 4: "int", 2: "short"}
 _REGISTRY_HEADER = 5  # a zero byte and the schema's id
 _SHOWN_BYTES = 60
-_SAMPLES = 200  # batches to sample; only some keys of a column show its padding
-# Keys, or quoted parts of them, that `key_type` would spell differently.
+_SAMPLES = 200  # the number of batches to sample; many are needed, because only some keys are padded
+# Matches keys, or quoted parts of keys, that `key_type` would normalize.
 _SPELLING = re.compile(
     rb'(?:^|")(?:(?P<str>[^",][^"]* )|(?P<int>0\d+)|(?P<Decimal>-?\d+\.\d*0)'
     rb'|(?P<datetime>\d{4}-\d\d-\d\d(?!T[\d:]{8}(?:\.(?!0{6})\d{6})?Z)[T ]\d\d:[^"]+))(?:$|"[],])'
@@ -51,7 +51,8 @@ class KeyForms:
         left, right = self._samples
         if self.is_decided or not (left and right):
             return
-        self._samples_left -= side == 0 and bool(keys)  # a table's sample comes at each commit, also without input
+        # Count only the left side's batches, because the table is sampled at every commit, even without input.
+        self._samples_left -= side == 0 and bool(keys)
         self.is_decided = self._samples_left <= 0
         if not left.keys().isdisjoint(right):
             self._compare_spellings()
@@ -72,13 +73,13 @@ class KeyForms:
         """Warn if only one side has keys that are not normalized, such as numbers with leading zeros."""
         for own, other in (self._spellings, self._spellings[::-1]):
             for kind, key in own.items():
-                # A plain key of the same length may just fill its padded column completely.
+                # Do not warn if the keys have the same length: `007` and `123` may both be padded to three digits.
                 if kind and kind not in other and len(other.get(None, key)) != len(key):
                     self.is_decided = True
                     side = "the left side" if own is self._spellings[0] else "the table"
                     logger.warning(
                         "%s: equal keys may not match, because %s spells them like %r and the other side like %r. "
-                        "If that is a field, convert it in on=, because key_type does not apply to fields. If it is a "
+                        "For a field, convert its value in on=, because key_type does not apply to fields. For a "
                         "record key, read %s with key_type=%s, or a tuple of types for a key with several parts",
                         *(self._join, side, key[:_SHOWN_BYTES], other[None][:_SHOWN_BYTES], side, kind),
                     )

@@ -1,7 +1,7 @@
-"""Warns of a field that an aggregation reads from dicts, but that no record has. Its sum would silently be 0.
+"""Warns if an aggregation reads a dict field that no record has, because its sum would silently be 0.
 
-A field may be optional. So after only a few records, there is a warning only if they have a field with a very similar
-name.
+The field may just be rare, so the warning normally waits for many records. It is logged at once if a record has a field
+with a very similar name, which suggests a typo.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ logger = logging.getLogger("moldau.streams")
 
 _ENOUGH_RECORDS = 1000
 _NAMES_MAX = 200
-_SIMILARITY_MIN = 0.82  # "amount" and "account" have 0.77
+_SIMILARITY_MIN = 0.82  # high enough that "amount" and "account" (0.77) do not count as similar
 
 
 @dataclass
@@ -68,7 +68,7 @@ class MissingFields:
         self._searches: dict[Step, list[_FieldSearch]] = {}
 
     def look_at(self, step: Step, batch: ColumnBatch) -> None:
-        """Note the fields of a batch that reaches a stateful step."""
+        """Stop searching for the fields that occur in this input batch of `step`."""
         if step not in self._searches:
             self._searches[step] = _searches_for(step)
         if self._searches[step] and batch.has_rows:
@@ -92,7 +92,8 @@ def _searches_for(step: Step) -> list[_FieldSearch]:
         return []
     schema = node.of.schema
     names = {column: ".".join(schema.split(column)[0]) for column in node.columns if not column.startswith(RECORD_MARK)}
-    # A count, a condition or a larger expression may be meant for a field that is rare.
+    # Only directly aggregated fields are required. A field in a count, a condition or a larger expression may be rare
+    # on purpose.
     required = {
         names.get(column)
         for aggregate in node.aggregates.values()

@@ -1,4 +1,7 @@
-"""The task of one partition of an operator: feeds it, tracks its senders' progress, and writes its changelog."""
+"""Runs one partition of a stateful operator.
+
+The task feeds the operator its records, tracks the progress of the upstream tasks (senders), and writes the changelog.
+"""
 
 from __future__ import annotations
 
@@ -52,15 +55,15 @@ from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
-_FIRST_PIECE = 4096  # rows
-_EXAMPLES = 5  # of the records that one call drops
+_FIRST_PIECE = 4096  # the number of rows in the first piece of work
+_EXAMPLES = 5  # the most dropped records that one call keeps as examples
 _TABLE_JOINS = (TableJoinNode, MatchNode, TableLookupNode)
 
 
 def _unreported(policy: ErrorPolicy) -> ErrorPolicy:
     """Return a variant of an error policy that reports no drops and writes no dead letters.
 
-    It is used for the copy of a step, because the original step already reports the same records.
+    It is used for a step that the planner has duplicated, because the original step already reports the same records.
     """
     source = replace(policy.source, errors="skip", dead_letters=None) if policy.source.tolerant else policy.source
     return replace(policy, source=source, dropped=Counter(), recent=RecentDrops())
@@ -90,8 +93,8 @@ class OperatorTask:
         self.has_idleness = any(policy.source.idle_ms is not None for policy in policies)
         self.store = KeyedStore(memory)
         self.plan = plan
-        self.has_backlog = False  # the last commit's time was up before its work was done
-        self.fed_bytes = 0  # since the last commit
+        self.has_backlog = False  # true if the last commit ran out of time before the work was done
+        self.fed_bytes = 0  # bytes received since the last commit
         self.cancel_calls: Callable[[], None] | None = None  # set while the task waits for async calls
         self._calls_functions = any(map(calls_functions, plan.step.next))
         self._piece_rows = 1 if self._calls_functions else _FIRST_PIECE
@@ -107,18 +110,18 @@ class OperatorTask:
         try:
             self._kept = self._restore(log)  # the last checkpoint in the changelog
         except BaseException:
-            self.store.close()  # the engine does not have this task yet
+            self.store.close()  # the engine cannot close the store, because it does not know this task yet
             raise
         stored = shuffle_format.decode_checkpoint(self._kept) if self._kept else OperatorCheckpoint("", UNKNOWN)
         self._shape = plan.layout.stored_shape(plan.what.shape)
         if stored.shape not in ("", self._shape, *plan.layout.earlier_shapes):
-            raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program {plan.what.shape}")
+            raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program needs {plan.what.shape}")
         self._labels = [plan.inputs[index].stored_label for index in sorted(plan.inputs)]
         if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
             raise StateMismatch(plan.what.name, f"its inputs were in another order: {', '.join(stored.labels)}")
-        self.least_closing = UNKNOWN  # a rebuild raises the senders' times to this, past the written results
-        self.watermark = stored.shown  # of its input
-        self.progress = TimeProgress(stored.shown, stored.shown)  # of its input, at the last commit
+        self.least_closing = UNKNOWN  # a lower bound for the senders' times, set by a rebuild
+        self.watermark = stored.shown
+        self.progress = TimeProgress(stored.shown, stored.shown)  # the input's progress at the last commit
         self._partitions = stored.partitions
         self._senders = {Sender(input, at): TimeProgress(shown, shown) for input, at, shown in stored.senders}
         self._is_used = bool(self._kept)
@@ -137,7 +140,7 @@ class OperatorTask:
             kept = log.saved.times
         for batch in log.batches():
             if any(key in (SHAPE_KEY, TIMES_KEY) for key, _ in batch):
-                reason = f"it holds partial aggregates, and the program {self.plan.what.shape}"
+                reason = f"it holds partial aggregates, and the program needs {self.plan.what.shape}"
                 raise StateMismatch(self.plan.what.name, reason)
             kept = next((value for key, value in reversed(batch) if key == CHECKPOINT_KEY), kept)
             self.store.restore(pair for pair in batch if pair[0] != CHECKPOINT_KEY)
@@ -147,6 +150,7 @@ class OperatorTask:
         return self.store.snapshot(self.offset, self._shape, self._kept or b"")
 
     def _reached(self, offset: int) -> None:
+        """Record that the changelog was written up to and including `offset`."""
         self.offset = offset + 1
 
     # The methods of `StreamTask`.
@@ -161,12 +165,14 @@ class OperatorTask:
             if sender.input not in self.plan.inputs:
                 raise StateMismatch(self.plan.what.name, "its repartition topic has records of an input that is gone")
             if isinstance(message, ShuffleProgress):
-                # A sender may not have seen added partitions yet.
+                # Keep the highest partition count, because a sender may not know about added partitions yet.
                 self._partitions[sender.input] = max(message.partitions, self._partitions.get(sender.input, 0))
                 self._senders[sender] = TimeProgress(*message.progress)
                 self.input_offsets.report(sender, {(topic, at): offset for topic, at, offset in message.offsets})
                 continue
-            if known := self._senders.get(sender):  # its progress follows, but maybe only after the next commit
+            # A sender that sends rows is no longer idle. Record that now, because its next progress message may arrive
+            # only after the next commit.
+            if known := self._senders.get(sender):
                 self._senders[sender] = TimeProgress(known.shown, known.shown)
             self.input_offsets.report(sender, {})
             frame = self._checked(sender.input, shuffle_format.frame_from_bytes(message.rows))
@@ -216,7 +222,7 @@ class OperatorTask:
 
     def _progress(self) -> InputProgress:
         """Combine the senders' times into the progress of the inputs, and advance the watermark."""
-        least = self.least_closing  # it applies to silent inputs too
+        least = self.least_closing  # this lower bound also applies to inputs that have sent nothing
         partitions = self._partitions if least == UNKNOWN else dict.fromkeys(self.plan.inputs, 1) | self._partitions
         expected = (Sender(input, at) for input, count in partitions.items() for at in range(count))
         senders = {sender: self._senders.get(sender, TimeProgress()) for sender in expected}
@@ -235,6 +241,7 @@ class OperatorTask:
     # The methods of `OperatorContext`.
 
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
+        """Decode the values in an input's frame. Raise StateMismatch if they have another type."""
         try:
             return self._serdes[input].decode(frame[VALUE].to_list()) if frame.height else []
         except Broken as error:
@@ -262,7 +269,7 @@ class OperatorTask:
             row[HEADERS] = results[HEADERS][at] if HEADERS in results.columns else None
             try:
                 row[VALUE] = ValueSerde(value).encode(batch.rows[at])
-            except Exception:  # noqa: BLE001 - this may be the very failure that is reported
+            except Exception:  # noqa: BLE001 - report the record without its value
                 row[VALUE] = None
             return original_record(row, self.plan.what.name, self.partition)
 
@@ -276,7 +283,8 @@ class OperatorTask:
     def _with_future_marked(self, frame: pl.DataFrame) -> pl.DataFrame:
         """Set the stream time to FUTURE for the records that are too far ahead of the clock.
 
-        The source's own mark is lost in a repartition, but the windows after this operator need it.
+        The source sets the same mark, but repartitioning removes it. The windows after this operator need the mark to
+        drop such records.
         """
         ahead_ms = max(policy.source.ahead_ms for policy in self._policies)
         is_future = frame[TIME] > max(self.clock.now_ms, self.clock.followed_ms) + ahead_ms
@@ -294,12 +302,14 @@ class OperatorTask:
         return False
 
     def await_calls(self, *, is_full: bool, cancel: Callable[[], None]) -> None:
+        """Record that the operator is waiting for async calls. `is_full` pauses the task's input."""
         self.has_backlog, self.cancel_calls = self.has_backlog or is_full, cancel
 
     def is_tolerant(self, input: int) -> bool:
         return self._policies[input].source.tolerant
 
     def drop(self, reason: str, frame: pl.DataFrame) -> None:
+        """Count the rows of `frame` as dropped, and keep the last few as examples."""
         policy = self._flow.policy
         policy.dropped[reason] += frame.height
         for row in frame.select(internal_columns(frame)).tail(_EXAMPLES).iter_rows(named=True):

@@ -1,6 +1,6 @@
 """Explains the reasons for dropped records, and keeps the positions of the last few as examples.
 
-`unmatched` and `duplicate` are drops that the program asks for, so warnings leave them out.
+Records dropped as `unmatched` or `duplicate` cause no warning, because the program drops them on purpose.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _EXPLANATIONS = {
     "unmatched": "the joined table has no row for its key",
     "duplicate": "it repeats an earlier record",
     "duplicate-key": "several rows of a re-keyed table have this key, and only one is visible",
-    "repeated": "capture has read the row again; a stream takes it with repeated_rows=True",
+    "repeated": "capture has read the row again; set repeated_rows=True to keep such rows",
     "late": "its grace had passed",
     "expired": "the window or the history that it needs was deleted",
     "future": "its timestamp is too far ahead of the clock",

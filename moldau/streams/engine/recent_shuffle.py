@@ -16,7 +16,8 @@ from moldau.streams.operators.operator import GROUP_KEY
 class RecentShuffleWriter(ShuffleWriter):
     """Sends results without their keys and source positions to the operator that keeps them for queries.
 
-    That operator stores only values, and no row can fail in it. Keys and positions would be most of the bytes.
+    That operator stores only values, and never needs a position to report a failed row. Omitting keys and positions
+    saves most of the bytes.
     """
 
     def add(

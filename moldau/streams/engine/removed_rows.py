@@ -47,7 +47,9 @@ def with_removals(batch: ColumnBatch, step: Step) -> ColumnBatch:
     is_alone = _IS_OLD & ~pl.all_horizontal(_IS_INSERT.shift(-1, fill_value=False), *is_same_row)
     if not frame.select(is_alone.any()).item():
         return batch
-    if not step.is_table:  # the old items of a row all precede its new ones
+    # A row may have several items. All old items come first, so look for any later insert instead of only at the next
+    # record.
+    if not step.is_table:
         frame = frame.with_row_index("\0index")
         last_insert = pl.when(_IS_INSERT).then("\0index").max().over(identity)
         is_alone = _IS_OLD & (last_insert < pl.col("\0index")).fill_null(True)
@@ -76,14 +78,15 @@ def without_old_values(batch: ColumnBatch) -> ColumnBatch:
 
 
 def without_unread_updates(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
-    """Drop the updates that change only a row's metadata, if neither `receiver` nor a later step reads it.
+    """Drop the updates that change only a row's metadata, unless `receiver` or a later step reads metadata.
 
-    The column SAME_VALUE marks such updates. It is removed once they must be treated as ordinary updates.
+    The column SAME_VALUE marks such updates. The column is removed at the step from which they must be treated as
+    ordinary updates.
     """
     frame, read, read_later = batch.frame, metadata_read(receiver), metadata_read_after(receiver)
     if not read and not read_later:
         return batch.having(frame.filter(~pl.col(SAME_VALUE)).drop(SAME_VALUE))
-    if read == {EVERYTHING}:  # `mapped_records` sees whether the results differ
+    if read == {EVERYTHING}:  # keep the mark if possible, so that `mapped_records` can drop unchanged results
         keeps_mark = not read_later and receiver.previous is not None and receiver.previous.is_table
     else:
         keeps_mark = not read and not isinstance(receiver.what, InputNode)

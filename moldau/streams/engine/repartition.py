@@ -1,4 +1,4 @@
-"""Writers of repartition topics: partial aggregates, and stream records for joins.
+"""Writes partial aggregates, and the stream records of joins, to repartition topics.
 
 Each source partition also broadcasts its stream time to all target partitions whenever that may close a window.
 """
@@ -29,8 +29,12 @@ from moldau.streams.state.formats.internal_formats import (
     encode_time,
 )
 
-IDLE_STEP_MS = 1000  # each broadcast is a transaction, and the time of an idle partition never stops
-_HISTORY_STEP_MS = 3_600_000  # idleness does not prune the history of a joined table
+# The minimum interval between broadcasts of an idle partition's time. That time advances constantly, and each broadcast
+# costs a transaction.
+IDLE_STEP_MS = 1000
+# The same interval for a join with no operator after it. It can be long, because idle time is not used to prune the
+# joined table.
+_HISTORY_STEP_MS = 3_600_000
 _IDLE_STEPS = 16
 
 
@@ -59,7 +63,7 @@ class StreamTimeBroadcaster:
         *,
         step_ms: int = 0,
     ) -> None:
-        """With `step_ms`, the time is also broadcast whenever it advances that far, for later operators."""
+        """If `step_ms` is set, also broadcast whenever the time advances by that much. Later operators need this."""
         self._step_ms = step_ms
         self._topic = topic
         self._source = source  # partition and partition count
@@ -128,7 +132,7 @@ class AggregateRepartitioner:
             parts, self.aggregator.group, self._targets, nulls=self.aggregator.has_nulls
         ):
             if target >= 0 and (chunk := part_chunks.encode_chunk(self._format.stored(piece))) is not None:
-                with suppress(Unwritable):  # the topic may accept smaller records
+                with suppress(Unwritable):  # if the chunk is too large, send single records instead
                     self._write(self._topic, part_chunks.CHUNK_KEY, chunk, None, target)
                     continue
             self._send_records(piece)
@@ -143,7 +147,9 @@ class AggregateRepartitioner:
     def _merged(self) -> pl.DataFrame:
         """Return the pending partial aggregates, merged by key where that is safe."""
         if not self._separate and not any(map(self.aggregator.has_huge_sum, self._new)):
-            with suppress(Exception):  # the table hits the error again and finds the failing part
+            # After an error, send the parts unmerged. The receiving table gets the same error, and can identify the
+            # failing part.
+            with suppress(Exception):
                 return self.aggregator.merge(self._new)
         return pl.concat(self._new)
 
@@ -197,6 +203,7 @@ class JoinRepartitioner:
         rejections.count(NULL_KEY, without_key)
 
     def _keyed(self, batch: ColumnBatch) -> ColumnBatch:
+        """Return the batch with its join keys as record keys."""
         on = self._plan.what.on
         if not on:
             return batch

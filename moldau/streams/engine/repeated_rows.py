@@ -1,4 +1,4 @@
-"""Finds the records that a capture connector has sent on its own, without a change in the database.
+"""Finds the records that a change capture connector has sent although the database row did not change.
 
 See `serialization.repeated_records`.
 """
@@ -47,14 +47,14 @@ class TableRows:
         self._warnings = LogLimiter(logger)
 
     def taken(self, records: RecordColumns, kinds: Mapping[int, tuple[str, bytes | None]]) -> RecordColumns:
-        """Return the records without carriers, which are not rows and only say that the table is empty.
+        """Return the records without carriers. A carrier is a placeholder that only signals an empty source table.
 
         `kinds` is the result of `repeated_kinds`.
         """
         if not self._warnings.logged and not {CARRIER, REPEATED_TABLE}.isdisjoint(kinds.values()):
             self._warnings.warn(
-                "the source table of %s-%d was emptied or read again, and this program keeps the rows that it has "
-                'lost. To remove them, read the topic as a table with changes="debezium"',
+                "the source table of %s-%d was emptied or read again, and this program keeps the rows that are "
+                'gone. To remove them, read the topic as a table with changes="debezium"',
                 *self._place,
             )
         return without(records, [index for index, kind in kinds.items() if kind == CARRIER])

@@ -2,13 +2,14 @@
 
 Calling the user's functions again for the old row could give different results.
 
-A receiver is an operator's input, a lookup or an output. If a function lies between it and a step that emits updates,
-that step's task stores what the receiver got for each row. Each receiver has its own changelog, so that a rebuild can
-replace that changelog and keep the table.
+The results are stored per receiver, which is an operator's input, a lookup or an output. They are stored only if
+updatable rows pass through a user's function on their way to the receiver. Each receiver has its own changelog, so that
+a rebuild can replace that changelog and keep the table.
 
-The store holds `RowResults`. A result is a msgpack array with a map for each record, from column names to cells. It has
-only what the receiver needs for a retraction, and is empty if the row was filtered or has failed. A row without a
-result is from an earlier release, and its old value passes through the functions again.
+The store holds `RowResults`. A result is a msgpack array with one map per record, from column names to values. It
+contains only what the receiver needs for a retraction, and is empty if the row was filtered out or has failed. Rows
+written by earlier releases have no stored result. To retract such a row, the functions are called again with its old
+value.
 """
 
 from __future__ import annotations
@@ -101,6 +102,7 @@ class SentResults:
             self._write(topic, *change, None, partition, None, self._reached if change is changes[-1] else None)
 
     def _reached(self, offset: int) -> None:
+        """Record that the changelog was written up to and including `offset`."""
         self.offset = offset + 1
 
     def hold(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
@@ -155,7 +157,7 @@ class SentResults:
         for origin, (row, change, time, is_same) in enumerate(zip(ids, *columns, strict=True)):
             indexes = by_origin[origin]
             if is_same and not indexes and not by_origin[origin - change]:
-                continue  # neither half of this update of metadata concerns the receiver
+                continue  # skip a metadata-only update that did not reach the receiver
             if change > 0:
                 self.results.put(row, encode([records[index] for index in indexes if signs[index] > 0]), time)
             elif (stored := self.results.pop(row, time)) is not None:
@@ -176,7 +178,7 @@ class SentResults:
                 raise StateMismatch(self.plan.path[0].label, f"it has sent {name} as another type: {error}") from None
             columns[name] = pl.Series(stored, dtype=DTYPES[kind])
         frame = with_keys(frame, columns[KEY]).with_columns(**columns)
-        # Without a key, a new value cannot replace the old one.
+        # Use an explicit retraction if the key is null, because a new value cannot then replace the old one.
         has_lost_key = frame[KEY].is_null() & self.plan.path[-2].is_rekeyed
         return frame.with_columns(frame[CHANGE].set(has_lost_key, int(ChangeKind.RETRACT)))
 

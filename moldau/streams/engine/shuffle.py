@@ -58,7 +58,7 @@ from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk, ShuffleProgress
 
 CHUNK_BYTES = 1 << 19  # half of Kafka's default limit for a record
-_BUFFERED_BYTES = 2 << 20  # a fuller buffer is sent at once, while it is still in the CPU cache
+_BUFFERED_BYTES = 2 << 20  # send the buffer at this size, while it is still in the CPU cache
 
 
 class ShuffleWriter:
@@ -90,14 +90,15 @@ class ShuffleWriter:
         node = plan.what.operator.what
         self._combiner = combiner_of(node, plan.layout) or candidate_filter_of(node, of_results=False)
         self._ranks = rank_filter_of(node) or candidate_filter_of(node, of_results=True)
-        # An aggregation's results have no topic and offset, and a join does not need them.
+        # Omit source positions when an aggregation feeds a stream join. Its results have none, and the join does not
+        # need them.
         self._sends_places = not (isinstance(node, StreamJoinNode) and isinstance(plan.root.what, AggregationNode))
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._check = serde.decode if _has_user_values(plan) else None
         self._new: list[pl.DataFrame] = []
         self._new_bytes = 0
-        self._has_rows = False  # in this transaction
+        self._has_rows = False  # whether rows were added in this transaction
         table = plan.root.what.aggregation if isinstance(plan.root.what, StoredAggregationNode) else plan.root.what
         self._is_timeless = (
             isinstance(table, AggregationNode) and table.group.window is None and not plan.what.awaits_table
@@ -117,7 +118,7 @@ class ShuffleWriter:
 
         `locate` returns the columns TOPIC, PARTITION and OFFSET for the given indexes of input records.
         """
-        if self.is_relay:  # `TableRelay` sends it the table's input instead
+        if self.is_relay:  # this writer gets its rows from `TableRelay` instead
             return
         batches = [batch] if self._combiner is None else self._combiner.combine(batch)
         for frame in (frame for piece in batches for frame in rejections.attempt(piece, self._rows)):
@@ -148,6 +149,7 @@ class ShuffleWriter:
             self._offsets = offsets
 
     def _take_new(self) -> pl.DataFrame:
+        """Empty the buffer, and return its rows as one frame."""
         new, self._new, self._new_bytes = self._new, [], 0
         return new[0] if len(new) == 1 else concat_rows(new)
 
@@ -177,12 +179,14 @@ class ShuffleWriter:
 
     def _values(self, batch: ColumnBatch) -> pl.Series:
         """Return a batch's encoded values, reusing the input's JSON where possible."""
-        # Fields that are not declared must not make a value too large for the topic.
+        # Reuse only small values. Encoding a large value again removes its undeclared fields, so that it may fit in the
+        # topic.
         if (original := batch.original_json()) is not None and (original.bin.size() <= CHUNK_BYTES).all():
             return original
         texts = json_values(batch)
         values = pl.Series(texts, dtype=pl.Binary) if texts else self._encode(batch.selected())
-        if self._check is not None:  # in the topic, a value that does not fit its type would stop every restart
+        # Check the type before writing. An invalid value in the topic would stop the program at every restart.
+        if self._check is not None:
             self._check(values.drop_nulls().to_list())
         return values
 
@@ -192,7 +196,7 @@ class ShuffleWriter:
         if self._what.is_timed:
             rejections.future(frame.filter(is_future)[ORIGIN].to_numpy())
             return frame.filter(~is_future)
-        # Such a row keeps its position in the batch, without advancing the time.
+        # Give such a row the stream time of the previous row, so that it does not advance the time.
         known = pl.when(~is_future).then(pl.col(STREAM_TIME)).forward_fill()
         return frame.with_columns(known.fill_null(0 if self._sent is None else max(self._sent.shown, 0)))
 
@@ -233,7 +237,8 @@ class ShuffleWriter:
         is_repeat_due = self._sent_round != self._clock.repeat_round(now_ms)
         if is_repeat_due or progress._replace(closing=0) != sent._replace(closing=0):
             return True
-        step_ms = idle_step_ms(progress) if self._clock.follows is ClockMode.NONE else 1  # a test's clock costs nothing
+        # With a test's clock, send every change, because a test has no transactions to save.
+        step_ms = idle_step_ms(progress) if self._clock.follows is ClockMode.NONE else 1
         return abs(progress.closing - sent.closing) >= step_ms
 
 

@@ -33,8 +33,8 @@ from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.errors import Unwritable, WriteFailed
 
 RETRACTION = "moldau.retraction"
-# These headers describe the input's bytes, so outputs omit them. A deserializer would prefer the header's schema id to
-# the id in the output's value.
+# Outputs omit these headers, because they describe the encoding of the input. For example, a deserializer would use the
+# input's schema id from the header instead of the id in the output's value.
 _INPUT_HEADERS = ("__value_schema_id", JSON_STRINGS_HEADER)
 
 
@@ -45,7 +45,7 @@ class SinkWriter:
         self._write = write
         self._formats = formats
         self.write_many: BulkWriter | None = None  # a faster equivalent of `write`
-        self.partitions: dict[str, int] = {}  # by topic, where the key does not choose the partition
+        self.partitions: dict[str, int] = {}  # a fixed partition by topic; otherwise the key decides
         self._tombstones: dict[SinkNode, deque[int]] = {}  # the indexes of the input tombstones still to write
 
     def hold_tombstones(self, sinks: Iterable[SinkNode], origins: Sequence[int]) -> None:
@@ -56,6 +56,7 @@ class SinkWriter:
         self._tombstones = {sink: deque(origins) for sink in sinks}
 
     def flush_tombstones(self, rejections: DroppedRecords) -> None:
+        """Write all input tombstones that are still queued."""
         held, self._tombstones = self._tombstones, {}
         for sink, origins in held.items():
             for origin in origins:
@@ -86,6 +87,7 @@ class SinkWriter:
         return numbered_batch(frame, result, values)
 
     def _route_encoders(self, what: EncodeNode, batch: ColumnBatch) -> list[ValueEncoder]:
+        """Return the encoder for each record of a routed batch."""
         if not what.sinks:
             return [self._formats.new_encoder("", what.output.format, batch.value)] * len(batch)
         by_topic = {sink.topic: self._formats.encoder(sink) for sink in what.sinks}
@@ -135,7 +137,7 @@ class SinkWriter:
             except Exception as error:  # noqa: BLE001 - the value cannot be encoded, or the broker will never accept it
                 rejections.fail(origin, error)
                 if is_table:
-                    with suppress(Unwritable, ValueError):  # the key itself has failed, as was just reported
+                    with suppress(Unwritable, ValueError):  # an invalid key fails again, and was already reported
                         write(topic, key, None, time, -1, None)
 
     def _writer(self, output: SinkNode | RouteNode) -> Callable[..., None]:
@@ -152,6 +154,7 @@ class SinkWriter:
     def _send_tombstone(
         self, output: SinkNode | RouteNode, topic: str, origin: int, rejections: DroppedRecords
     ) -> None:
+        """Copy the input tombstone at index `origin` to an output topic."""
         record = rejections.original(origin)
         time = record.timestamp if (record.timestamp or 0) >= 0 else None
         try:

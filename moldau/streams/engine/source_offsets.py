@@ -1,7 +1,8 @@
 """Tracks which source offsets have reached an operator, so that lookups can wait for a derived table.
 
-With its progress, each sender reports the source offsets that its output includes. While a change is only partly sent,
-it reports no offsets. So no lookup sees a row after its old value was removed and before its new value has arrived.
+Each upstream task (sender) reports the source offsets that it has fully processed. While it has sent only part of an
+update, it reports no offsets. This prevents a lookup from running between the removal of a row's old value and the
+arrival of its new value.
 """
 
 from __future__ import annotations
@@ -11,11 +12,14 @@ from collections.abc import Collection, Mapping
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.topology import SourceNode
 
-Offsets = Mapping[tuple[str, int], int]  # by topic and partition; a missing one is 0
+Offsets = Mapping[tuple[str, int], int]  # by topic and partition; a missing offset counts as 0
 
 
 def has_reached(offsets: Offsets, ends: Offsets, topics: Collection[str]) -> bool:
-    """Return whether `offsets` have reached `ends` in all of `topics`. Empty `ends` mean not known yet."""
+    """Return whether `offsets` have reached `ends` in all of `topics`.
+
+    If `ends` is empty, the end offsets are not known yet, and count as not reached.
+    """
     if not ends:
         return not topics
     return all(offsets.get(place, 0) >= end for place, end in ends.items() if place[0] in topics)
@@ -41,7 +45,7 @@ class InputOffsets:
         if index not in self._inputs:
             return {}
         reports = [self._reports.get((index, partition), {}) for partition in range(self._partitions.get(index, 1))]
-        if isinstance(self._inputs[index].root.what, SourceNode):  # each sender reads another partition
+        if isinstance(self._inputs[index].root.what, SourceNode):  # each sender reads a different partition
             return {place: offset for report in reports for place, offset in report.items()}
         return {place: min(report.get(place, 0) for report in reports) for place in reports[0]}
 

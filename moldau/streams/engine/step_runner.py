@@ -1,7 +1,8 @@
 """Runs the stateless steps (filters, maps, sinks) on batches, and passes aggregations and joins to their task.
 
-A record that fails is reported and the others continue. A user's function runs once per record. If a later step needs
-the result for the old value of an updated row, that comes from a store; see `retractions` and `removed_rows`.
+A record that fails is reported, and the other records continue. A user's function runs once per record. When a row is
+updated, the function's result for the old value is read from a store instead of being computed again; see `retractions`
+and `removed_rows`.
 """
 
 from __future__ import annotations
@@ -93,9 +94,11 @@ class StepRunner:
         self._forward = hand_over
         self._formats = formats
         self._evaluator = Evaluator()
-        self.sent: dict[Step, SentResults] = {}  # by their receivers
-        self._stored_origins: set[int] = set()  # the batch's retractions that have results in all of `sent`
-        # Only set in a rebuild, where side effects are skipped. It returns the records that a step may get, if any.
+        self.sent: dict[Step, SentResults] = {}  # the stored results, by receiving step
+        # The indexes of the current batch's retractions for which every store in `sent` has a result.
+        self._stored_origins: set[int] = set()
+        # This filter is set only during a rebuild, which also skips side effects. It returns the records that a step
+        # may process, or None.
         self.replay: Callable[[Step, ColumnBatch], ColumnBatch | None] | None = None
 
     def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
@@ -127,7 +130,8 @@ class StepRunner:
         if not len(batch):
             return
         for following in step.next:
-            # Branches run one after the other, so the last one may change the values, unless a receiver holds them.
+            # A user's function may mutate its values, so each branch gets a copy. The last branch needs no copy, unless
+            # an earlier branch is still buffering the values.
             is_held = len(step.next) > 1 and any(sent.held for sent in self.sent.values())
             needs_copy = (is_held or following is not step.next[-1]) and calls_functions(following)
             for piece in attempted(batch, rejections, ColumnBatch.copied) if needs_copy else [batch]:
@@ -167,7 +171,7 @@ class StepRunner:
         """Pass the output of `step` to a sink, a route or a stateful step."""
         if isinstance(what := receiver.what, RouteNode) and what.format in REGISTRY_FORMATS:
             batch, sinks = for_topics(batch, step), {sink.topic: sink for sink in _sinks_of(receiver)}
-            for topic in batch.frame[TARGET].unique(maintain_order=True):  # each has its own schema
+            for topic in batch.frame[TARGET].unique(maintain_order=True):  # each topic has its own schema
                 routed = batch.having(batch.frame.filter(batch.frame[TARGET] == topic))
                 self.sinks.send(sinks[topic], routed, rejections, is_table=step.is_table)
         elif isinstance(what, SinkNode | RouteNode):
@@ -176,7 +180,7 @@ class StepRunner:
             self._forward(receiver, _handed_over(_settled(batch, step), receiver), rejections)
 
     def _outputs(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
-        """Yield the results of a stateless step. A batch with failing records may give several."""
+        """Yield the output batches of a stateless step. If records fail, the input may be split into several."""
         match what := step.what:
             case FilterNode():
                 yield from self._evaluator.filtered(what.predicate, batch, rejections)
@@ -194,7 +198,8 @@ class StepRunner:
             case PeekNode() if self.replay is not None:
                 yield batch
             case PeekNode():
-                # The retraction of a failed row would pass, so an operator must get the row too.
+                # Pass a failed row on if a later operator takes retractions. Retractions skip the function, so the
+                # operator would otherwise get the retraction of a row that it never received.
                 keeps_failed = step.is_updating and needs_retractions(step)
                 yield peeked(what.function, batch, rejections, keeps_failed=keeps_failed)
             case EncodeNode() if isinstance(what.output, RouteNode):
@@ -266,9 +271,9 @@ class StepRunner:
 def _skips_stored_rows(step: Step, plans: Sequence[SentPlan], batch: ColumnBatch) -> bool:
     """Return whether old values can be dropped before `step`, because their results are stored.
 
-    `plans` are the paths with stored results that pass through `step`. Old values are still needed by `map_record`, to
-    set the headers of tombstones. A batch with metadata updates needs them too, because an old value shows whether such
-    an update concerns a receiver.
+    `plans` describes the paths with stored results that pass through `step`. Old values are kept in two cases.
+    `map_record` needs them to set the headers of tombstones. In a batch with metadata-only updates, they show which
+    receivers each update reaches.
     """
     sets_headers = any(isinstance(later.what, RecordMapNode) for plan in plans for later in plan.path)
     return any(plan.first is step for plan in plans) and not sets_headers and SAME_VALUE not in batch.frame.columns
@@ -284,7 +289,10 @@ def _sinks_of(route: Step) -> list[SinkNode]:
 
 
 def _settled(batch: ColumnBatch, step: Step) -> ColumnBatch:
-    """Mark the rows that the stateless steps up to `step` have removed. Stateful steps do that themselves."""
+    """Mark the rows that the stateless steps up to `step` have removed.
+
+    The output of a stateful step is returned unchanged, because it already has these marks.
+    """
     is_stateless = isinstance(step.what, FilterNode | MapNode | StatelessNode | AsyncNode)
     return with_removals(batch, step) if is_stateless else batch
 
@@ -294,7 +302,8 @@ def _handed_over(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
     if ROW_KEY not in batch.frame.columns:
         return batch
     operator = receiver.what.operator.what if isinstance(receiver.what, InputNode) else None
-    if isinstance(operator, AsyncNode):  # it keeps a row's changes in order only while their key is the same
+    # An async step orders changes only per key, so the current key must be part of the row's identity.
+    if isinstance(operator, AsyncNode):
         return with_row_keys(batch)
     is_needed = isinstance(operator, OperatorNode) and operator.takes_row_keys
     return batch if is_needed else batch.having(batch.frame.drop(ROW_KEY))
@@ -320,10 +329,11 @@ def _split_targets(batch: ColumnBatch) -> ColumnBatch:
 
 
 def _topic_name(result: object) -> str:
+    """Validate the result of a routing function, and return it as a topic name."""
     name = result.value if isinstance(result, Enum) else result
     if not isinstance(name, str):
         raise TypeError(f"the function of to must return the name of a topic, not {result!r:.60}")
-    name.encode()  # a column cannot hold a lone surrogate
+    name.encode()  # raises for a lone surrogate, which a column cannot hold
     return name
 
 
@@ -337,7 +347,8 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
     keys = group_keys(results.select(list(what.group.kinds)), nulls=what.group.has_nulls)
     times = pl.Series(results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64)
     numbers = [row_numbers(name, len(keys)) for name in (ROW, ORIGIN)]
-    columns = [keys.alias(KEY), times.alias(TIME), times.alias(STREAM_TIME), *numbers]  # a result is never late
+    # The stream time equals the timestamp, so that a result never counts as late.
+    columns = [keys.alias(KEY), times.alias(TIME), times.alias(STREAM_TIME), *numbers]
     if what.reduces:
         values = ValueSerde(table.value).decode(results[REDUCED].to_list())
         columns += [results[name] for name in (CHANGE, HEADERS) if name in results]

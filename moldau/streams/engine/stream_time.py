@@ -1,14 +1,15 @@
 """Tracks the stream time and the idleness of source partitions.
 
-The stream time of a partition is its highest timestamp so far, capped at the wall clock. A record that is more than
-`ahead` in the future does not advance it.
+The stream time of a partition is its highest timestamp so far, capped at the wall clock. A record does not advance the
+stream time if its timestamp exceeds the clock by more than the stream's `ahead` option.
 
-A partition is idle when it has been read to its end and has received nothing for `idle`. With `--once`, only empty
-partitions are idle. A step's watermark is the earliest stream time of its partitions that are not idle. While all are
-idle, it advances with the clock.
+A partition is idle when it has been read to its end and has received nothing for the duration `idle`. With `--once`,
+only empty partitions are idle. A step's watermark is the lowest stream time of its active partitions. While all
+partitions are idle, the watermark advances with the clock.
 
-Only data makes a record late. Idleness may close a window sooner, but that result can be corrected. This is why
-`TimeProgress` has two times.
+A record counts as late only if newer records have passed its window. Idleness may close a window sooner, but a record
+that arrives afterwards still corrects the result. `TimeProgress` therefore has two times: one from the data alone, and
+one that includes idle time.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class ClockMode(Enum):
     """Says which records with future timestamps move a test's clock forward. A real clock uses NONE."""
 
     NONE = 0
-    NEAR = 1  # records at most the stream's `ahead` after the latest time
+    NEAR = 1  # only records that exceed the latest time by at most the stream's `ahead` option
     ALL = 2
 
 
@@ -95,11 +96,12 @@ class StreamTime:
         self.shown = int(shown) if shown else UNKNOWN
         self._source = source
         self._clock = clock
-        self._earlier_quiet_ms = int(quiet or 0)  # before the restart
+        self._earlier_quiet_ms = int(quiet or 0)  # the time without records before the last restart
         self._quiet_since_ms: int | None = None
         self._quiet_ms = 0
 
     def encode(self) -> str:
+        """Return the stream time and the time without records, as text for the offset metadata."""
         if self.shown == UNKNOWN:
             return ""
         quiet_ms = self._earlier_quiet_ms + self._quiet_ms
@@ -148,7 +150,7 @@ class StreamTime:
             if self._clock.once:
                 return TimeProgress(self.shown, self.shown, empty, ended=True)
             if idle_ms is not None and empty:
-                if self._clock.follows is ClockMode.ALL:  # a test that does not set the clock waits for nothing
+                if self._clock.follows is ClockMode.ALL:  # in a test without a clock, it is idle at once
                     return TimeProgress(idle=True)
                 return TimeProgress(idle=max(self._quiet_ms, self._clock.followed_ms - self._quiet_since_ms) >= idle_ms)
             if idle_ms is not None and self._quiet_ms >= idle_ms:

@@ -1,6 +1,6 @@
-"""Passes the records of a topic's table on to the operators that compute its versions.
+"""Forwards a table's input records to the operators that keep the history of its rows for lookups.
 
-The table's own output is not enough, because it has only the last change of each key in a commit. A newly added
+Those operators cannot use the table's output, which has only the last change of each key in a commit. A newly added
 operator first gets the table's stored rows, so that a lookup can be added to an existing table.
 """
 
@@ -60,6 +60,7 @@ class TableRelay:
 
 
 def _send_stored(shuffle: ShuffleWriter, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
+    """Send stored rows with the earliest possible time, so that they precede all later versions."""
     if present := [row for row in rows if row[1] is not None]:
         frame = pl.DataFrame(present, {GROUP_KEY: pl.Binary, VALUE: pl.Binary}, orient="row")
         time = pl.lit(BEGINNING, pl.Int64)

@@ -88,8 +88,10 @@ from moldau.worker.renamed_fields import sampling
 
 logger = logging.getLogger("moldau.streams")
 
-_LAST_MS = 1 << 61  # leaves room for the arithmetic of windows
-_SECONDS = range(10**9, 10**10)  # as seconds these are the years 2001 to 2286, as milliseconds early 1970
+_LAST_MS = 1 << 61  # the highest valid timestamp; low enough that window arithmetic cannot overflow
+# Timestamps in this range are probably seconds. As seconds they are the years 2001 to 2286, and as milliseconds early
+# 1970.
+_SECONDS = range(10**9, 10**10)
 
 
 class StreamTask(Protocol):
@@ -114,8 +116,8 @@ class Subtopology:
         self.policy = policy
         self.runner = StepRunner(write, self._forward, formats)
         self.sinks = self.runner.sinks
-        self.frontier = Frontier()  # of the root's output, at the last commit
-        self._newest = UNKNOWN  # the highest stream time of that output, unless the root is a source
+        self.frontier = Frontier()  # how far the root's output was written at the last commit
+        self._newest = UNKNOWN  # the highest stream time in the root's output; not tracked for sources
         self._targets: dict[int, Target] = {}  # by the id of their step
         self._places: tuple[Timestamps, Timestamps]
         self._topics: pl.Series | None = None
@@ -164,7 +166,7 @@ class Subtopology:
         if has_partly_late(window, table.group.grace_ms, frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy()):
             self._has_partly_late = True
             logger.warning(
-                "table %s: a record came after some of its windows had closed, and counts only in the others. "
+                "table %s: a record came after some of its windows had closed, and counts only in the open ones. "
                 "Raise grace=. This is logged once for each partition",
                 table.name,
             )
@@ -193,7 +195,8 @@ class Subtopology:
             frame = parts.frame
             origins = frame.drop_in_place(ORIGIN).to_numpy()
             partitions, offsets = (column[origins] for column in self._places)
-            if self._topics is not None:  # parts do not carry a topic
+            # Partial aggregates do not store a topic, so mark the offsets from any other topic as unknown.
+            if self._topics is not None:
                 is_own = (self._topics[origins] == self.policy.source.topic).fill_null(False)
                 offsets = np.where(is_own.to_numpy(), offsets, -1)
             records = frame.drop_in_place(RECORDS).cast(pl.Int64)
@@ -240,9 +243,10 @@ class StreamReader:
         self._table_rows = TableRows(*place)
         self._needs_source_columns = reads_source_columns(flow.root)
         self._warnings = warnings  # shared by all readers
-        self._samples = sampling(17)  # of batches
+        self._samples = sampling(17)  # selects the batches to check for renamed fields
 
     def feed(self, records: RecordColumns) -> None:
+        """Convert a partition's records and run the stream's steps on them."""
         if not isinstance(self._converter, TableChanges) and (kinds := repeated_kinds(records)):
             records = self._without_repeats(records, kinds)
 
@@ -399,7 +403,7 @@ class SourceTask:
         self._start_offset = start_offset
         self.streams = streams
         self.copies = copies
-        self.progress: list[tuple[Step, TimeProgress]] = []  # of each stream, at the last commit
+        self.progress: list[tuple[Step, TimeProgress]] = []  # each stream's progress at the last commit
 
     def feed(self, records: RecordColumns) -> None:
         for copy in self.copies:
@@ -412,10 +416,12 @@ class SourceTask:
                 stream.feed(records.slice(skipped, len(records)))
 
     def wait(self, fetched_ms: int) -> None:
+        """Tell the streams that a fetch at this time found no new records."""
         for stream in self.streams:
             stream.time.wait(fetched_ms)
 
     def reached(self, offset: int) -> None:
+        """Tell the table copies and repartition writers that all records before `offset` were fed."""
         for copy in self.copies:
             copy.reached(offset)
         for stream in self.streams:
@@ -461,7 +467,8 @@ class JoinTask:
         self._value = left.value
         self._left = ValueSerde(left.value)
         self._times = SourceTimes()
-        self._shown = int(times) if times else UNKNOWN  # until every source partition has reported again
+        # Use the committed stream time until every source partition has reported its time again.
+        self._shown = int(times) if times else UNKNOWN
 
     def feed(self, records: RecordColumns) -> None:
         """Decode repartitioned stream records, join them, and run the later steps on the results."""

@@ -61,17 +61,17 @@ class TopicFormats:
         self._registry = registry
         self._renamed = RenamedFields("moldau.streams", "declare both names in the class, each with a default")
         self._plan = plan
-        self.topic_exists: Callable[[str], bool] = lambda _: True  # for routes; a worker asks the cluster
+        self.topic_exists: Callable[[str], bool] = lambda _: True  # a worker replaces this with a real check
         self._sinks = {step.what: step.value for step in plan.steps if isinstance(step.what, SinkNode)}
         self._encoders: dict[SinkNode, ValueEncoder] = {}
         self._key_encoders: dict[tuple[str, str, Any], KeyEncoder] = {}
         streams = [plan.stream_of(root) for roots in plan.sources.values() for root in roots]
         tables = [join.what.table for join in plan.joins.values()]
         sources: list[SourceNode | TableSource] = [*streams, *tables]
-        # The values of other tables are decoded only when they are looked up.
+        # Select the sources whose values are decoded on arrival. Other tables decode a value only when it is looked up.
         decoded = [source for source in sources if isinstance(source, SourceNode) or source.timestamp or source.changes]
         self._with_schemas = {source.topic for source in decoded if source.format in REGISTRY_FORMATS}
-        # The source topics from which a table is restored, whose values may have their schema ids in headers.
+        # Tables are restored directly from these topics, so the restore must look for schema ids in the headers.
         self.restored_with_schemas = {
             join.table for join in plan.joins.values() if not join.copied and join.what.table.format in REGISTRY_FORMATS
         }
@@ -172,7 +172,8 @@ class TopicFormats:
         if source.key_format in JAVA_NUMBERS:
             return partial(java_number, source.key_format)
         read = self.payload_reader(source.topic, source.key_format)
-        return read if source.changes or is_by_name else in_one_order(read)  # a primary key may be reordered
+        # Change events may reorder their key's fields, because a table's primary key can be redefined.
+        return read if source.changes or is_by_name else in_one_order(read)
 
     def payload_reader(self, topic: str, form: str, rows: RowFormat | None = None) -> PayloadReader:
         """Return a function that decodes a key or value into plain Python data and its column types."""
@@ -183,9 +184,9 @@ class TopicFormats:
         return json_payload if form == JSON else msgpack_payload
 
     def check_fields(self, source: SourceNode | TableSource, value: ValueType, data: bytes | None) -> None:
-        """Warn if a source's value seems to have a renamed field. Change events have a check of their own."""
+        """Warn if a source's value seems to have a renamed field. Change events are checked elsewhere."""
         if data and not source.changes and row_format(value.type) is None:
-            with suppress(Exception):  # the decoder reports an unreadable value, whatever its format raises
+            with suppress(Exception):  # ignore an unreadable value here, because the decoder reports it
                 fields, _ = self.payload_reader(source.topic, source.format)(data)
                 self._renamed.check(value.type, fields, f"a record of {source.topic}")
 
@@ -227,6 +228,7 @@ class TopicFormats:
         return lambda _: None
 
     def _avro(self, topic: str, value: ValueType, needed: list[str] | None) -> AvroProjection | None:
+        """Return a columnar Avro reader for the fields `needed`, or None if the type is not supported."""
         from moldau.streams.columnar.avro_projection import avro_projection
 
         return avro_projection(value.type, needed, self.registry.of_topic(topic).avro_type) if value.is_struct else None

@@ -50,7 +50,7 @@ T = TypeVar("T")
 
 
 class Evaluator:
-    """Evaluates expressions and functions of the value, and keeps the compiled expressions."""
+    """Evaluates expressions and user functions on batches, and caches the compiled expressions."""
 
     def __init__(self) -> None:
         self._compiled: dict[tuple[int, int], tuple[pl.Expr, list[str]]] = {}  # by the ids of expression and type
@@ -108,7 +108,7 @@ class Evaluator:
         """
         compiled = {name: self._compile(expr, batch.value) for name, expr in what.computed.items()}
         inputs = batch.with_fields(dict.fromkeys(field for _, fields in compiled.values() for field in fields))
-        # Built from columns, because a query costs ten times as much where fields only pass through.
+        # Assemble the frame from its columns. A polars query is ten times slower for fields that only pass through.
         columns = inputs.to_dict() | {ROW: row_numbers(ROW, len(batch))}
         known = {name: field for name, field in what.passed.items() if field in columns}
         first, *outputs = (column for name, column in columns.items() if name.startswith("\0"))
@@ -135,7 +135,8 @@ class Evaluator:
             added = zip(*fields.values(), strict=True)
             return [{**old, **dict(zip(fields, row, strict=True))} for old, row in zip(values, added, strict=True)]
 
-        # Reading a field of a function's result, or a nested one, may fail; the caller finds the record.
+        # Build the rows lazily only if that cannot fail. Reading a nested field, or a field of a function's result, may
+        # raise, and the error must occur now so that the caller can find the record.
         is_safe = all(
             name in known or (not batch.has_rows and field in batch.value.schema) for name, field in what.passed.items()
         )
@@ -154,7 +155,7 @@ def keyed_by_fields(fields: Sequence[str], batch: ColumnBatch) -> ColumnBatch:
     frame = drop_columns(frame, *(name for name in frame.columns if name.startswith(RECORD_MARK)))
     if fields:
         return batch.having(with_keys(frame, group_keys(select_columns(frame, fields), nulls=True)))
-    if CHANGE in frame.columns:  # without a key, a new value cannot replace the old one
+    if CHANGE in frame.columns:  # retract explicitly, because without a key no new value replaces the old one
         frame = frame.with_columns(frame[CHANGE].set(frame[CHANGE] < 0, int(ChangeKind.RETRACT)))
     return batch.having(frame.with_columns(pl.lit(None, pl.Binary).alias(KEY)))
 
@@ -232,8 +233,8 @@ def mapped_records(
 
     results = _results(apply, _stream_records(batch), batch, rejections)
     for at, delete in deletes.items():
-        # The old row decides which keys get tombstones. Their headers come from the delete, unless the function fails
-        # for it.
+        # Take the tombstones' keys from the function's results for the old row, and their headers from its results for
+        # the delete. If the second call fails, keep the old row's headers.
         with suppress(*RECORD_ERRORS):
             results[at] = [(*row[:-1], other[-1]) for row, other in zip(results[at], apply(delete), strict=True)]
     if SAME_VALUE in frame.columns:
@@ -242,7 +243,7 @@ def mapped_records(
     keys, values, times, row_headers, headers = zip(*rows, strict=True) if rows else ((), (), (), (), ())
     outputs = with_keys(outputs, pl.Series(keys, dtype=pl.Binary)).drop(HEADERS, SAME_VALUE, strict=False)
     added = [pl.Series(TIME, times, pl.Int64), row_numbers(ROW, len(rows))]
-    if ROW_TIME in outputs.columns:  # unless the function sets another time, a change keeps its own
+    if ROW_TIME in outputs.columns:  # keep the time of the change, unless the function has set a new timestamp
         added[0] = outputs[TIME].zip_with(added[0].eq_missing(outputs[ROW_TIME]), added[0])
         added += [pl.Series(ROW_TIME, times, pl.Int64), pl.Series(ROW_HEADERS, row_headers, pl.Binary)]
     if any(headers):
@@ -299,7 +300,8 @@ def _record_row(record: object, fixed_time: int | None) -> tuple[Any, ...]:
         raise ValueError("map_record cannot change the timestamp before a stateful step: use app.stream(timestamp=...)")
     headers = record.headers.items() if isinstance(record.headers, dict) else record.headers
     cell = pack_headers(headers)
-    return _key(record.key), record.value, time, cell, cell  # the headers to read, and to write
+    # The headers are returned twice: once for later steps to read, and once to be written.
+    return _key(record.key), record.value, time, cell, cell
 
 
 def _results(
@@ -337,7 +339,8 @@ def _flattened(batch: ColumnBatch, lists: list[Any]) -> tuple[pl.DataFrame, list
 
 def _not_coroutine(result: Any) -> Any:
     """Return a function's result. Raise TypeError if it is a coroutine."""
-    if type(result) is CoroutineType:  # of a lambda around an `async def`; it would never run, and always be true
+    # A lambda that calls an `async def` function returns a coroutine, which would never run and always count as true.
+    if type(result) is CoroutineType:
         result.close()
         raise TypeError("the function must be a plain function, but it returned a coroutine")
     return result

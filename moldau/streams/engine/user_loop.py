@@ -15,8 +15,8 @@ from moldau.streams.dsl.async_steps import Lifespan
 logger = logging.getLogger("moldau.streams")
 
 _POLL_S = 0.05
-_CANCEL_S = 1.0  # for cancelled calls to end
-_STOP_S = 5.0  # for cancelled calls and the lifespans to end
+_CANCEL_S = 1.0  # how long to wait for cancelled calls to end
+_STOP_S = 5.0  # how long to wait in total for cancelled calls and lifespans to end
 
 
 class UserLoop:
@@ -68,9 +68,10 @@ class UserLoop:
             future.cancel()
 
     def close(self) -> None:
-        """Cancel all calls and leave the lifespans, within a few seconds whatever they do."""
+        """Cancel all calls and exit the lifespans. Give up after a few seconds if they do not stop."""
         if self._loop is not None and threading.current_thread() is self._thread:
-            # The garbage collector closes a test driver on any thread, and this one cannot wait for itself.
+            # The garbage collector may close a test driver on the loop's own thread, which cannot wait for itself.
+            # Close from a new thread instead.
             threading.Thread(target=self.close, daemon=True).start()
             return
         loop, self._loop = self._loop, None
@@ -94,6 +95,7 @@ class UserLoop:
         return self._loop
 
     async def _tracked(self, calls: Coroutine[Any, Any, None]) -> None:
+        """Await `calls`, and register the task so that a shutdown can wait for it."""
         task = asyncio.current_task()
         assert task is not None
         self._tasks.add(task)
@@ -101,7 +103,10 @@ class UserLoop:
         await calls
 
     async def _live(self, started: Future[None]) -> None:
-        """Enter the lifespans, and leave them at the stop. Task groups and cancel scopes need one task for both."""
+        """Enter the lifespans, and exit them when the program stops.
+
+        Both happen in this one task, as task groups and cancel scopes require.
+        """
         async with AsyncExitStack() as stack:
             for lifespan in self._lifespans:
                 await stack.enter_async_context(lifespan())
@@ -109,6 +114,7 @@ class UserLoop:
             await self._stop.wait()
 
     async def _end(self) -> None:
+        """Wait briefly for cancelled calls, and then exit the lifespans."""
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=_CANCEL_S)
         self._stop.set()

@@ -7,22 +7,24 @@ import sys
 import time
 from collections.abc import Callable
 
-WORK_S = 1.0  # for all operators together
-_TIGHT_ROWS = 1 << 15  # for all operators together, because the changes of a transaction cannot spill
+WORK_S = 1.0  # the time that all operators together may work in one commit
+# The row limit per commit when memory is low. It is needed because uncommitted changes cannot spill to disk.
+_TIGHT_ROWS = 1 << 15
 _PIECE_S = 0.3
 _LARGEST_PIECE = 1 << 16  # rows
-_LARGEST_CALLING_PIECE = 4096  # a function may become slow at any time
+_LARGEST_CALLING_PIECE = 4096  # a lower row limit for user functions, which may suddenly become slow
 
 
 class WorkBudget:
     """Limits the work of each commit, by running it in pieces whose size adapts to their duration.
 
-    The budget outlives an engine, so a piece that made its transaction time out is repeated in smaller pieces.
+    The same budget is used after the engine restarts. So if a piece of work caused a transaction timeout, it is retried
+    in smaller pieces.
     """
 
     def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
         self.seconds = seconds
-        self.deadline_s = math.inf  # of the running piece
+        self.deadline_s = math.inf  # when the running piece must end
         self._left_s = WORK_S
         self._left_rows = sys.maxsize
         self.calling_rows = _LARGEST_CALLING_PIECE

@@ -1,13 +1,13 @@
 """Divides a program's tasks among the members of its consumer group.
 
 There is a task for each partition of the input and repartition topics. With `range`, the group assigns every topic.
-With `cooperative-sticky`, it assigns only the *anchor*, which is the input with the most partitions. The owner of the
-anchor's partition N runs partition N of all inputs. If that assignor got all topics, it would separate the sides of a
-join, and balance only the total.
+With `cooperative-sticky`, the group assigns only the *anchor*, which is the input with the most partitions. The owner
+of the anchor's partition N runs partition N of all inputs. The anchor is needed because the sticky assignor only
+balances the total number of partitions, and could give the two sides of a join to different members.
 
-The broker fences a member's offsets by its generation, whichever topics they are for. But it cannot tell that members
-with different anchors would run the same tasks. So each member names its anchor in its client id, and a new member
-waits while another one has a different anchor:
+The broker fences offset commits by the member's generation, even for topics that the member does not subscribe to. But
+the broker cannot detect that members with different anchors would run the same tasks. So each member names its anchor
+in its client id, and a new member waits while any other member has a different anchor:
 
     client.id  moldau+anchor=orders@10.0.0.5:8084
 """
@@ -61,7 +61,7 @@ class TaskAssignor:
             (topic, partition)
             for _, partition in assigned
             for topic, count in self._inputs.items()
-            if partition < count or topic == self.anchor  # the caller must notice added partitions
+            if partition < count or topic == self.anchor  # keep added anchor partitions, so that the caller sees them
         ]
 
     def check(self, members: Iterable[MemberDescription]) -> None:
@@ -75,5 +75,5 @@ class TaskAssignor:
                 raise KafkaError(
                     ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
                     f"the process at {member.host} divides the tasks by {theirs}, and this one by {ours}: "
-                    "it starts when the processes of the program's other version have stopped",
+                    "this process starts when the processes of the program's other version have stopped",
                 )

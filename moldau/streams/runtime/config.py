@@ -12,7 +12,7 @@ from moldau.serialization.settings import is_serializer_setting
 from moldau.streams.runtime.start_position import SETTING, check_start
 from moldau.worker.listener import ListenerSecurity
 
-COMMIT_INTERVAL_MS = 100  # as Kafka Streams with exactly_once_v2
+COMMIT_INTERVAL_MS = 100  # the default of Kafka Streams with exactly_once_v2
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class StreamsConfig:
         1 << 30,
         at_least=0,
         at_most=LONG_MAX,
-        doc="The memory for all state stores, which `--processes` divides. The rest spills to `state.dir`.",
+        doc="The memory for all state stores, shared among `--processes`. Excess state spills to `state.dir`.",
     )
     snapshot_interval_ms: int = option(
         "moldau.snapshot.interval.ms",
@@ -87,7 +87,7 @@ class StreamsConfig:
         "moldau.rebuild.checkpoint.ms",
         5_000,
         at_least=0,
-        doc="The least time between the checkpoints from which a killed rebuild continues.",
+        doc="The minimum time between checkpoints, from which an interrupted rebuild resumes.",
     )
 
     @property

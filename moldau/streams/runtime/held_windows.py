@@ -19,7 +19,7 @@ from moldau.streams.engine.frontiers import grouping_of
 
 logger = logging.getLogger("moldau.streams")
 
-_LAG_MINUTES = 10  # partitions always end at slightly different times
+_LAG_MINUTES = 10  # warn only from this lag on, because partitions always end at slightly different times
 
 
 def warn_of_held_windows(engine: StreamEngine) -> None:
@@ -28,7 +28,7 @@ def warn_of_held_windows(engine: StreamEngine) -> None:
     lags: dict[Partition, int] = {}
     for step in filter(_waits_for_event_time, graph.stages):
         sources = [times[source] for source in graph.before([step]).intersection(times) if not source.is_table]
-        if isinstance(step.what, AsofJoinNode):  # each side waits for the other
+        if isinstance(step.what, AsofJoinNode):  # compare across both sides, because each waits for the other
             sources = [list(chain.from_iterable(sources))]
         for partitions in filter(None, sources):
             oldest, place = min(partitions)
@@ -37,7 +37,7 @@ def warn_of_held_windows(engine: StreamEngine) -> None:
         if minutes >= _LAG_MINUTES:
             logger.warning(
                 "%s-%d ends %d minutes before another partition, so the later results wait for it. To get them, run "
-                "without --once, or write a newer record to it",
+                "without --once, or write a newer record to that partition",
                 *(*place, minutes),
             )
 

@@ -1,8 +1,8 @@
 """Detects that an input topic has gained partitions, before any later work is committed.
 
-Otherwise windows would become final without the new partitions, and the state of moved keys would be split. The
-partition counts are checked every five seconds. A program with state also checks them before each commit with records.
-After a change, all tasks restart from the last commit.
+Without this check, windows would close without the records of the new partitions, and a key that moves to another
+partition would have state in two tasks. The partition counts are checked every five seconds. A program with state also
+checks them before each commit that has records. After a change, all tasks restart from the last commit.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from moldau.streams.dsl.plan import ExecutionPlan
 logger = logging.getLogger("moldau.streams")
 
 _TIMEOUT_S = 1.0
-_QUIET_S = 5.0  # between checks without records, and after one that failed
+_QUIET_S = 5.0  # the interval between checks while no records arrive, or after a failed check
 
 
 def keyed_topics(plan: ExecutionPlan) -> list[str]:
-    """Return the input topics whose own partitioning decides where a key's state is."""
+    """Return the input topics that feed state without a repartition, so their partition count must not change."""
     topics = [table.source for table in plan.tables.values() if not table.repartition]
     for join in plan.joins.values():
         if join.table in plan.inputs:  # false for a global table
@@ -50,7 +50,7 @@ class PartitionWatch:
         self._due_s = time.monotonic() + _QUIET_S
         try:
             grown = [topic for topic, count in self._known.items() if self._count(topic) > count]
-        except KafkaException as error:  # one broker that is down must not stop the commits
+        except KafkaException as error:  # skip the check, so that one unavailable broker does not stop commits
             logger.debug("cannot look up the partitions of the input topics: %s", error)
             self._has_failed = True
             return
@@ -59,7 +59,7 @@ class PartitionWatch:
             raise more_partitions(grown)
 
     def _count(self, topic: str) -> int:
-        self._client.poll(0)  # renews an access token
+        self._client.poll(0)  # lets the client renew its access token
         metadata = self._client.list_topics(topic, _TIMEOUT_S).topics.get(topic)
         return 0 if metadata is None else len(metadata.partitions)
 

@@ -17,16 +17,20 @@ logger = logging.getLogger("moldau.streams")
 
 # The active segment is neither compacted nor deleted, so small segments keep the topics small.
 _SEGMENT_BYTES = str(50 << 20)
-# Unlimited retention, because a program may be stopped for long. Consumed records are purged.
-# A tenant's bounds may shorten it: the program then stops if it finds that unprocessed records were deleted.
+# Repartition topics have unlimited retention, because a program may be stopped for a long time. The program purges the
+# records that it has consumed. A tenant's limits may impose a shorter retention. The program then stops if unprocessed
+# records were deleted.
 _REPARTITION = {"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes": _SEGMENT_BYTES}
 _CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
 
-EnsureTopic = Callable[[str, int, dict[str, str]], int]  # as `ensure_topic`
+EnsureTopic = Callable[[str, int, dict[str, str]], int]  # takes a topic, partition count and configs
 
 
 def key_topic(app: str) -> str:
-    """Return the topic with the key that signs queries between processes. It exists only with logins."""
+    """Return the name of the topic that holds the key for signing queries between processes.
+
+    The topic exists only if HTTP logins are enabled.
+    """
     return f"{app}-query-key"
 
 
@@ -59,7 +63,8 @@ def planned_partitions(cluster: Admin, plan: ExecutionPlan, deleted: Collection[
     """
     kept = set(plan.internal_topics).difference(deleted)
     counts = cluster.partition_counts(kept) if kept else {}
-    missing = [topic for topic in plan.created_outputs if not cluster.has_topic(topic)]  # `diff` creates no topics
+    # Outputs may not exist yet, because `moldau streams diff` creates no topics.
+    missing = [topic for topic in plan.created_outputs if not cluster.has_topic(topic)]
     return _partition_counts(cluster, plan, lambda topic, count, _: counts.setdefault(topic, count), missing)
 
 
@@ -111,7 +116,7 @@ def _prepare_join(
     counts: dict[str, int] = {}
     if join.what.table.is_global:
         return counts
-    if join.copied and join.table in known:  # it shares the copy of an earlier join
+    if join.copied and join.table in known:  # this join shares an earlier join's copy of the table
         counts[join.table] = known[join.table]
     if not join.repartition:
         counts[join.source] = known[join.source]
@@ -148,7 +153,7 @@ def reset(cluster: Admin, plan: ExecutionPlan, earlier: Iterable[str] = ()) -> l
             cluster.delete_topic(topic)
             deleted.append(topic)
     for topic in (key_topic(plan.app), checkpoint_topic(plan.app), manifest_topic(plan.app)):
-        with suppress(KafkaException):  # a program need not have any permission on these
+        with suppress(KafkaException):  # these topics are optional, so the program may lack rights for them
             if cluster.has_topic(topic):
                 cluster.delete_topic(topic)
                 deleted.append(topic)
@@ -181,6 +186,7 @@ def ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str,
     # Check first, because CreateTopics needs the create right even for an existing topic.
     if not cluster.has_topic(topic) and cluster.create_unless_exists(topic, partitions, -1, configs):
         return partitions
-    # Another process may have just created it, and not all brokers know it yet.
+    # Wait for the topic's metadata. Another process may have just created the topic, so some brokers may not know it
+    # yet.
     (details,) = cluster.new_topics([topic])
     return len(details.partitions)

@@ -1,4 +1,4 @@
-"""Group membership: which partitions this process owns, and opening and closing their tasks.
+"""Tracks which partitions this process owns in its consumer group, and opens and closes their tasks.
 
 confluent-kafka's consumer runs the group protocol. Its partitions stay paused, because the bulk reader fetches them.
 
@@ -33,11 +33,15 @@ from moldau.streams.runtime.worker_context import WorkerContext
 logger = logging.getLogger("moldau.streams")
 
 _REQUEST_TIMEOUT_S = 30.0
-_SESSION_TIMEOUT_MS = 9000  # after which other processes take over from a killed one
+_SESSION_TIMEOUT_MS = 9000  # how long until other processes take over from a killed process
 _RESTORE_SLICE_S = 0.3  # after restoring for this long, the open tasks work for one commit interval
-_SECOND_ROUND_S = 3.0  # a new member gets its partitions only after their owners have revoked them
-_REJECTED_S = 60.0  # for members with another assignor to leave; longer than a killed one usually stays
-_RENEW_OFFSETS_S = 30.0  # less than the smallest offsets.retention.minutes
+# How long a new member expects a second rebalance. It gets partitions only after their previous owners have revoked
+# them.
+_SECOND_ROUND_S = 3.0
+# How long to wait for members with another assignor to leave. This is longer than a killed member usually stays in the
+# group.
+_REJECTED_S = 60.0
+_RENEW_OFFSETS_S = 30.0  # commit at least this often, so that offsets cannot expire
 
 
 class TaskRunner(Protocol):
@@ -90,13 +94,13 @@ class GroupMembership:
         self.watch: PartitionWatch
         self.confirm_state: Callable[[], None] = lambda: None  # raises if a rebuild has replaced the state
         self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
-        self._owned: set[Partition] = set()  # with cooperative rebalances
+        self._owned: set[Partition] = set()  # the owned partitions; used only with cooperative rebalances
         self._joined_as = ""  # the member id of the last assignment
         self._checked_as = ""  # the member id at the last `TaskAssignor.check`
-        self._rejected_s = 0.0  # since when `problem` has lasted
+        self._rejected_s = 0.0  # when the group began to reject this process
         self.problem = ""  # why the group rejects this process
         self._renew_s = time.monotonic() + _RENEW_OFFSETS_S
-        self._is_revoked = False  # by an eager rebalance that is not complete
+        self._is_revoked = False  # true while an eager rebalance is in progress
         self._is_closing = False
         self._slice_due_s = 0.0
         self._is_lost = False
@@ -128,7 +132,8 @@ class GroupMembership:
     def must_renew_offsets(self) -> bool:
         """Whether a commit is due even without records.
 
-        A group's offsets expire for the topics that it does not subscribe to.
+        The broker expires a group's offsets for topics that the group does not subscribe to, so they must be committed
+        again regularly.
         """
         return bool(self._assignor.anchor and self.open) and time.monotonic() >= self._renew_s
 
@@ -160,7 +165,9 @@ class GroupMembership:
 
     def metadata(self) -> Any:
         """Return the group metadata for a transaction's offsets. Raise KafkaError if this member has expired."""
-        if self.member != self._joined_as:  # without a member id, the broker would check no generation
+        # Check the member id here. If it were empty, the broker would accept the offsets without checking the
+        # generation.
+        if self.member != self._joined_as:
             raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "our partitions were reassigned to other members")
         return self._consumer.consumer_group_metadata()
 
@@ -174,8 +181,8 @@ class GroupMembership:
 
         Other errors are ignored: they are transient, or will fail a later request.
         """
-        # Remove a killed predecessor only once this process is joining. An empty group would wait for
-        # group.initial.rebalance.delay.ms.
+        # Remove the member of a killed earlier process only after this process has begun to join. Otherwise the group
+        # would become empty, and wait for group.initial.rebalance.delay.ms.
         if self._identity.has_predecessor and (self.member or self.problem):
             self._identity.remove_predecessor(self._worker.connection)
         message = self._consumer.poll(0)
@@ -183,7 +190,8 @@ class GroupMembership:
         if denied:
             raise denied
         error = None if message is None else message.error()
-        if error is not None and error.code() == ErrorCode.GROUP_MAX_SIZE_REACHED:  # also a tenant's limit on groups
+        # This error is also returned when a tenant has reached its limit on groups.
+        if error is not None and error.code() == ErrorCode.GROUP_MAX_SIZE_REACHED:
             raise KafkaError(ErrorCode.GROUP_MAX_SIZE_REACHED, f"cannot join group {self._app}: {error.str()}")
         if error is not None and error.code() == ErrorCode.INCONSISTENT_GROUP_PROTOCOL:
             self._wait_for_admission()
@@ -217,13 +225,13 @@ class GroupMembership:
         if self.is_cooperative:
             self._owned.update(assigned)
             self._runner.expect_work(0 if self._owned else _SECOND_ROUND_S)
-            if assigned or not self._owned:  # a restore continues through the rounds that change nothing here
+            if assigned or not self._owned:  # an unchanged assignment must not interrupt a restore
                 self._assigned = list(self._owned)
             return
         self._assigned, self._is_revoked = assigned, False
-        # Release moved partitions at once, because the next assignment may return one after another member has advanced
-        # it. A new member id means that this member expired after revoking its partitions. It gets no callback for
-        # that, and must release them all.
+        # Close the tasks of moved partitions at once. A later assignment may give a partition back after another member
+        # has processed it, and its state would be stale. A new member id means that this member expired during the
+        # rebalance. No callback reports that, so close all tasks in this case.
         self._release(self.open.difference(assigned if self._joined_as == joined_before else ()))
 
     def _revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
@@ -235,14 +243,14 @@ class GroupMembership:
             self.owns_partitions, self._is_revoked, self._assigned = False, True, None
             consumer.unassign()
             return
-        if not self._is_closing:  # else the state stays, for the last snapshot and for queries
+        if not self._is_closing:  # when closing, keep the state for the last snapshot and for queries
             self._owned.difference_update(self._tasks(partitions))
             self._assigned = list(self._owned)
             self._release(self.open - self._owned)
         consumer.incremental_unassign(partitions)
 
     def _lose(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
-        # Other members reprocess what was not committed, and may already have advanced.
+        # Do not commit. Other members reprocess the uncommitted records, and may already have done so.
         if self.is_cooperative:
             consumer.incremental_unassign(partitions)
         else:
@@ -254,6 +262,7 @@ class GroupMembership:
         return self._assignor.tasks((entry.topic, entry.partition) for entry in partitions)
 
     def _release(self, gone: set[Partition]) -> None:
+        """Stop reading these partitions and close their tasks."""
         self._runner.stop_reading(gone)
         for place in gone:
             self._engine.close(*place)
@@ -261,7 +270,8 @@ class GroupMembership:
 
     def _begin(self) -> None:
         """Restore and open the tasks of newly assigned partitions. Tasks that are already open keep their state."""
-        # A joined table opens before its stream, which may work while later partitions are restored.
+        # Open joined tables before their streams, because a stream may start working while other partitions are being
+        # restored.
         new = sorted(set(self._assigned or ()) - self.open, key=lambda at: (not self._engine.is_replayed(at[0]), at))
         self._assigned = None
         if self.is_cooperative and self._checked_as != self._joined_as:
@@ -276,7 +286,7 @@ class GroupMembership:
         if grown:
             raise more_partitions(sorted(grown))
         if self.owns_partitions:
-            self._runner.commit()  # a restore may take longer than a transaction may
+            self._runner.commit()  # commit first, because the restore may exceed the transaction timeout
             self._runner.pause_backlogged()
         elif self.open:
             self.owns_partitions = True
@@ -289,7 +299,7 @@ class GroupMembership:
         offsets = {place: stored.offset for place, stored in zip(new, known, strict=True)}
         self._engine.start_offsets |= {(at.topic, at.partition): start_offset(at.metadata or "") for at in known}
         self._engine.stored_frontiers |= {(at.topic, at.partition): stored_frontiers(at.metadata or "") for at in known}
-        # A fetch that waits at the end of one changelog delays the next one's.
+        # Use a short wait, because a fetch at the end of one changelog delays the fetch of the next changelog.
         reader = BulkReader(self._worker.connection, max_wait_ms=10)
         self._restorer = StateRestorer(reader, self._poll_while_restoring, self._engine.formats.restored_with_schemas)
         try:
@@ -336,7 +346,8 @@ class GroupMembership:
         for place, offset in committed.items():
             self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
             for log in self._engine.sent.keys() & logs[place]:
-                # The stored results are out of date, as after a rolling upgrade.
+                # Discard the stored results if a program version that did not update them has committed since, as in a
+                # rolling upgrade.
                 if has_ignored(metadata[place], log[0]):
                     self._engine.sent[log].store.delete_range(b"")
             start = first[place] if offset == OFFSET_INVALID else offset

@@ -46,6 +46,7 @@ class OffsetMetadataCodec:
         return {_checksum(name): (name, _checksum(self._ids[name])) for name in known}
 
     def metadata(self, topic: str, times: str, start: int = 0, frontiers: Frontiers | None = None) -> str:
+        """Return the metadata to commit with an offset of `topic`."""
         entries = [self._texts.get(topic, ""), *([f"{_START}={start}"] if start else [])]
         for key, (time, idle, ended, written) in (frontiers or {}).items():
             entries.append(f"{_FRONTIER}{key}={time}{'i' * idle}{'e' * ended}")

@@ -1,7 +1,8 @@
-"""Warns if a table's output has gained partitions, so that old rows and their updates are separated.
+"""Warns if partitions were added to a table's output topic, which separates old rows from their updates.
 
-No partition count is stored. The evidence is a sample of the topic's oldest records, so the program must be allowed to
-read the topic. The sample is taken at the start, and again when the topic has grown.
+The original partition count is not stored. Instead, the check samples the topic's oldest records, and tests whether
+their keys now map to another partition. This needs permission to read the topic. The sample is taken when the program
+starts, and whenever the partition count increases.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ from moldau.core.protocol.partitioner import partition_of
 logger = logging.getLogger("moldau.streams")
 
 _INTERVAL_S = 10.0
-_RETRY_S = 60.0  # a failed check has delayed the program
-_READ_S = 3.0  # the oldest records may be in remote storage
+_RETRY_S = 60.0  # wait longer after a failed check, because each failure blocks the program for a while
+_READ_S = 3.0  # a generous read timeout, because the oldest records may be in remote storage
 _SAMPLE_BYTES = 1 << 16
 
 
@@ -73,12 +74,14 @@ def has_moved_rows(connection: Connection, topic: str, partitions: int) -> bool:
     """
     rows: dict[tuple[int, bytes], bool] = {}
     try:
-        if missing_permissions(connection, [RequiredAcl("read", TOPIC, topic)]):  # a denied fetch would be audited
+        # Check the permission first, because a denied fetch would appear in the audit log.
+        if missing_permissions(connection, [RequiredAcl("read", TOPIC, topic)]):
             return False
         with BulkReader(connection, max_bytes=_SAMPLE_BYTES, max_wait_ms=10) as reader:
             places = [(topic, number) for number in range(partitions)]
             starts, ends = reader.offsets(places, EARLIEST), reader.offsets(places, LATEST, refresh=False)
-            # Added partitions have the highest numbers.
+            # Sample the first partition with records. It is probably an original one, because added partitions get
+            # higher numbers.
             oldest = next((place for place in places if starts[place] < ends[place]), None)
             if oldest is None:
                 return False

@@ -18,7 +18,7 @@ from moldau.core.base.options import MS_PER_DAY
 
 logger = logging.getLogger("moldau.streams")
 
-_RECENT_MS = 60_000  # newer results need no request for the topic's configs
+_RECENT_MS = 60_000  # results younger than this are not checked, which saves a request for the configs
 _DEFAULT_RETENTION_MS = 7 * MS_PER_DAY
 _UNLIMITED = -1
 
@@ -46,7 +46,7 @@ class RetentionWatch:
         """Return the retention that applies to a topic's record timestamps: -1 if none, or None if unknown."""
         try:
             configs = {config.name: config.value or "" for config in self._configs(topic)}
-        except (KafkaException, MoldauError) as error:  # a program needs no ACL to describe its outputs' configs
+        except (KafkaException, MoldauError) as error:  # the ACL for reading these configs is optional
             logger.debug("cannot read the configs of %s: %s", topic, error)
             return None
         keeps_timestamps = configs.get("message.timestamp.type") != "LogAppendTime"

@@ -1,4 +1,4 @@
-"""Creates the outputs that have `create=True`, and rejects existing ones whose cleanup would lose results."""
+"""Creates the output topics that have `create=True`, and checks the cleanup policy of existing ones."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ def prepare_outputs(cluster: Admin, plan: ExecutionPlan, *, warns: bool = True) 
 def _warn_of_added_partitions(topic: str, actual: int, wanted: int) -> None:
     if actual > wanted:
         logger.warning(
-            "%s has %d partitions instead of %d. If they were added, a row's correction goes to another partition "
-            "than the row, and a sink or program may apply the old row last: write the view to a new topic. If not, "
+            "%s has %d partitions instead of %d. If partitions were added, a row and its correction may be in "
+            "different ones, and a reader may apply the old row last: write the view to a new topic. Otherwise, "
             "give the view the option partitions = %d",
             *(topic, actual, wanted, actual),
         )

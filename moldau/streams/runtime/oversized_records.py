@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from moldau.core.protocol.compression import compress, compress_at
 
-_THOROUGH_LEVEL = 12  # lz4's highest; the producer uses its fastest
+_THOROUGH_LEVEL = 12  # lz4's highest compression level, which gives smaller output than the producer's level
 _MARGIN = 1.02
 
 
@@ -27,7 +27,7 @@ class OversizedRecords:
         uses_lz4 = all(codec in ("lz4", "none") for codec in codecs)
         self._limit_of = limit_of
         self.limits = {topic: limit for topic in topics if uses_lz4 and (limit := limit_of(topic))}
-        self._confirmed: set[str] = set()  # their limits were read in this transaction
+        self._confirmed: set[str] = set()  # the topics whose limits were read again in this transaction
 
     def exceeds(self, topic: str, key: bytes | None, value: bytes | None) -> bool:
         """Return whether the broker would reject a record as too large. The topic must be in `limits`."""
@@ -37,7 +37,7 @@ class OversizedRecords:
         data = b"".join((key or b"", value or b""))
         if len(compress("lz4", data)) <= allowed:
             return False
-        if topic not in self._confirmed:  # an operator may have raised it
+        if topic not in self._confirmed:  # read the limit again, because an administrator may have raised it
             if self._limit_of(topic) != self.limits[topic]:
                 del self.limits[topic]
                 return False

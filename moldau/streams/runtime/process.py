@@ -66,7 +66,7 @@ def run(
     a link to its `parent`. `observe` is called with the function that reports the program's state. Raise OSError if the
     `http` address cannot be bound.
     """
-    keep_freed_memory()  # else a sixth of the CPU goes into mapping memory for each batch again
+    keep_freed_memory()  # otherwise, mapping memory again for each batch takes a sixth of the CPU time
     reduce_gc_frequency()
     show_progress()
     stopping = ShutdownFlag()
@@ -117,11 +117,11 @@ def run(
         status.last_failure.forget()
         if parent is not None:
             parent.finish()
-        elif once:  # its counters end with the process
+        elif once:  # print the counters now, because they are lost when the process exits
             report = status.report()
             if drops := describe_drops(report.dropped):
                 logger.warning("%s dropped records: %s", plan.app, drops)
-            sys.stderr.write(f"{run_summary(report)}\n")  # also without logging configured
+            sys.stderr.write(f"{run_summary(report)}\n")  # shown even if logging is not configured
     finally:
         purging.close()
         if listener is not None:

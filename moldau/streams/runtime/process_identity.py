@@ -1,11 +1,11 @@
-"""Lets a restarted process replace a killed one, without waiting for its session to time out.
+"""Lets a restarted process replace a killed process, without waiting for the group's session timeout.
 
 A running process locks a file in the state directory that holds its transactional id and its member id. A new process
 on the same host takes over an unlocked file. If that file still has a member id, its owner was killed. The new process
 then fences the old transaction, and removes the old member from the group.
 
-The file is also kept after a clean stop, so that its transactional id is reused. The cluster keeps each id for days,
-and counts it against a tenant's limit.
+The file is also kept after a clean stop, so that its transactional id is reused. A new id at each start would be
+wasteful: the cluster keeps each id for days, and counts it against the tenant's limit.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class ProcessIdentity:
         if self._killed_member:
             request = LeaveGroupRequest(self._app, members=[MemberIdentity(self._killed_member)])
             with BrokerPool(connection) as brokers:
-                # An error in the response means that it is gone already, or that its session will time out.
+                # Ignore an error in the response. Either the member is already gone, or its session will time out.
                 coordinator_of(brokers, self._app)[0].ask(request, LeaveGroupResponse)
             self._killed_member = ""
 
@@ -99,10 +99,13 @@ class ProcessIdentity:
 
 
 def _remove_expired(directory: str) -> None:
-    """Remove old files that no process has locked. In containers, a host name may never come back."""
+    """Remove old identity files that no process has locked.
+
+    Such files accumulate in containers, where each start may have a new host name.
+    """
     for name in os.listdir(directory):
         path = os.path.join(directory, name)
-        with suppress(OSError):  # it is locked, or another process has removed it
+        with suppress(OSError):  # skip a file that is locked or already removed
             if name.endswith(state_dir.PROCESS) and time.time() - os.stat(path).st_mtime > _KEPT_S:
                 with open(path, "r+b") as file:
                     fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

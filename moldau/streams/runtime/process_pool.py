@@ -1,7 +1,8 @@
 """Runs the additional worker processes of `--processes`. Each is an ordinary member of the group.
 
-The first process is both a worker and the parent. It starts the children, restarts a child that is killed, and stops
-all processes when one fails or stops. Five quick kills in a row also stop the program.
+The first process is both a worker and the parent. It starts the children, and restarts a child that is killed. If any
+process fails or stops, the parent stops them all. It also stops them if a child is killed five times in a row, each
+time soon after its start.
 
 Each child is connected to the parent by a socket that carries pickles. The parent sends one `ChildSpec`, and the child
 sends a `ChildReport` several times a second. A child stops when its socket closes, so it does not outlive a killed
@@ -35,11 +36,12 @@ from moldau.worker.shutdown import ShutdownFlag
 logger = logging.getLogger("moldau.streams")
 
 _REPORT_S = 0.2
-_STOP_S = 30  # for the last commit and snapshots
+_STOP_S = 30  # how long a stopping child may take for its last commit and snapshots
 _RESTART_WAIT_S = 1.0
 _STABLE_S = 60.0  # a child that ran this long has started successfully
 _QUICK_DEATHS_MAX = 5
-_OTHER_INSTANCES_S = 10.0  # partitions that nobody here has for this long belong to other instances
+# With --once, wait this long if this pool does not own all partitions. Then assume that other instances own the rest.
+_OTHER_INSTANCES_S = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,7 @@ class ChildSpec:
     http: str
     security: ListenerSecurity
     once: bool
-    pem_files: Mapping[str, str]  # by setting: where the connection's inline certificates are renewed
+    pem_files: Mapping[str, str]  # the file from which each inline certificate setting is reloaded
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +99,7 @@ class _WorkerSupervisor(ProcessSupervisor):
         self, spawn: Callable[[], _WorkerProcess], stopping: ShutdownFlag, failures: list[PipelineError]
     ) -> None:
         super().__init__(RestartBackoff(_RESTART_WAIT_S, _RESTART_WAIT_S, _STABLE_S))
-        self.ended: list[ProgramReport] = []  # so that counters do not go back with a restart
+        self.ended: list[ProgramReport] = []  # the counters of killed children, which still count in the totals
         self._spawn = spawn
         self._stopping = stopping
         self._failures = failures
@@ -108,7 +110,7 @@ class _WorkerSupervisor(ProcessSupervisor):
         return ChildReport(ProgramReport()) if process is None else process.latest
 
     async def finish(self) -> None:
-        await self.stop(None)  # `ProcessPool.close` has the deadline
+        await self.stop(None)  # no timeout here, because `ProcessPool.close` enforces one
         self._record_failure()
 
     def _record_failure(self) -> int:
@@ -136,7 +138,7 @@ class _WorkerSupervisor(ProcessSupervisor):
         """Return whether to restart the child that has ended. Otherwise the whole program stops."""
         del delay_s
         code = self._record_failure()
-        if code == 0:  # it was told to stop
+        if code == 0:  # a clean exit means that the child was asked to stop
             self._stopping.interrupt()
         elif not self._stopping.is_requested and (deaths := self._backoff.tries) == _QUICK_DEATHS_MAX:
             self._fail(reported_error(f"a worker process was killed {deaths} times in a row, by signal {-code}"))
@@ -190,12 +192,12 @@ class ProcessPool:
 
     def close(self) -> None:
         """Stop the children and wait for them."""
-        if not self._workers:  # it was never started
+        if not self._workers:  # the pool was never started
             return
         self._stopping.request()
         try:
             self._thread.join(_STOP_S)
-        finally:  # also after a second Ctrl-C
+        finally:  # kill the children even if a second Ctrl-C interrupts the wait
             for process in filter(None, (worker.process for worker in self._workers)):
                 process.send_signal(signal.SIGKILL)
 
@@ -211,7 +213,8 @@ class ProcessPool:
         while not await asyncio.to_thread(self._stopping.wait, _REPORT_S):
             if is_done():
                 self._stopping.request()
-        # Stop all children at once, or the last ones would begin to restore the tasks of the first ones.
+        # Stop all children at once. Otherwise the remaining children would start to take over the tasks of the stopped
+        # ones.
         await asyncio.gather(*(worker.finish() for worker in self._workers))
 
 
@@ -244,11 +247,11 @@ class ParentLink:
     def _run(self, stopping: ShutdownFlag) -> None:
         """Send reports until the parent closes the socket, and then stop this process."""
         try:
-            while not self._channel.poll(_REPORT_S):  # the parent sends nothing more, so this is the end of the file
-                with self._lock, suppress(RuntimeError):  # the worker has changed a counter meanwhile
+            while not self._channel.poll(_REPORT_S):  # the socket becomes readable only when the parent closes it
+                with self._lock, suppress(RuntimeError):  # skip a report if its counters change while being copied
                     if not self._has_failed:
                         self._channel.send(self._report())
         except OSError as error:
             logger.debug("the parent process is gone: %s", error)
         stopping.request()
-        signal.alarm(_STOP_S)  # ends the process, even in a function that hangs
+        signal.alarm(_STOP_S)  # kills the process after the timeout, even if a user's function hangs

@@ -22,8 +22,8 @@ from moldau.worker.shutdown import ShutdownFlag
 
 logger = logging.getLogger("moldau.streams")
 
-_WARN_S = 3.0  # longer than the second check of an unknown schema id
-_PAUSE_S = 0.05  # the schema cache spaces the requests themselves
+_WARN_S = 3.0  # warn only after this delay, so that the normal recheck of an unknown schema id stays silent
+_PAUSE_S = 0.05  # a short pause is enough, because the schema cache limits its own request rate
 
 
 class RegistryGate:
@@ -39,7 +39,7 @@ class RegistryGate:
         self._wait_s = wait_s
         self._since_s: float | None = None
         self._has_warned = False
-        self.problem = ""  # why the program is waiting, for other threads
+        self.problem = ""  # why the program is waiting; other threads read this
         self._topic_ids: Mapping[str, str] = {}
         self._cache = registry = None
         if plan.uses_registry:

@@ -1,10 +1,10 @@
 """Finds the records that the broker will never accept.
 
-The broker rejects a whole batch for one record, and that aborts the transaction. When the work is repeated, the records
-of that batch are sent one by one. A record that is rejected alone is not sent again: it fails as a bad record.
-If smaller batches may help, they are tried first.
+The broker rejects a whole batch if one record is invalid, and that aborts the transaction. When the work is repeated,
+the records of that batch are sent one by one. A record that is rejected even on its own is reported as failed, and is
+not sent again. If the batch may just have been too large, smaller batches are tried first.
 
-A delivery report costs as much as writing the record, so they are only requested for a while after a failure.
+Delivery reports double the cost of writing, so they are requested only for a while after a failure.
 """
 
 from __future__ import annotations
@@ -33,9 +33,10 @@ def fingerprint(topic: str | None, key: object, value: object) -> int:
 
 
 def with_headers(record: int, headers: Headers | None) -> int:
-    """Extend a fingerprint by the headers, which a delivery report lacks.
+    """Combine a record's fingerprint with the total size of its headers.
 
-    Only their size counts, because a value such as a trace id differs when the work is repeated.
+    The plain fingerprint omits headers, because delivery reports lack them. Only their size is used, because a value
+    such as a trace id changes when the work is repeated.
     """
     return hash((record, sum(len(name) + len(value or b"") for name, value in headers or ())))
 
@@ -48,9 +49,10 @@ class RejectedRecords:
 
     def __init__(self) -> None:
         self.suspects: OrderedDict[int, str] = OrderedDict()  # the reason, by fingerprint
-        self.rejected: OrderedDict[tuple[int, int | None], str] = OrderedDict()  # by `with_headers` and time
+        # The reason for each rejection, keyed by the result of `with_headers` and the timestamp.
+        self.rejected: OrderedDict[tuple[int, int | None], str] = OrderedDict()
         self.findings = 0
-        self.size_limited_topics: set[str] = set()  # they have rejected a batch for its size
+        self.size_limited_topics: set[str] = set()  # the topics that have rejected a batch as too large
         self.batch_settings: dict[str, int] = {}  # for the producers of this session
         self.oversized = OversizedRecords((), lambda _: None, {})  # for this session
         self._last: KafkaError | None = None
@@ -70,7 +72,7 @@ class RejectedRecords:
         transaction.
         """
         if settings != self.batch_settings:
-            self.suspects.clear()  # the bad records will be rejected again
+            self.suspects.clear()  # any invalid records will be rejected and found again
         self.batch_settings = settings
 
     def committed(self) -> None:

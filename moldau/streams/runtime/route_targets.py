@@ -11,7 +11,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, require_permissions
 
-_MISSING_S = 1.0  # how long a topic is known to be missing
+_MISSING_S = 1.0  # how long to cache that a topic is missing
 _REMEMBERED_MAX = 10_000
 
 
@@ -21,7 +21,7 @@ class RouteTargets:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._cluster = Admin(connection)
-        self._missing_since: dict[str, float | None] = {}  # None: it exists
+        self._missing_since: dict[str, float | None] = {}  # None if the topic exists
 
     def exists(self, topic: str) -> bool:
         """Return whether a topic exists. Raise an error if writing to it is denied or the cluster is down."""

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 
 from moldau.client.pipeline.reports import ProgramReport
 
-_NAMED_MAX = 10  # a route may write to thousands of topics
+_NAMED_MAX = 10  # the most counters to list, because a route may write to thousands of topics
 
 
 def run_summary(report: ProgramReport) -> str:

@@ -38,15 +38,22 @@ from moldau.worker.tracing import HEADER
 logger = logging.getLogger("moldau.streams")
 
 _READ_S = 0.02
-_QUIET_READ_S = 0.1  # a fetched record ends the wait; a rebalance or a global table does not
-_QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5  # an idle worker commits after this share of its idle time, up to this limit
-ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
-_PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
-_TIGHT_RECORDS = 1 << 14  # per piece and per transaction while memory is tight
+# The longest wait for records. It is short because rebalances and global tables are not handled during the wait.
+_QUIET_READ_S = 0.1
+# An idle worker commits less often. The interval is this fraction of the time that it has been idle, up to the limit in
+# seconds.
+_QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5
+ONCE_IDLE_S = 1.0  # with --once, stop after this much idle time; enough for repartitioned records to arrive
+_PIECE_RECORDS = 1 << 16  # the most records to feed at once, so that commits are not delayed
+_TIGHT_RECORDS = 1 << 14  # the record limit per piece and per transaction when memory is low
 _SMALL_BUDGET_BYTES = 256 << 20
-_SMALL_FETCH_BYTES = 1 << 20  # an operator's backlog is in memory several times, decompressed, until it is committed
-_PIECE_S = 0.3  # target time per piece if user functions run: several times a commit's duration
-_FIRST_PIECE, _LARGEST_PIECE = 1, 4096  # records; a function may become slow at any time
+# The fetch size for a small memory budget. Until the commit, an operator holds several decompressed copies of its
+# input.
+_SMALL_FETCH_BYTES = 1 << 20
+_PIECE_S = 0.3  # the target duration of a piece that runs user functions; several times as long as a commit
+# The number of records per piece if user functions run. The upper limit is low, because a function may suddenly become
+# slow.
+_FIRST_PIECE, _LARGEST_PIECE = 1, 4096
 _SLOW_PIECE_S = 1.0  # a piece that took longer may have made its transaction time out
 _STALE_GENERATION = (ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
 _GENERATION_TRIES = 4
@@ -87,7 +94,7 @@ class WorkerSession:
             else BulkReader(connection)
         )
         self._parts: deque[FetchedPartition] = deque()  # read and not yet fed
-        self._rest: RecordColumns | None = None  # of the first part, if it is fed in pieces
+        self._rest: RecordColumns | None = None  # the unfed records of the first entry in `_parts`
         self._piece: dict[Partition, int] = {}  # how many records are fed at once
         self._has_functions = False
         self._engine: StreamEngine
@@ -100,14 +107,15 @@ class WorkerSession:
         self._committed_ms = 0  # when the last transaction was committed
         self.once = worker.once  # end when nothing is left to do
         self.activity = WorkerActivity(time.monotonic())
-        # The engine's counters as of the last commit: the next session reads and counts later records again.
+        # The engine's counters at the last commit. Uncommitted records are excluded, because the next session counts
+        # them again.
         self.fed: Counter[str] = Counter()
         self.dropped: Counter[str] = Counter()
         self.written: Counter[str] = Counter()  # by topic
-        self._written_before: Counter[str] = Counter()  # by earlier sessions
-        self.has_run = False  # it has committed, or has found nothing to do
-        self._processed: dict[Partition, int] = {}  # like `committed`, but also where there was nothing to commit
-        self.slow_until: dict[Partition, int] = {}  # the last offset of a slow piece
+        self._written_before: Counter[str] = Counter()  # the records that earlier sessions wrote
+        self.has_run = False  # true once the session has committed or has found nothing to do
+        self._processed: dict[Partition, int] = {}  # like `committed`, but also updated by empty commits
+        self.slow_until: dict[Partition, int] = {}  # feed records one at a time up to these offsets
 
     def inherit(self, earlier: WorkerSession) -> None:
         """Take over the counters, and the positions of slow records, from the previous session."""
@@ -171,9 +179,11 @@ class WorkerSession:
 
     def _next_commit_s(self, began_s: float) -> float:
         """Return the monotonic time of the next commit, given the time at which the last commit began."""
-        # `once` needs a commit for each step that a record passes, and then idle ones.
+        # With `once`, commit often. Records advance by one repartition step per commit, and the run ends only after
+        # idle commits.
         interval_s = min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
-        if self._parts or self._reader.drained() < self.group.open:  # behind, so throughput matters more than latency
+        # While the worker is lagging, wait a full interval, because throughput then matters more than latency.
+        if self._parts or self._reader.drained() < self.group.open:
             return time.monotonic() + interval_s
         return max(began_s + interval_s, time.monotonic() + interval_s / 2)
 
@@ -206,21 +216,21 @@ class WorkerSession:
             except OffsetOutOfRange as gone:
                 ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
                 if gone.offset < first and key in self._engine.repartition_partitions():
-                    raise  # the next session finds out whether they were lost, or purged by a new owner
+                    raise  # the next session checks whether the records were lost or were purged by a new owner
                 if gone.offset < first:
                     logger.warning(
                         "%s-%d: offsets %d to %d were deleted before they were read", *key, gone.offset, first - 1
                     )
                 elif gone.offset != self.group.fetch_committed(key):
-                    raise  # the log went back, as after a restore: the state in memory may include lost records
+                    raise  # the log was truncated, as by a restore, so the state may include lost records
                 else:
                     logger.warning("%s-%d ends before offset %d; reading it from its start", *key, gone.offset)
-                    self._engine.start_offsets[key] = 0  # those offsets will belong to new records
+                    self._engine.start_offsets[key] = 0  # reset the start, or new records would be skipped
                 self._reader.seek({key: first})
         if self._parts and self._check_history():
             self._feed()
         elif self.group.must_renew_offsets:
-            self._check_history()  # the next commit would hide a restore from a backup
+            self._check_history()  # check now, because committing would erase the signs of a restored backup
 
     def _piece_records(self, place: Partition) -> int:
         """Return the most records of a partition to feed at once."""
@@ -256,7 +266,7 @@ class WorkerSession:
             records = columns(part)
         size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
         if self._has_functions and part.position <= self.slow_until.get(place, -1):
-            size = 1  # the same piece again would time out again
+            size = 1  # these records were slow before, so a larger piece could time out again
         piece = records.slice(0, size) if size < len(records) else records
         if not self._worker.registry.admits(self._engine.schema_ids(*place, piece)):
             self._rest = records
@@ -297,8 +307,8 @@ class WorkerSession:
             self._worker.timeout.committed()
             return False
         self.writer.begin()
-        # Include paused partitions, because their tasks still write. Their offsets fence this member, and make the next
-        # owner wait for the transaction.
+        # Commit the offsets of paused partitions too, because their tasks still write. This lets the broker fence this
+        # member if it is stale, and makes the next owner wait for the transaction.
         positions = [
             TopicPartition(*place, position, metadata=self._offset_metadata(place))
             for place, position in (self._waiting | reached).items()
@@ -386,6 +396,7 @@ class WorkerSession:
         self.pause_backlogged()
 
     def _end(self, *, clean: bool) -> None:
+        """Close the session's readers and writer, and leave the group."""
         self._engine.clock.user_loop.cancel()
         self._reader.close()
         self._barrier.close()

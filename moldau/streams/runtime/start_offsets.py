@@ -1,8 +1,8 @@
 """Resolves `auto.offset.reset` at a program's first start, and commits the result as its offsets.
 
 A start counts as the first if the group has no offsets. The start offsets are committed before the process joins the
-group, and the broker accepts that only while the group has no members. So all processes agree, and a restart skips no
-further records. A rebuild replays from the same offsets.
+group. The broker accepts such a commit only while the group has no members, so all processes use the same start
+offsets. A restart continues from the committed offsets, and a rebuild replays from the start offsets.
 
 Tables are always read from their beginning. A partition that gets no start offset, such as one that is added later, is
 also read from its beginning.
@@ -71,7 +71,8 @@ class FirstStart:
         if places:
             codec = OffsetMetadataCodec(self._plan, {topic.name: topic.id for topic in topics})
             starts = {place: self._starts.get(place, 0) for place in places}
-            # A topic that is also a table is read completely, and the engine skips the records for its streams.
+            # If a topic is also read as a table, read it from the beginning. The engine hides the earlier records from
+            # its streams.
             offsets = {at: firsts[at] if at[0] in self._tables else max(firsts[at], starts[at]) for at in places}
             self._store(cluster, offsets, {at: codec.metadata(at[0], "", starts[at]) for at in places})
             skipped = sum(max(0, starts[place] - firsts[place]) for place in places)
@@ -80,7 +81,8 @@ class FirstStart:
 
     def _resolve(self, reader: BulkReader, places: list[PartitionKey]) -> dict[PartitionKey, int]:
         """Return each partition's offset at the start time, or its end if it has no record that recent."""
-        ends = reader.offsets(places, LATEST)  # first, or a record between the two requests could be skipped
+        # Look up the ends first. Otherwise a record written between the two requests could be skipped.
+        ends = reader.offsets(places, LATEST)
         if self._timestamp == LATEST:
             return ends
         return ends | {place: at for place, at in reader.offsets(places, self._timestamp).items() if at >= 0}
@@ -93,6 +95,6 @@ class FirstStart:
         except KafkaException as error:
             if error.args[0].code() not in _HAS_MEMBERS:
                 raise
-            if not cluster.committed(app):  # else another process was first
+            if not cluster.committed(app):  # existing offsets mean that another process has committed them
                 reason = f"{SETTING} cannot be applied while group {app} has members that started without it"
                 raise KafkaError(ErrorCode.REBALANCE_IN_PROGRESS, reason) from None

@@ -28,7 +28,7 @@ _progress = logging.getLogger("moldau.streams.progress")
 
 _READ_S = 0.02
 _BATCH_RECORDS = 1 << 15
-_BULK_RECORDS = 2048  # fewer are not worth loading the kernels
+_BULK_RECORDS = 2048  # decode smaller fetches in Python, which avoids loading the compiled decoder
 _BATCH_BYTES = 8 << 20
 _BAR_INTERVAL_S, _LOG_INTERVAL_S = 0.2, 5.0
 _BAR_WIDTH = 30
@@ -107,10 +107,11 @@ class StateRestorer:
         """
         if not logs:
             return {}
-        # A killed process may have left a transaction open before its successor's committed records.
+        # Include open transactions in the end offsets. A killed process may have left one open, with committed records
+        # after it.
         ends = self._reader.offsets(logs, LATEST, with_open=True)
         first = self._reader.offsets(logs, EARLIEST)
-        # Look up the ids before any read, because a read may refresh the metadata of only its own topic.
+        # Look up all topic ids now, because a read may replace the cached metadata with that of a single topic.
         topic_ids = {topic: self._reader.topic_id(topic) for topic, _ in logs}
         fingerprints = partial(read_fingerprints, self._reader, waiting=self._poll)
         changelogs = {}
@@ -147,6 +148,7 @@ class StateRestorer:
         self._advance(log, end, len(batch))
 
     def _advance(self, log: Partition, offset: int, records: int) -> None:
+        """Record that a changelog was restored up to `offset`, and update the progress display."""
         self._records += records
         gained = max(0, offset - self._reached[log])
         self._reached[log] += gained

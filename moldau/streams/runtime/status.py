@@ -1,7 +1,7 @@
 """Builds the `/status` report of one instance of a program, including its child processes.
 
-With logins, the report is filtered for the caller. A topic's name needs `describe` on that topic or on the cluster. An
-error message needs `read` on the topic of its record, and on joined topics.
+With logins, the report is filtered for the caller. To see a topic's name, the caller needs `describe` on that topic or
+on the cluster. To see an error message, the caller needs `read` on the failed record's topic and on all joined topics.
 
 If the previous process on this port stopped with an error, that failure is reported until the program gets past the
 failing record.
@@ -63,7 +63,10 @@ from moldau.worker.rest import RestRequest, RestRoute, route
 
 
 class ProgramStatus:
-    """Reports a worker's status from another thread. The owner replaces `last_failure` once the port is known."""
+    """Reports a worker's status. Other threads may call its methods.
+
+    The caller replaces `last_failure` once the HTTP port is known.
+    """
 
     def __init__(self, worker: StreamWorker, pool: ProcessPool | None) -> None:
         self._pool = pool
@@ -104,7 +107,7 @@ class ProgramStatus:
         """Return the status of this process alone."""
         worker, session = self._worker, self._worker.session
         if session is not None and self._described.internal_topics != worker.plan.internal_topics:
-            self._described = described(worker.plan)  # a renamed step keeps its earlier topics
+            self._described = described(worker.plan)  # the topic names changed when a renamed step was recognized
         problem = worker.problem
         errors = [*filter(None, [problem]), *worker.recent_drops.errors()]
         if session is None:

@@ -1,4 +1,7 @@
-"""Keeps joined tables ahead of their streams: reads global tables, and holds back records that might overtake a row."""
+"""Makes sure that a join's tables are up to date before its stream records are processed.
+
+This module reads the global tables, and holds back stream records until their tables have caught up.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from moldau.worker.shutdown import ShutdownFlag
 
 logger = logging.getLogger("moldau.streams")
 
-_HELD_BYTES = 4 << 20  # a partition that holds back more is no longer fetched
+_HELD_BYTES = 4 << 20  # pause fetching a partition when its held records exceed this size
 _PIECE_RECORDS = 1 << 15
 _LOAD_READ_S = 0.1
 _RETRY_S = 0.2
@@ -41,7 +44,9 @@ class TableEnds:
 
 
 class TableBarrier:
-    """Holds back a stream's records until the joined tables have all rows that existed at their fetch.
+    """Holds back a stream's records until the joined tables have caught up.
+
+    A table has caught up when it contains every row that existed when those records were fetched.
 
     `reader` fetches the records. For a stream that lags, one lookup of the tables' end offsets covers the whole
     backlog.
@@ -50,7 +55,7 @@ class TableBarrier:
     def __init__(self, connection: Connection, engine: StreamEngine, reader: BulkReader) -> None:
         self._tables = engine.join_tables
         self._reader = reader
-        self._offsets = BulkReader(connection)  # `reader` always has a fetch in flight
+        self._offsets = BulkReader(connection)  # a separate client, because `reader` always has a fetch in flight
         self._ends: dict[Partition, TableEnds] = {}
         self._held: dict[Partition, deque[tuple[FetchedPartition, TableEnds]]] = {}
         self._retry_s = 0.0
@@ -93,7 +98,7 @@ class TableBarrier:
         wanted = {table for place, _ in unknown for table in self._tables.awaited(*place)}
         try:
             offsets = self._offsets.offsets(wanted, LATEST, refresh=self._retry_s != 0)
-        except (KafkaError, Unreachable) as error:  # the table's own reader reports what a retry cannot fix
+        except (KafkaError, Unreachable) as error:  # retry later; the table's reader reports permanent errors
             logger.debug("the end offsets of joined tables are unknown: %s", error)
             self._retry_s = time.monotonic() + _RETRY_S
             return
@@ -125,8 +130,8 @@ class GlobalTableReader:
         self._connection = connection
         self._reader = BulkReader(connection)
         self._parts: deque[FetchedPartition] = deque()
-        self._last_offsets: dict[Partition, int] = {}  # of the records that were fed
-        self._fingerprints: dict[Partition, str] = {}  # of those last records
+        self._last_offsets: dict[Partition, int] = {}  # the offset of the last record that was fed
+        self._fingerprints: dict[Partition, str] = {}  # the fingerprint of that record
         self._checked_interruptions = 0
         self._check_s = self._retry_s = 0.0
 
@@ -164,7 +169,7 @@ class GlobalTableReader:
                 )
         unread = {part[:2]: part.position for part in reversed(self._parts)}
         if self._checked_interruptions != self._reader.interruptions:
-            # Joins wait, because the topic may have lost loaded rows.
+            # Report no progress, so that joins wait until it is known that the topic has not lost any loaded rows.
             unread = dict.fromkeys(self._reader.positions, -1)
         self._engine.join_tables.reached_global({**self._reader.positions, **unread})
 
@@ -183,10 +188,11 @@ class GlobalTableReader:
         except OffsetOutOfRange as gone:
             starts = self._reader.offsets([gone.key], EARLIEST)
             if gone.offset >= starts[gone.key]:
-                raise  # the log went back, as after a restore: the next session loads the table without lost rows
+                raise  # the log was truncated, as by a restore, so the next session must load the table again
             self._reader.seek(starts)
         if self._checked_interruptions != self._reader.interruptions:
-            # Fetch again after the last fed record, because new records may have replaced the aborted ones there.
+            # Go back to just after the last fed record. After a restore, offsets that were skipped as aborted may hold
+            # new records.
             self._reader.seek({place: self._last_offsets.get(place, -1) + 1 for place in self._reader.positions})
             self._parts.clear()
             if time.monotonic() >= self._retry_s:
@@ -195,13 +201,14 @@ class GlobalTableReader:
     def _check_history(self) -> None:
         """Raise KafkaError if a topic has lost a record that was already fed, as after a restore from a backup.
 
-        The last records are compared too, because the log may have grown again.
+        The end offsets alone are not enough, because the log may have grown again. So the last fed record of each
+        partition is fetched and compared.
         """
         try:
             ends = self._reader.offsets(self._last_offsets, LATEST, with_open=True)
             lost = [place for place, offset in self._last_offsets.items() if offset >= ends[place]]
             current = {} if lost else fetch_fingerprints(self._connection, self._last_offsets)
-        except (KafkaError, Unreachable) as error:  # the reader reports what a retry cannot fix
+        except (KafkaError, Unreachable) as error:  # retry later; the reader reports permanent errors
             logger.debug("the last records of global tables are unknown: %s", error)
             self._retry_s = time.monotonic() + _RETRY_S
             return
@@ -211,6 +218,7 @@ class GlobalTableReader:
         self._checked_interruptions = self._reader.interruptions
 
     def _add_partitions(self) -> None:
+        """Start reading any partitions of the global tables that are not being read yet."""
         self._check_s = time.monotonic() + _PARTITIONS_S
         places = [(topic, at) for topic in self._topics for at in range(self._reader.partitions(topic))]
         if new := [place for place in places if place not in self._reader.positions]:

@@ -17,8 +17,8 @@ SETTING = "transaction.timeout.ms"
 DEFAULT_MS = 10_000
 _LONGEST_MS = 240_000  # less than max.poll.interval.ms, because the group is not polled during the work
 _FACTOR = 4
-_OVERRUNS = 2  # a single one may be a frozen process
-_QUICK_COMMITS = 300  # in a row, after which the default applies again
+_OVERRUNS = 2  # the number of timeouts before an increase; a single timeout may be due to a paused process
+_QUICK_COMMITS = 300  # return to the default after this many quick commits in a row
 
 
 class TransactionTimeout:
@@ -37,9 +37,9 @@ class TransactionTimeout:
 
     @contextmanager
     def working(self) -> Iterator[None]:
-        """Count the block's duration as processing time. Waiting for the cluster should not be counted.
+        """Count the block's duration as processing time.
 
-        A longer timeout does not help against an outage.
+        Do not use this around waits for the cluster, because a longer timeout does not help against an outage.
         """
         began_s = self._now_s()
         try:
@@ -57,7 +57,7 @@ class TransactionTimeout:
     def failed(self) -> None:
         """Record a failed session, and increase the timeout if slow processing has repeatedly used it up."""
         worked_s = self._take_worked_s()
-        if worked_s * 1000 < 0.8 * self.ms:  # the rest may have gone into writing
+        if worked_s * 1000 < 0.8 * self.ms:  # 80% already counts as too slow, because writing takes time too
             return
         self._overruns, self._quick_commits = self._overruns + 1, 0
         if self._overruns < _OVERRUNS:

@@ -29,12 +29,12 @@ from moldau.worker.tracing import HEADER, Span, Tracer
 logger = logging.getLogger("moldau.streams")
 
 _REQUEST_TIMEOUT_S = 30.0
-_OFFSETS_S = DEFAULT_MS / 1000  # the broker aborts the transaction after this
+_OFFSETS_S = DEFAULT_MS / 1000  # the timeout for sending offsets, equal to the default transaction timeout
 _GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
 _LINGER_MS = 1000
 _DELIVERY_TIMEOUTS = (SETTING, "message.timeout.ms", "delivery.timeout.ms")
 _REPEATABLE_BYTES = 32 << 20  # a larger transaction is not kept for `repeat_transaction`
-_WRITE_BYTES = 250  # what keeping a record costs besides its key and value
+_WRITE_BYTES = 250  # the estimated memory per kept record, in addition to its key and value
 
 
 class TransactionalWriter:
@@ -64,13 +64,13 @@ class TransactionalWriter:
         self._tracer = tracer
         self._span: Span | None = None  # covers the work of the next commit
         self._producer, self._producer_timeout_ms = self._new_producer(), timeout.ms
-        self._writes: list[Iterable[tuple[Any, ...]]] = []  # of the open transaction; read at most once
+        self._writes: list[Iterable[tuple[Any, ...]]] = []  # the open transaction's records; iterable only once
         self.in_transaction = False
         self.counts: defaultdict[str, int] = defaultdict(int)  # records by topic, including uncommitted ones
         self._timestamps: dict[str, int | None] = {}
 
     def open(self) -> None:
-        """Abort what an earlier producer with this transactional id has left open."""
+        """Initialize transactions, which aborts any open transaction of an earlier producer with the same id."""
         with explain_authorization("write", TRANSACTIONAL_ID, self._transactional_id):
             self._producer.init_transactions(_REQUEST_TIMEOUT_S)
 
@@ -82,7 +82,7 @@ class TransactionalWriter:
                 "partitioner": "murmur2_random",
                 "compression.type": "lz4",
                 "linger.ms": self._linger_ms(),
-                "sticky.partitioning.linger.ms": 10,  # or it would follow linger.ms
+                "sticky.partitioning.linger.ms": 10,  # the default would grow with linger.ms
                 "queue.buffering.max.messages": 10_000_000,
                 **self._refusals.batch_settings,
             }
@@ -91,9 +91,9 @@ class TransactionalWriter:
     def _linger_ms(self) -> int:
         """Return the producer's linger.ms, which is long but well below any delivery timeout.
 
-        It adds no latency, because records are invisible until the commit flushes them. With a short value,
-        librdkafka's thread spins while records are overdue and five requests are in flight. librdkafka also requires it
-        to be shorter than the delivery timeout.
+        A long linger.ms adds no latency, because records stay invisible until the commit, which flushes them. A short
+        value wastes CPU: librdkafka's thread spins while records are ready to send but five requests are already in
+        flight. librdkafka requires linger.ms to be shorter than the delivery timeout.
         """
         timeouts = (str(self._connection.settings.get(name, "")) for name in _DELIVERY_TIMEOUTS)
         return min([_LINGER_MS, *(int(ms) // 10 for ms in timeouts if ms.isdecimal())])
@@ -143,7 +143,7 @@ class TransactionalWriter:
                 try:
                     if headers:
                         self._producer.produce(topic, value, key, partition, delivered, None, timestamp or 0, headers)
-                    else:  # keyword arguments would double the time of the call
+                    else:  # pass the arguments by position, because keywords would double the call's time
                         self._producer.produce(topic, value, key, partition, delivered, None, timestamp or 0)
                     break
                 except BufferError:
@@ -176,8 +176,8 @@ class TransactionalWriter:
         """
         if self._tracer is not None or self._refusals.needs_reports or topic in self._refusals.oversized.limits:
             return 0
-        results: list[None] = []  # `extend` keeps the results before an exception
-        with suppress(KafkaException, BufferError, TypeError):  # TypeError is for a null timestamp
+        results: list[None] = []  # counts the successful calls, even if a later call raises
+        with suppress(KafkaException, BufferError, TypeError):  # a null timestamp raises TypeError
             self.begin()
             options = repeat(partition), repeat(None), repeat(None)
             results.extend(map(self._producer.produce, repeat(topic), values, keys, *options, times or repeat(0)))
@@ -193,7 +193,7 @@ class TransactionalWriter:
     def _rejected(self, topic: str, reason: str) -> Unwritable:
         """Remove a rejected record from the counts, and return the error to raise for it."""
         self.counts[topic] -= 1
-        if "size too large" in reason:  # librdkafka's text, for its own limit and for the broker's
+        if "size too large" in reason:  # librdkafka uses this text for both the client's and the broker's limit
             reason += " (raise the program's message.max.bytes, or the topic's max.message.bytes)"
         return Unwritable(f"topic {topic} rejects the record: {reason}")
 
@@ -243,7 +243,7 @@ class TransactionalWriter:
         writes, self._writes, counts = self._writes, [], self.counts.copy()
         self._room = self._repeatable_bytes
         self._producer.abort_transaction(_REQUEST_TIMEOUT_S)
-        self._replace_producer()  # the records that the abort has purged may have left a gap in its sequence numbers
+        self._replace_producer()  # the abort may have left a gap in the old producer's sequence numbers
         self._producer.begin_transaction()
         for record in chain.from_iterable(writes):
             self.write(*record)

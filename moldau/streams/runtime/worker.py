@@ -54,7 +54,7 @@ from moldau.worker.shutdown import ShutdownFlag
 logger = logging.getLogger("moldau.streams")
 
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
-_DIAGNOSIS_S = 2.0  # it delays the next attempt
+_DIAGNOSIS_S = 2.0  # the timeout of diagnostic requests; short, because they delay the next attempt
 _MISSING_INPUT_S = 1.0  # between checks for an input topic that does not exist yet
 _ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
 
@@ -83,15 +83,15 @@ class StreamWorker(WorkerContext):
             partial(has_moved_rows, replace(self.connection, timeout_s=_DIAGNOSIS_S)),
         )
         self.delayed = Event()  # set if the start takes long, because an input is missing or state is rebuilt
-        self.is_child = False  # with `--processes`; the parent has connected with the same settings
-        # With `once`, the summary reports late records.
+        self.is_child = False  # true in a child of `--processes`, whose parent has already connected
+        # With `once`, no warning is needed, because the final summary reports late records.
         self._warns_of_late = not once and not any(isinstance(step.what, LateNode) for step in plan.steps)
         self._budget = WorkBudget()
         self._user_loop = UserLoop(plan.lifespans)
         self.engine: StreamEngine | None = None  # the current one, for queries
         self.session: WorkerSession | None = None
         self.recent_drops = RecentDrops()
-        self.retried_error: PipelineError | None = None  # what ended the last session, until the next one commits
+        self.retried_error: PipelineError | None = None  # the last session's error; cleared by the next commit
 
     @property
     def member(self) -> str:
@@ -118,7 +118,8 @@ class StreamWorker(WorkerContext):
         Errors that a retry cannot fix are raised, such as TaskFailed, StateMismatch, MissingSourceTopic, LoginFailed
         and CorruptData. With `once`, a lasting outage is raised too.
         """
-        # All sessions share one transactional id, so each immediately aborts what the last one left open.
+        # All sessions share one transactional id, so that a new session immediately aborts the previous session's open
+        # transaction.
         with closing(ProcessIdentity(self.plan.app, self.directory)) as identity:
             require_permissions(self.connection, required_acls(self.plan, identity.transactional_id))
             with closing(self.registry), closing(self._user_loop), self.edits.explaining():
@@ -151,10 +152,12 @@ class StreamWorker(WorkerContext):
                 prepare_outputs(cluster, self.plan, warns=self.session is None)
                 problem = ""
             except MissingSourceTopic as error:
-                if self.once or self.session is not None:  # after a session, the topic must have been deleted
+                if self.once or self.session is not None:  # do not wait for a topic that was deleted while running
                     raise
                 problem = f"waiting for an input: {error}"
-            self._first_start.commit(cluster)  # also while waiting, so that records written meanwhile are not skipped
+            # Commit the start offsets even while an input is missing, so that records written during the wait are not
+            # skipped.
+            self._first_start.commit(cluster)
             if problem != logged:
                 logger.warning("%s", problem or "all input topics exist now")
                 logged, self.retried_error = problem, reported_error(problem) if problem else None
@@ -227,7 +230,7 @@ class StreamWorker(WorkerContext):
 
         def committed(session: WorkerSession) -> None:
             backoff.succeeded()
-            if session.has_run:  # an empty commit before any work proves nothing
+            if session.has_run:  # an empty commit before any work does not show that the error is gone
                 self.retried_error = None
             self._retention.check(session.writer.take_timestamps(), time.time_ns() // 1_000_000)
             self._warn_of_late(session.dropped.get(LATE, 0))
@@ -245,16 +248,18 @@ class StreamWorker(WorkerContext):
                 self.snapshots.take(engine.states, last=True)
             except (KafkaException, KafkaError, TlsFailed, Unreachable, WriteFailed) as error:
                 if isinstance(error, TlsFailed) and not self._has_connected():
-                    raise  # at the start it means wrong settings; later, a broker restart or a new certificate
+                    raise  # the settings are wrong; later TLS errors are retried, because they may be temporary
                 self.timeout.failed()
                 self.refusals.transaction_failed()
                 if isinstance(error, KafkaException) and error.args[0].code() == ErrorCode.INVALID_TRANSACTION_TIMEOUT:
-                    self.timeout.reset()  # the broker allows less
+                    self.timeout.reset()  # the increased timeout exceeds the broker's maximum
                 if self.refusals.findings > news:
                     logger.info("the broker rejected a record; repeating the transaction to find it")
                     continue
                 written = [] if self.session is None else sorted(self.session.writer.counts)
-                if written:  # a denied write only shows as a failed delivery, and trying again cannot help
+                # Stop if a write permission is missing. A denied write looks like any failed delivery, but a retry
+                # cannot fix it.
+                if written:
                     require_permissions(self.connection, [RequiredAcl("write", TOPIC, topic) for topic in written])
                 wait_s = backoff.failed()
                 if self.once and backoff.tries == _ONCE_TRIES:

@@ -28,7 +28,7 @@ class WorkerContext:
         self.plan = plan
         self.stopping = stopping
         self.once = once
-        self.ends_itself = True  # with `once`; if false, the process pool decides when to stop
+        self.ends_itself = True  # whether a `once` run stops by itself; otherwise the process pool stops it
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
         self.registry = RegistryGate(plan, connection, stopping, wait_s)
         self.directory = self.options.directory(plan.app, tenant=self.connection.tenant)

@@ -1,7 +1,7 @@
 """Computes fingerprints of users' functions and types, which change only when their logic changes.
 
-A function's fingerprint covers its syntax tree, and the user's helper functions and constants that it uses. Library
-code, including Moldau's, counts only by its name. Values that can differ between runs are left out, such as clock
+A function's fingerprint covers its syntax tree, and the user's helper functions and constants that it uses. For library
+code, including Moldau's, only the name is included. Values that can differ between runs are left out, such as clock
 readings, clients, and variables that change while the program runs.
 
 Fingerprints are stored with a program's state, so any change to the hashed text would stop every program at its next
@@ -58,7 +58,7 @@ def function_fingerprint(f: object, takes: Iterable[object] = ()) -> str:
 
     Args:
         f: The function or object.
-        takes: The types of its arguments. Their methods and properties count if the function uses their names.
+        takes: The types of its arguments. Their methods and properties are included if the function names them.
     """
 
     def describe(description: _Description) -> str:
@@ -99,22 +99,22 @@ class _Description:
 
     Functions, classes and objects may refer to each other, so each is described once and referred to by number.
 
-    A method or attribute counts only if described code uses its name.
+    A method or attribute is included only if its name appears in the code that is being described.
     """
 
     def __init__(self, running: set[ast.AST], *, is_type: bool) -> None:
-        self._is_type = is_type  # a library's class then counts with its fields
+        self._is_type = is_type  # if true, the fields of library classes are included too
         self.attributes: set[str] = set()
         self.keywords: set[str | None] = set()
         self.functions: set[ast.AST] = set()
-        self.step_function: object = None  # it is called without keywords
+        self.step_function: object = None  # called by position, so its parameter names do not matter
         self.setup = SetupCode(running, self._is_users)
-        self._parameters: list[tuple[str, str]] = []  # the function and position, and the name
+        self._parameters: list[tuple[str, str]] = []  # pairs of ("function(position)", parameter name)
         self._open_variables: set[tuple[Holder, ...]] = set()
         self._packages: set[str] = set()
         self._numbers: dict[int, tuple[int, object]] = {}  # the object is kept so that its id is not reused
         self._pending = deque[tuple[str, Callable[[], str]]]()
-        self._members: list[tuple[str, str, UsedValue]] = []  # not used so far: owner, name, value
+        self._members: list[tuple[str, str, UsedValue]] = []  # (owner, name, value) of members not yet used
         self._argument_types: set[type] = set()
         self._open_collections: set[int] = set()
         self._uses_getattr = False
@@ -132,15 +132,18 @@ class _Description:
         return hashlib.sha256("\n".join(lines).encode()).hexdigest()
 
     def adopt(self, code: Any) -> None:
-        """Count the package of a program's function or type as the user's, even if it is installed."""
+        """Treat the package that defines `code` as user code, even if it is installed like a library."""
         while isinstance(code, functools.partial):
             code = code.func
         if isinstance(code, MethodType) and arguments_of(code.__self__) is not None:
-            return  # a method of a library's constant
+            return  # a method of a library object, such as a regex, is not user code
         self._packages.add(_package(getattr(code, "__module__", None)))
 
     def add_argument_type(self, annotation: Any) -> None:
-        """Register the members of an argument's type and its nested types, so that they count if code uses them."""
+        """Register the members of an argument's type and its nested types.
+
+        A member becomes part of the fingerprint only if the code uses its name.
+        """
         annotation = resolved(annotation)
         parts = list(typing.get_args(annotation))
         if isinstance(annotation, type) and annotation not in self._argument_types and has_structure(annotation):
@@ -165,7 +168,8 @@ class _Description:
         if isinstance(value, Enum):
             self.add_argument_type(type(value))
             return f"enum({value.name},{self.value(value.value)})"
-        if Trait.FROM_SET in traits and isinstance(value, str | re.Pattern):  # such as "|".join(words)
+        # A string built from a set, such as "|".join(words), has a random order. Sort its characters.
+        if Trait.FROM_SET in traits and isinstance(value, str | re.Pattern):
             return self.value(sorted(value if isinstance(value, str) else value.pattern))
         if (text := plain_text(value) or self._annotation(value) or self._code(used)) is not None:
             return text
@@ -202,6 +206,7 @@ class _Description:
         return text
 
     def _function(self, used: UsedValue, label: str) -> str:
+        """Describe a user's function, and register its parameter names and attributes."""
         function, code = used.value, used.value.__code__
         names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
         if len(names) > 1 and function is not self.step_function:
@@ -246,7 +251,7 @@ class _Description:
         """Describe a library's callable by its name, or by the user's functions that it wraps."""
         self._uses_getattr |= value is getattr or value is vars
         attributes = {} if isinstance(value, type) else getattr(value, "__dict__", {})
-        if "__wrapped__" in attributes:  # a cache or a retry does not change the result
+        if "__wrapped__" in attributes:  # ignore a wrapper such as a cache or a retry, which does not change results
             return self.value(dict(attributes["registry"]) if "registry" in attributes else value.__wrapped__)
         if not isinstance(name := getattr(value, "__name__", None), str):
             return _NOT_LOGIC
@@ -256,8 +261,8 @@ class _Description:
             return f"{self.value(owner) if is_read else _NOT_LOGIC}.{name}"
         package = _package(getattr(value, "__module__", None) or "builtins").lstrip("_")
         if isinstance(value, FunctionType) and "<" in value.__qualname__ and name == value.__code__.co_name:
-            # The names of a library's inner functions change between versions, so only the wrapped user functions
-            # count. A closure that was given a name, as by `explode`, is described by that name instead.
+            # The names of a library's inner functions change between versions, so describe only the user functions that
+            # they wrap. A closure that was explicitly renamed, as `explode` does, is described by its name instead.
             cells = [outer_value(value, cell).value for cell in value.__code__.co_freevars]
             return package + self.value(
                 [cell for cell in cells if isinstance(cell, FunctionType) and self._is_users(cell.__globals__)]
@@ -270,7 +275,7 @@ class _Description:
             return "None"
         if isinstance(annotation, typing.NewType):
             return self.value(resolved(annotation))
-        if type(annotation).__name__ == "TypeAliasType":  # it may be recursive
+        if type(annotation).__name__ == "TypeAliasType":  # use a reference, because an alias may be recursive
             return self._reference(annotation, lambda _: self.value(resolved(annotation)))
         if isinstance(annotation, typing.ForwardRef):
             return ascii(annotation.__forward_arg__)
@@ -305,7 +310,7 @@ class _Description:
         return f"{kind}[{','.join(parts)}]"
 
     def _entries(self, used: UsedValue) -> list[str]:
-        """Describe a mapping's entries. Their order counts only in a dict literal."""
+        """Describe a mapping's entries. They are sorted, unless the mapping was written as a dict literal."""
         entries, traits = dict(used.value), self.setup.traits(used)
         is_ordered = Trait.LITERAL_DICT in traits and Trait.FROM_SET not in traits
         parts = []
@@ -318,11 +323,11 @@ class _Description:
         return parts if is_ordered else sorted(parts)
 
     def _unordered(self, values: Iterable[object]) -> list[str]:
-        # The first sort fixes the order in which references are numbered.
+        # Sort before describing too, so that references are always numbered in the same order.
         return sorted(self.value(value) for value in sorted(values, key=_sort_key))
 
     def _class(self, used: UsedValue, label: str) -> str:
-        """Describe a class's fields and options. Its other members count only if described code uses them."""
+        """Describe a class's fields and options. Other members are included only if the code uses their names."""
         cls = used.value
         members = self._class_members(used)
         self._defer(label, [(_SUBCLASSES, UsedValue(_subclasses(cls)))])
@@ -342,7 +347,7 @@ class _Description:
     def _object(self, used: UsedValue, label: str) -> str:
         """Describe an instance of a user's class by its fields.
 
-        Other members count only if described code uses them.
+        Other members are included only if the code uses their names.
         """
         value = used.value
         attributes = dict(self._instance_members(used))
@@ -434,7 +439,7 @@ def _varies(value: Any, traits: Trait) -> bool:
     if Trait.REASSIGNED in traits or is_clock_reading(value):
         return True
     if type(value) in (list, tuple) and all(type(part) is FunctionType for part in value) and value:
-        return Trait.MUTATED in traits  # a function that reads the clock is still the same function
+        return Trait.MUTATED in traits  # a list of functions is constant, even if the functions read the clock
     if Trait.PER_PROCESS in traits and (isinstance(value, _COLLECTIONS) or plain_text(value) or arguments_of(value)):
         return True
     if isinstance(value, str | PurePath):
@@ -456,7 +461,8 @@ def _without_locations(collection: Any) -> Any:
 def _subclasses(cls: type) -> list[type]:
     """Return the direct subclasses of a class, sorted by name.
 
-    If names repeat, the newest class wins: `dataclass(slots=True)` leaves the old class listed until it is collected.
+    If several have the same name, only the newest is returned. This happens with `dataclass(slots=True)`, which creates
+    a new class and leaves the old one listed until garbage collection.
     """
     children: list[type] = type.__subclasses__(cls)
     latest = {(child.__qualname__, child.__module__): child for child in children}
@@ -525,7 +531,7 @@ def _sort_key(value: Any) -> str:
         return f"{[field.name for field in declared_fields(value) or ()]}{value.__name__}"
     if isinstance(value, Enum):
         return value.name
-    if isinstance(value, FunctionType):  # lambdas and closures share their names
+    if isinstance(value, FunctionType):  # lambdas and closures may have equal names, so add more details
         cells = [outer_value(value, name).value for name in value.__code__.co_freevars]
         constants = [plain_text(part) for part in (*cells, *(value.__defaults__ or ())) if not _is_proxy(part)]
         return f"{value.__name__} {value.__code__.co_firstlineno:09}{constants}"

@@ -78,6 +78,7 @@ def code_text(code: CodeType, describer: Describer) -> str:
 
 
 def _function_in(namespace: dict[str, Any]) -> FunctionType:
+    """Return a dummy function whose globals are `namespace`, for looking up names."""
     return FunctionType((lambda: None).__code__, namespace)
 
 
@@ -118,7 +119,7 @@ def _definition(function: FunctionType) -> tuple[SourceFile, FunctionNode] | Non
     """Return a function's source file and syntax node, or None if the source is missing or outdated."""
     code = function.__code__
     file = source_file(code.co_filename, function.__globals__)
-    is_rewritten = "@pytest_ar" in function.__globals__  # pytest compiles `assert` in its own way
+    is_rewritten = "@pytest_ar" in function.__globals__  # pytest rewrites asserts, so the bytecode cannot match
     if file is None or not (is_rewritten or file.compiles_to(code)):
         return None
     node = file.function(code)
@@ -195,8 +196,8 @@ class _Writer:
     def _globals(self, call: ast.Call) -> str:
         """Describe the global values that a `globals()` lookup may return.
 
-        These are the names that match the key's literal parts. If the key could be anything, they are the module's
-        functions that are never called by name.
+        If the key has literal parts, as in `f"on_{kind}"`, all matching global names are included. If the key could be
+        anything, the module's functions that are never called by name are included.
         """
         file, namespace = self._file, self._function.__globals__
         match file.parents[call], file.parents[file.parents[call]]:
@@ -223,7 +224,7 @@ class _Writer:
             is_local_name = value == name and not isinstance(node, ast.alias)
             if field == "orelse" and isinstance(value, list) and all(map(self._has_no_effect, value)):
                 continue
-            # A field that a later Python version adds is empty in code that also runs on this one.
+            # Skip empty fields, so that syntax fields added by later Python versions do not change the text.
             if field not in _OMITTED_FIELDS and value not in (None, []) and not is_local_name:
                 parts.append(f"{field}={self.write(value)}")
         return f"{type(node).__name__}({','.join(parts)})"

@@ -19,7 +19,8 @@ from types import EllipsisType
 from typing import Any
 from uuid import UUID
 
-# A program may read the clock at import, before this module is loaded, so allow an hour.
+# The earliest time that counts as a clock reading. It has an hour's margin, because a program may read the clock before
+# this module is imported.
 _EARLIEST_START = time.time() - 3600
 _SCALARS: tuple[Any, ...] = (int, float, complex, str, bytes, bytearray)
 
@@ -55,7 +56,7 @@ def arguments_of(value: Any) -> tuple[Any, ...] | None:
             return tuple(value.__reduce__())
         case PurePath():  # an absolute path depends on where the program is deployed
             return None if isinstance(value, Path) and value.is_absolute() else (value.as_posix(),)
-        case Context():  # without its flags, which every operation may set
+        case Context():  # omit a decimal context's flags, which any operation may change
             traps = sorted(signal.__name__ for signal, is_set in value.traps.items() if is_set)
             return value.prec, value.rounding, value.Emin, value.Emax, value.clamp, traps
     return _contents(value) or _third_party_arguments(value)
@@ -71,7 +72,7 @@ def _contents(value: Any) -> tuple[Any, ...] | None:
             return tuple(value.maps)
         case RawConfigParser():
             return (dict(value),)
-        case SectionProxy():  # the environment is often passed as the defaults, for interpolation
+        case SectionProxy():  # omit environment variables, which are often passed as the parser's defaults
             options, defaults = value.parser.items(value.name, raw=True), value.parser.defaults()
             inherited = {name.lower() for name in os.environ}
             return ({name: text for name, text in options if name not in defaults or name.lower() not in inherited},)
@@ -86,7 +87,7 @@ def _third_party_arguments(value: Any) -> tuple[Any, ...] | None:
         case "polars", "Series":
             return _third_party_arguments(value.to_frame())
         case "polars", "DataFrame" if "Object" not in map(str, value.dtypes):
-            # `group_by`, `unique` and `join` return their rows in another order each time.
+            # Sort the rows, because `group_by`, `unique` and `join` return them in a different order each time.
             return value.columns, "".join(sorted(map(ascii, value.iter_rows())))
         case "pydantic", "TypeAdapter":
             return getattr(value, "_type", None), getattr(value, "_config", None)

@@ -1,8 +1,8 @@
 """Distinguishes setup code, which runs only at import, from code that may run later.
 
-Changes that setup code makes to variables count towards a fingerprint. A function is setup code if only module bodies
-and other setup code call it, and it is never passed as a value, for example as a callback. Doubtful cases do not count
-as setup code, so that an unchanged program keeps its fingerprints.
+A variable that only setup code changes is treated as a constant, and its value is included in fingerprints. A function
+is setup code if only module bodies and other setup code call it, and it is never passed as a value, for example as a
+callback. When in doubt, a function is not treated as setup code, so that an unchanged program keeps its fingerprints.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class SetupCode:
     """Determines whether variables change after import. `running` holds the functions known to run later."""
 
     def __init__(self, running: set[ast.AST], is_users: Callable[[dict[str, Any]], bool]) -> None:
-        self.assumed: set[ast.AST] = set()  # the functions that were taken for setup code
+        self.assumed: set[ast.AST] = set()  # the functions that were assumed to be setup code
         self._running, self._is_users = running, is_users
         self._traits: dict[Holder, Trait] = {}
         self._importers: dict[SourceFile, list[_Module]] = {}
@@ -58,7 +58,8 @@ class SetupCode:
         """Return whether a block of code runs only at import.
 
         The visited functions are added to `callers`, with the traits of the arguments that other files pass them.
-        `calls` is the number of calls in a row that each use must make. It is 2 for a factory such as `@rule("name")`.
+        `calls` is how many chained calls each reference to the function must have. It is 2 for a decorator factory such
+        as `@rule("name")`, whose result is called too.
         """
         file = module[0]
         if block is file.tree or block in callers:
@@ -72,7 +73,7 @@ class SetupCode:
             return True
         owner, uses = file.block(block), self._uses(module, block)
         if isinstance(owner, ast.ClassDef) and not (uses and file.outside_bases(owner) <= _PASSIVE_BASES):
-            return False  # Python or a base class may call it
+            return False  # Python or a base class may call this method at any time
         for user, use in uses:
             source = user[0]
             is_returned = isinstance(source.parents[use], ast.Return)

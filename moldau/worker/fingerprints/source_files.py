@@ -1,6 +1,7 @@
 """Analyzes a Python file's variables: their scopes, where their values come from, and where they are changed.
 
-A value alone does not show whether it is a constant, a cache or a start time. This module reads only the source.
+Fingerprints need this analysis, because a variable's value does not show whether it is a constant, a cache or a start
+time. This module reads only the source.
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ _PER_PROCESS_CALLS = {
     "uuid4", "uuid7", "getpid", "gethostname", "getfqdn", "uname", "cpu_count", "urandom", "random", "randint",
     "randrange", "getrandbits", "token_hex", "token_bytes", "token_urlsafe", "mkdtemp",
 }  # fmt: skip
-_CLOCKS_WITHOUT_ARGUMENTS = {"time", "gmtime", "localtime", "ctime"}  # `time(9, 30)` is a constant
+# These functions read the clock only if called without arguments. For example, `time(9, 30)` is a constant.
+_CLOCKS_WITHOUT_ARGUMENTS = {"time", "gmtime", "localtime", "ctime"}
 _LOCATIONS = {"__file__", "getcwd", "cwd", "abspath", "expanduser"}
 _UNORDERED_CALLS = {"set", "frozenset", "listdir", "scandir", "iterdir", "glob", "rglob"}
 _HOST_VARIABLES = {"HOSTNAME", "POD_NAME"}
@@ -41,10 +43,10 @@ class Trait(Flag):
     """Facts about a variable that decide how its value counts in a fingerprint."""
 
     NONE = 0
-    REASSIGNED = auto()  # by a function, while the program runs
+    REASSIGNED = auto()  # a function reassigns it while the program runs
     MUTATED = auto()
     PER_PROCESS = auto()  # computed from the clock, randomness or the process's identity
-    LOCATED = auto()  # computed from a directory; it may be a path, or have been read from a file there
+    LOCATED = auto()  # derived from a file system location, such as `__file__`
     MODULE_NAME = auto()
     FROM_SET = auto()  # its order depends on the hash seed
     LITERAL_DICT = auto()  # its order was chosen by the author
@@ -64,7 +66,7 @@ class SourceFile:
     """A parsed module, with an index of its scopes, assignments and changes to variables."""
 
     def __init__(self, text: str) -> None:
-        with parsing():  # the import has shown its warnings
+        with parsing():  # hide the syntax warnings, which the import has already shown
             self.tree = ast.parse(text)
             self._compiled = set(_nested_code(compile(text, "", "exec", dont_inherit=True)))
         self.imports: dict[Variable, tuple[str, str]] = {}  # the module and the name in it
@@ -76,8 +78,8 @@ class SourceFile:
         self._bound = defaultdict[ast.AST, set[str]](set)
         self._declared: dict[tuple[ast.AST, str], ast.AST] = {}  # `global` and `nonlocal`
         self._assigned = defaultdict[Variable, list[ast.AST]](list)
-        self._filled = defaultdict[Variable, list[ast.AST]](list)  # what is added to it
-        self._loops = defaultdict[Variable, list[ast.AST]](list)  # what it iterates over
+        self._filled = defaultdict[Variable, list[ast.AST]](list)  # the values added to each container
+        self._loops = defaultdict[Variable, list[ast.AST]](list)  # the iterables of each loop variable
         self._uses = defaultdict[str | None, list[ast.AST]](list)
         self._functions = defaultdict[str | None, list[FunctionNode]](list)
         self._read_scopes()
@@ -106,7 +108,7 @@ class SourceFile:
         best = max(candidates, key=lambda node: (_instructions_in(node.body, code), node.col_offset), default=None)
         if best is not None and _instructions_in(best.body, code):
             return best
-        # Python 3.12 has no position for the instruction of a lambda that returns a constant.
+        # Fall back to comparing bytecode. Python 3.12 records no source position for a lambda that returns a constant.
         return next((node for node in candidates if _has_instructions(node, code)), None)
 
     def class_variable(self, cls: type) -> Variable | None:
@@ -168,14 +170,15 @@ class SourceFile:
         traits = Trait.NONE
         for node in nodes:
             traits |= self._origins(node, seen)
-        # The elements of a collection have no traits of their own.
+        # Elements are not tracked separately. If one depends on the module's name, treat the whole collection as
+        # varying.
         return traits | Trait.PER_PROCESS if Trait.MODULE_NAME in traits else traits
 
     def origins(self, variable: Variable) -> Trait:
         """Return the traits of everything that is assigned or added to a variable."""
         traits = self._content_origins(self._filled.get(variable, []), {variable})
         for value in self._assigned.get(variable, ()):
-            # The entries of a literal dict are variables of their own.
+            # Do not follow the entries of a dict literal, because they are tracked as separate variables.
             traits |= Trait.LITERAL_DICT if isinstance(value, ast.Dict) else self._origins(value, {variable})
         return traits
 
@@ -293,9 +296,9 @@ class SourceFile:
         elif isinstance(node, ast.Attribute) and node.attr in _MUTATING_METHODS:
             if isinstance(parent, ast.Call) and parent.func is node:
                 self._mutate(node.value, node, set())
-                if node.attr != "read":  # its argument is a path, not the content
+                if node.attr != "read":  # the argument of `read` is a path, which is not added to the container
                     self._fill(node.value, [*parent.args, *parent.keywords])
-            else:  # such as `peek(seen.append)`
+            else:  # the method is passed as a callback, as in `peek(seen.append)`, and may run at any time
                 self._mutate(node.value, None, set())
         elif isinstance(node, ast.Call) and last_name(node.func) in _MUTATING_FUNCTIONS and node.args:
             self._mutate(node.args[0], None if last_name(node.func) == "shuffle" else node, set())
@@ -328,7 +331,7 @@ class SourceFile:
             )
             if is_parameter or site is None or not self._initializes(site, variable):
                 self.changes[variable].append((Trait.MUTATED, site))
-            # A function changes its argument at the time of the call.
+            # If a function mutates its parameter, attribute the change to the place where the function is called.
             is_at_call = is_parameter and site is not None and self.block(site) is variable.scope
             for value in self._assigned.get(variable, ()):
                 self._mutate(value, value if is_at_call else site, seen)
@@ -409,6 +412,7 @@ def bound_name(node: ast.AST) -> str | None:
 
 
 def last_name(node: ast.AST) -> str | None:
+    """Return the last part of a name, such as `c` for `a.b.c`, or None for any other node."""
     match node:
         case ast.Name(id=name) | ast.Attribute(attr=name):
             return name

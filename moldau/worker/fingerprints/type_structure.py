@@ -33,7 +33,8 @@ _PYDANTIC_HOOKS = (
     "model_serializers",
     "computed_fields",
 )
-# The last two are derived from `populate_by_name` by some versions of pydantic.
+# Pydantic settings that are left out of fingerprints. The last two are omitted because only some versions of pydantic
+# derive them from `populate_by_name`.
 _IGNORED_CONFIG = ("title", "json_schema_extra", "frozen", "defer_build", "validate_by_alias", "validate_by_name")
 
 
@@ -105,7 +106,8 @@ def constraints(metadata: Any) -> list[dict[str, Any]]:
 def _declared_options(cls: Any) -> dict[str, dict[str, Any]]:
     """Return the default and other declared options of each field, by field name."""
     if issubclass(cls, msgspec.Struct):
-        # `msgspec.structs.fields` fails if an annotation cannot be resolved.
+        # Read the struct's attributes directly, because `msgspec.structs.fields` fails if an annotation cannot be
+        # resolved.
         names, defaults = cls.__struct_fields__, cls.__struct_defaults__
         options = {name: {"key": key} for name, key in zip(names, cls.__struct_encode_fields__, strict=True)}
         for name, default in zip(reversed(names), reversed(defaults), strict=False):
@@ -123,6 +125,7 @@ def _declared_options(cls: Any) -> dict[str, dict[str, Any]]:
 
 
 def _default(value: Any) -> dict[str, Any]:
+    """Return a field's default or default factory as an options dict, which is empty if it has neither."""
     kind = type(value).__name__
     if value is msgspec.NODEFAULT or value is dataclasses.MISSING or kind in ("PydanticUndefinedType", "_Nothing"):
         return {}
@@ -130,6 +133,7 @@ def _default(value: Any) -> dict[str, Any]:
 
 
 def _options(holder: object, names: tuple[str, ...]) -> dict[str, Any]:
+    """Return the named attributes of `holder` that are set."""
     values = {name: getattr(holder, name, None) for name in names}
     return {name: value for name, value in values.items() if value is not None and value is not dataclasses.MISSING}
 

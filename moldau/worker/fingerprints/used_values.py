@@ -57,7 +57,8 @@ class UsedValue:
         holders = list(self.holders)
         for cls in classes:
             methods = [member for member in vars(cls).values() if isinstance(member, FunctionType)]
-            # A module that was loaded from a path is not always in `sys.modules`.
+            # Try the methods' globals first, because a module that was loaded from a path may be missing from
+            # `sys.modules`.
             namespaces = [method.__globals__ for method in methods]
             for namespace in [*namespaces, getattr(sys.modules.get(cls.__module__), "__dict__", {})]:
                 if (file := file_of(namespace)) and (variable := file.class_variable(cls)):
@@ -73,7 +74,7 @@ def outer_value(function: FunctionType, name: str, holder: Holder | None = None)
             value = (function.__closure__ or ())[function.__code__.co_freevars.index(name)].cell_contents
         except ValueError:  # not assigned yet
             value = UNDEFINED
-    elif name.startswith("__") and name.endswith("__"):  # such as `__name__` and `__file__`
+    elif name.startswith("__") and name.endswith("__"):  # ignore `__name__` and the like, which vary by deployment
         value = UNDEFINED
     else:
         value = function.__globals__.get(name, vars(builtins).get(name, UNDEFINED))

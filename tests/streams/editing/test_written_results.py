@@ -187,4 +187,4 @@ def test_an_edit_warns_of_the_records_that_wait_in_an_async_step(limit, is_drain
     driver = started(program(checked), partitions=1)
     driver.advance(is_drained * HOUR)
     driver.restart(program(checked, limit), rebuild=True)
-    assert caplog.text.count("have passed the old steps") == warnings
+    assert caplog.text.count("were produced by the old code") == warnings

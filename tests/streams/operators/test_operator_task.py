@@ -135,7 +135,7 @@ def test_a_failure_after_an_operator_names_it_and_other_state_is_rejected():
     changed = App("app")
     held(changed, version=2).to("out")
     driver._plan = changed.plan()
-    with pytest.raises(StateMismatch, match="it holds held records 1, and the program held records 2"):
+    with pytest.raises(StateMismatch, match="it holds held records 1, and the program needs held records 2"):
         driver.restart()
 
 

@@ -1,7 +1,7 @@
 """Converts the change events of one source partition: to rows for a stream, and to messages for a table.
 
-By default, an event gets its time in the database, `source.ts_ms`. So a connector's lag does not move the event to
-another window, or to another row in a lookup. An event without that field keeps its record's timestamp.
+By default, an event's timestamp is the time of the change in the database, `source.ts_ms`. The connector's lag
+therefore does not affect windows or lookups. An event without that field keeps its record's timestamp.
 
 A key is reduced to its values: `{"id":7}` becomes `7`, and `{"shop":"a","id":7}` becomes `["a",7]`. A table rejects an
 event without a key.
@@ -51,8 +51,8 @@ from moldau.streams.state.formats.captured_format import (
 
 logger = logging.getLogger("moldau.streams")
 
-_OF_EVENT = ("moldau.", "__debezium.")  # headers that would mislead the readers of a result
-_MISSING_FIELD = re.compile("missing required field|Field required")  # msgspec and pydantic
+_OF_EVENT = ("moldau.", "__debezium.")  # prefixes of headers that describe the event; results do not inherit them
+_MISSING_FIELD = re.compile("missing required field|Field required")  # as worded by msgspec and pydantic
 _ENDED = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
 
 
@@ -78,7 +78,7 @@ def _row_headers(cell: bytes | None) -> RowHeaders:
 
 
 class _Record(NamedTuple):
-    at: int  # its index
+    at: int  # the record's index in its batch
     key: bytes | None
     value: bytes | None
     cell: bytes | None
@@ -114,7 +114,10 @@ class _EventDecoder:
         )
 
     def _warn_of_missing(self, fields: Collection[str], columns: Sequence[str]) -> None:
-        """Warn once about each field whose column was dropped, or is missing so that the field gets its default."""
+        """Warn once about each field whose column is missing from an event.
+
+        Either the column was dropped from a table, or it is absent and the field gets its default.
+        """
         self._seen.update(fields if self._is_table else ())
         for field in sorted(self._seen.difference(fields, self._dropped)):
             self._dropped.add(field)
@@ -149,7 +152,7 @@ class _EventDecoder:
                 return self._rows.captured(record.key, event, headers)
             key = None if record.key is None else decoded_key(self._read_key, record.key, headers.key_type)
             return typed_key(key, self._source.key_types), event
-        except ColumnReplaced as error:  # skipping the record would not correct the earlier rows
+        except ColumnReplaced as error:  # always stop, because skipping this record would leave earlier rows wrong
             declared = self._source.renames
             time = max([record.timestamp + 1, *(rename[2] for rename in declared)])
             renames = [*declared, *((rename.old, rename.new, time) for rename in error.renames)]
@@ -216,7 +219,7 @@ class TableChanges:
                 except Broken as error:
                     reject(record.at, error)
                     messages += self._skipped(record)
-            if mark and mark.is_counted:  # last, so that the table already has the counted rows
+            if mark and mark.is_counted:  # report the count last, after the rows that it counts
                 messages.append(self._progress(run[-1], writer, mark, len(run)))
         return _converted(records, messages)
 
@@ -229,7 +232,7 @@ class TableChanges:
                 "deletes, so the table keeps the rows that are gone. Set delete.tombstone.handling.mode=tombstone",
                 self._topic,
             )
-        if mark is None or f".{self._topic}".endswith(f".{mark.topic}"):  # a mirror adds a prefix
+        if mark is None or f".{self._topic}".endswith(f".{mark.topic}"):  # a mirrored topic has a prefix
             return writer, mark
         self._warnings.warn(
             "%s has copies of records of %s, whose source table was emptied or read again. The copies may be "
@@ -241,7 +244,8 @@ class TableChanges:
     def _progress(self, record: _Record, writer: int, mark: SnapshotMark, counted: int) -> _Record:
         """Return a message that reports `counted` rows of a snapshot, and its total if it has ended."""
         total = mark.rows if mark.state in _ENDED else None
-        # Any later record may be the first to report a truncate, so the truncate's time is taken from the mark.
+        # Take a truncate's time from the mark, because the record that carries the mark may have been written much
+        # later.
         time = min(mark.id, record.timestamp) if total == 0 else record.timestamp
         origin = EventOrigin(writer, 0, mark.id, self._partition, record.offset, time, (record.timestamp, 0))
         return _message(record, None, SnapshotProgress(origin, counted, total))
@@ -265,13 +269,14 @@ class TableChanges:
                 "or read the topic with app.stream",
             )
         if event.row is not None and not event.unchanged:
-            self._check(event.row)  # checked now, while a dead letter can still get the original record
+            self._check(event.row)  # check now, while the original record is available for a dead letter
         return [_message(record, key, RowChange(origin, event.row, list(event.unchanged), event.is_read and not mark))]
 
     def _skipped(self, record: _Record) -> list[_Record]:
         """Return a message that tells the table that an event of this key was skipped.
 
-        A later update must not copy an unchanged large value from the stored row, which is now out of date.
+        The stored row is now out of date. A later update that omits an unchanged large column must not take that
+        column's value from the stored row.
         """
         try:
             key, _ = self._decoder.decode(record._replace(value=None))
@@ -304,6 +309,7 @@ def _message(record: _Record, key: bytes | None, message: ChangeMessage) -> _Rec
 
 
 def _converted(originals: RecordColumns, records: list[_Record]) -> ConvertedRecords:
+    """Convert a list of records back to columns, with the offsets of their originals."""
     indexes = [record.at for record in records]
     columns = RecordColumns(
         pl.Series([record.key for record in records], dtype=pl.Binary),

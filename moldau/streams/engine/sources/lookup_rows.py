@@ -1,4 +1,4 @@
-"""Converts the records of a topic that a stream looks up directly, without an operator that stores it."""
+"""Converts the records of a table topic that a stream-table join reads directly."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ _SWEPT_AT_ONCE = 10_000
 
 
 class TableContext(NamedTuple):
-    """What all joined tables of an engine share. `dropped` counts a record, given the reason and its position."""
+    """The resources that all joined tables of an engine share.
+
+    `dropped` is called with the reason and the position of each dropped record.
+    """
 
     formats: TopicFormats
     memory: MemoryBudget
@@ -41,7 +44,7 @@ class LookupRows:
         self._reject = partial(_reject, table, context)
 
     def read(self, records: RecordColumns, partition: int) -> RecordColumns:
-        """Return the converted records. Raise TaskFailed for an invalid one, if the table does not skip errors."""
+        """Return the converted records. An invalid record raises TaskFailed, unless the table skips errors."""
         records = self._table_rows.taken(records, repeated_kinds(records))
         return self._converter.convert(records, partial(self._reject, partition, records)).records
 
@@ -60,7 +63,7 @@ class GlobalChanges:
         )
 
     def feed(self, records: RecordColumns, partition: int) -> None:
-        """Apply change events. Raise TaskFailed for an invalid one, if the table does not skip errors."""
+        """Apply change events. An invalid event raises TaskFailed, unless the table skips errors."""
         messages = self._converter(partition).convert(records, partial(self._reject, partition, records)).records
         for index, (key, value) in enumerate(zip(messages.keys.to_list(), messages.values, strict=True)):
             try:
@@ -75,6 +78,7 @@ class GlobalChanges:
         self._sweep()
 
     def _sweep(self) -> None:
+        """Delete the rows that a truncate or a new snapshot has made obsolete."""
         while self._rows.is_sweeping:
             self._rows.sweep(_SWEPT_AT_ONCE)
 

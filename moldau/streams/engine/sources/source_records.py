@@ -1,4 +1,4 @@
-"""Converts the keys and values of a source topic that has no change events, where its options require that."""
+"""Decodes the keys and normalizes the values of ordinary source topics, which have no change events."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from moldau.streams.engine.key_codecs import decoded_key, typed_key
 from moldau.streams.engine.sources.schema_headers import with_schema_prefixes
 from moldau.streams.engine.topic_formats import TopicFormats, keys_may_have_schemas
 
-JSON_NULL = b"null"  # what JsonConverter writes for a flattened delete
+JSON_NULL = b"null"  # JsonConverter writes this value for a delete event that a transform has unwrapped
 
-Reject = Callable[[int, Exception], None]  # takes a record's index
+Reject = Callable[[int, Exception], None]  # called with an invalid record's index and its error
 
 
 class ConvertedRecords(NamedTuple):
@@ -81,4 +81,5 @@ def framed(records: RecordColumns, source: SourceNode | TableSource) -> RecordCo
 
 
 def _is_captured(records: RecordColumns) -> bool:
+    """Return whether any record has the header that a change capture connector sets."""
     return records.headers is not None and records.headers.bin.contains(WRITER_HEADER.encode()).any()

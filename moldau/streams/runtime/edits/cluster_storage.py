@@ -47,12 +47,13 @@ from moldau.worker.shutdown import ShutdownFlag
 
 logger = logging.getLogger("moldau.streams")
 
-_CHECKPOINTS = {"cleanup.policy": "delete", "segment.bytes": str(50 << 20)}  # retention deletes an abandoned one
+# The settings of the checkpoint topic. Retention eventually deletes an abandoned checkpoint.
+_CHECKPOINTS = {"cleanup.policy": "delete", "segment.bytes": str(50 << 20)}
 _CHUNK_RECORDS = 1 << 14
 _READ_S = 0.1
 _STALLED_S = 60.0
 _TRANSACTION_BYTES = 4 << 20
-_RECORD_BYTES = 100  # what a record costs besides its key and value
+_RECORD_BYTES = 100  # the estimated overhead per record, in addition to its key and value
 
 
 class ClusterStorage:
@@ -77,7 +78,7 @@ class ClusterStorage:
         self._lock = GroupLock(plan.app, next(iter(plan.sources)), connection, cluster, stopping, wait_s)
         self._is_exclusive = False
         self._may_checkpoint = True
-        self._has_searched = False  # for producers that the manifest topic lacks
+        self._has_searched = False  # whether the internal topics were searched for unrecorded producer ids
         self.replaced: Collection[str] = ()
         self._writer: TransactionalWriter | None = None
         self._uncommitted: list[Write] = []
@@ -211,6 +212,7 @@ class ClusterStorage:
         return not missing_permissions(self._connection, self._rights(outputs, replaced))
 
     def _rights(self, outputs: Collection[str], replaced: Collection[str]) -> list[RequiredAcl]:
+        """Return the ACLs that a rebuild needs to correct `outputs` and to recreate the topics `replaced`."""
         rights = [RequiredAcl("read,write", TOPIC, topic) for topic in sorted(outputs)]
         rights += [RequiredAcl("create,delete", TOPIC, topic, f"{self._plan.app}-") for topic in replaced]
         return [self.manifests.right, *rights]
@@ -232,7 +234,7 @@ class ClusterStorage:
             self._lock.check()
             self._cluster.delete_topic(topic.name)
         prepare_topics(self._cluster, self._plan, deleted=topics)
-        # Brokers learn of the new topics after the controller has responded.
+        # Wait until the brokers report the new topic ids, which may be after the controller has responded.
         while old and {topic.id for topic in old}.intersection(topic_ids(self._cluster, self._plan).values()):
             self.check_stop()
             self._stopping.wait(_READ_S)

@@ -1,4 +1,4 @@
-"""Connects a worker to the `ProgramEditor`: no task runs on state that another version of the program has computed."""
+"""Runs the `ProgramEditor` for a worker, so that no task uses incompatible state from another program version."""
 
 from __future__ import annotations
 
@@ -104,11 +104,13 @@ class EditGuard:
                 return False
             finally:
                 self.progress = None
-        for topic in self._storage.replaced:  # else the restore would warn about each of their snapshots
+        for topic in self._storage.replaced:  # delete outdated snapshots, about which the restore would warn
             for path in Path(resources.directory).glob(f"{topic}-*.snapshot"):
                 with suppress(OSError):
                     path.unlink()
-        self._mode = OnEdit.STOP  # a later session must not undo what a newer version has done
+        # Rebuild only in the first session. A later rebuild could overwrite the state of a newer version of the
+        # program.
+        self._mode = OnEdit.STOP
         on_accepted, self.on_accepted = self.on_accepted, None
         if on_accepted is not None:
             on_accepted()
@@ -145,7 +147,8 @@ class EditGuard:
             yield
         except MoldauError as error:
             if isinstance(error, StateMismatch) and error.table:
-                with suppress(KafkaException, MoldauError, WriteFailed):  # the next start finds the mismatch again
+                # A failure to record the mismatch is harmless, because the next start detects it again.
+                with suppress(KafkaException, MoldauError, WriteFailed):
                     self._editor.distrust(self._storage, error.table)
             if (text := with_commands(str(error), self._policy.commands)) != str(error):
                 error.args = (text,)

@@ -50,16 +50,16 @@ class GroupLock:
     def held(self, is_needed: Callable[[], bool]) -> Iterator[None]:
         """Wait until the group is empty, and hold the lock during the block.
 
-        If `is_needed` returns false during the wait, the block runs without the lock. Another process may have done the
-        same rebuild, and will then keep running. Raise ProgramIsRunning after the timeout, and RebuildInterrupted after
-        a stop request.
+        If `is_needed` returns false during the wait, the block runs without the lock. This happens if another process
+        has finished the same rebuild and is now running the program. Raise ProgramIsRunning after the timeout, and
+        RebuildInterrupted after a stop request.
         """
         while self._await_empty_group(is_needed):
             with self._joined():
                 if list(self._members()) == [self._member]:
                     yield
                     return
-            self._stopping.wait(random.uniform(0, 2))  # another rebuild has joined at the same time
+            self._stopping.wait(random.uniform(0, 2))  # back off, because another rebuild has joined at the same time
         yield
 
     def has_processes(self) -> bool:
@@ -106,12 +106,12 @@ class GroupLock:
         assigned, leaving = Event(), Event()
 
         def assign(consumer: Consumer, _partitions: list[TopicPartition]) -> None:
-            consumer.assign([])  # it fetches nothing
+            consumer.assign([])  # take no partitions, so that nothing is fetched
             assigned.set()
 
         def poll() -> None:
             while not leaving.wait(_POLL_S):
-                self.consumer.poll(0)  # a blocking call would keep the other thread's calls waiting
+                self.consumer.poll(0)  # do not block, because that would delay other threads' consumer calls
 
         with closing(self._connection.consumer({**settings, "heartbeat.interval.ms": 1000})) as self.consumer:
             self.consumer.subscribe([self._topic], on_assign=assign)

@@ -76,14 +76,18 @@ class ManifestTopic:
         self._put([(MANIFEST_KEY, msgspec.json.encode(manifest))], is_vital=is_vital)
 
     def add_route(self, topic: str) -> None:
-        """Record a route's topic before the first write to it, because a rebuild may have to delete rows there."""
+        """Record a topic that a route has chosen, so that a rebuild can delete outdated rows from it.
+
+        Call this before the first write to the topic.
+        """
         if topic not in self.routes:
             self._put([(_ROUTE + topic.encode(), b"")], is_vital=False)
             self.routes.add(topic)
 
     def record_producer(self, transactional_id: str) -> None:
         """Record a producer's id before its first write, so that a rebuild can recognize the program's records."""
-        with suppress(MoldauError):  # as on Kafka 2; a rebuild then looks for the producer in the changelogs
+        # Old brokers, such as Kafka 2, cannot report the id. A rebuild then finds it in the changelogs.
+        with suppress(MoldauError):
             self.add_producers({transaction(self._connection, transactional_id).producer_id})
 
     def listed_producers(self) -> set[int]:
@@ -118,7 +122,7 @@ def append_records(
         cluster.new_topics([topic])
     reports: list[tuple[KafkaError | None, int | None]] = []
     producer = connection.producer({"acks": "all", "linger.ms": 0, "compression.type": "lz4"})
-    producer.list_topics(topic, _TIMEOUT_S)  # else the record waits a second for the leader
+    producer.list_topics(topic, _TIMEOUT_S)  # fetch the leader now, or the first record is delayed by a second
     for key, value in records:
         producer.produce(topic, value, key, 0, lambda error, message: reports.append((error, message.offset())))
         if producer.flush(_TIMEOUT_S):

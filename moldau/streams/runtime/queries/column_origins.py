@@ -41,7 +41,8 @@ from moldau.streams.runtime.queries.queried_tables import KEY_COLUMN, column_nam
 RECORD_KEY = f"{RECORD_MARK}key"
 _GROUP = "group by "  # prefix for grouping fields, because a reduce's result may use the same names
 _ANYTHING = f"{RECORD_MARK}anything"
-_HEADERS = f"{RECORD_MARK}header"  # change capture repeats values in them
+# Headers have an unknown origin, because change capture copies field values into them.
+_HEADERS = f"{RECORD_MARK}header"
 
 
 def table_origins(graph: ProgramGraph, table: Step) -> dict[str, ColumnOrigin]:
@@ -61,8 +62,8 @@ def table_origins(graph: ProgramGraph, table: Step) -> dict[str, ColumnOrigin]:
 def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
     """Trace one field of a table, or its RECORD_KEY, back to the fields of the input topics.
 
-    The origin is unknown after a `map` function, unless that function is marked with `keeps_fields`. That mark promises
-    that no value moves to another existing field.
+    The origin is unknown after a `map` function, unless that function is marked with `keeps_fields`. A marked function
+    never copies one field's value into another existing field.
     """
     origin, pending, seen = ColumnOrigin(), [(table, field)], set[tuple[Step, str]]()
     while pending:
@@ -73,7 +74,8 @@ def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
             continue
         seen.add(place)
         what, inputs = step.what, graph.inputs[step]
-        if isinstance(what, ForeignKeyJoinNode):  # its second input has the right table's rows in encoded form
+        # The join's second input holds encoded rows, so follow the right table itself instead.
+        if isinstance(what, ForeignKeyJoinNode):
             inputs = [inputs[0], graph.inputs[graph.inputs[inputs[1]][0]][1]]
         if isinstance(what, SourceNode):
             _add_source(origin, what, step.value, name)
@@ -126,7 +128,7 @@ def _add_source(origin: ColumnOrigin, source: SourceNode | TableSource, value: V
 
 def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str]:
     """Return the input fields from which a step computes its field `name`, or [_ANYTHING] if unknown."""
-    what = getattr(step.what, "stored", step.what)  # the versions of a table have the same fields
+    what = getattr(step.what, "stored", step.what)  # treat the versions of a table like the table itself
     what = getattr(what, "aggregation", what)
     if isinstance(what, ProcessNode) and name == RECORD_KEY:
         return [field for sent in step.inputs for expr in sent.by or [record_key()] for field in _read_by(expr)]
@@ -149,7 +151,8 @@ def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[st
     known = [field for value in inputs for field in value.schema]
     if name in known or (len(inputs) == 1 and inputs[0].schema.is_open):
         return [name]
-    # The field has a join's prefix, or it replaces an input field, as the item of an exploded list does.
+    # The field is new. Either it is an input field with a join's prefix, or it replaces an input field, like the item
+    # of an exploded list.
     renamed = [field for field in known if name.endswith(field) or (len(inputs) == 1 and not _has(step.value, field))]
     return renamed if renamed and not step.value.schema.is_open else [_ANYTHING]
 

@@ -31,7 +31,7 @@ from moldau.streams.runtime.queries.query_key import QueryKey
 from moldau.worker.rest import RestError, RestRequest
 
 _TIMEOUT_S = 10.0
-_KNOWN_S = 1.0  # how long a description of the group is used
+_KNOWN_S = 1.0  # how long the list of group members is cached
 _RESPONSE_MAX = 64 << 20
 
 _ANYWHERE = ("0.0.0.0", "::")
@@ -127,7 +127,7 @@ class QueryPeers:
         address = member.client_id.rpartition("@")[2]
         if "@" not in member.client_id or not address:
             raise RestError(503, f"the process at {member.host} holds part of this table but serves no queries")
-        headers = {"Host": "localhost"}  # every listener accepts this name, whatever its address is called
+        headers = {"Host": "localhost"}  # every listener accepts this host name
         if self._key is not None:
             headers[_SIGNATURE] = self._key.sign(member.id, path)
         try:

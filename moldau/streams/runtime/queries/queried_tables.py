@@ -3,9 +3,9 @@
 A table whose rows do not contain their key gets the column `_key`. For a topic's table, that is the text of the record
 key, which a query may compare as text or as numbers.
 
-Queries also see spilled state. A query by key reads an index, and a query with `by` reads the whole window in slices. A
-range query reads only its own rows if the key is one string, or if the table has plain aggregates with fixed windows or
-none. Otherwise it scans all rows.
+Queries also read state that has spilled to disk. A query by key uses an index. A query that sorts with `by` reads the
+whole window in slices. A range query scans all rows, except in two cases: the key is a single string, or the table is a
+plain aggregation with fixed windows or no windows.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ from moldau.streams.operators.table_queries import CommittedStore, QueryableOper
 from moldau.streams.state.keyed_store import KeyedStore
 
 Row = dict[str, Any]
-KEY_COLUMN = "_key"  # of a table whose rows do not contain their key
+KEY_COLUMN = "_key"  # holds the key if a table's rows do not contain it
 NUMBER = re.compile(r"-?\d+(\.\d+)?([eE][-+]?\d{1,4})?")
 
 _PAGE_ROWS = 10_000
@@ -84,7 +84,7 @@ class RowQuery:
     by: str = ""
     first: int = 100
     ascending: bool = False
-    compare: str = ""  # record keys as "numbers" or as "text"; by default, the table and the bounds decide
+    compare: str = ""  # how to compare record keys: "numbers", "text", or "" to choose automatically
 
     @property
     def has_times(self) -> bool:
@@ -111,9 +111,9 @@ class QueriedTable(NamedTuple):
     key_columns: list[str]
     columns: Mapping[str, FieldType]
     windowing: Windowing = Windowing.NONE
-    has_nulls: bool = False  # null is a group
+    has_nulls: bool = False  # whether null is a valid group key
     hides_key: bool = False  # KEY_COLUMN is returned only if the query has a `start`
-    keep_ms: int | None = None  # windows more than this before the newest may be gone from some partitions
+    keep_ms: int | None = None  # how long windows are kept, counted back from the newest window
     has_number_keys: bool = False  # its record keys are compared as numbers by default
 
     @property
@@ -252,7 +252,10 @@ class QueriedPartition(Protocol):
         """Return the starts of the partition's fixed windows."""
 
     def closed_before(self) -> int | None:
-        """Return a time such that all windows that start earlier have closed, or None if it holds none open."""
+        """Return a time such that all windows that start earlier have closed.
+
+        Return None if this partition does not keep any window open.
+        """
 
     def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
         """Yield pages of candidate rows for a query. The caller sorts them and applies the limit.
@@ -293,7 +296,7 @@ class _AggregatePartition:
         kinds = list(zip(aggregator.columns, aggregator.kinds, strict=True))
         for parts in self._parts(query, window):
             frame = aggregator.finish(parts, ignore_failure)
-            # A table may have millions of rows: convert only the first.
+            # A table may have millions of rows, so sort and limit them before converting them to dicts.
             if by in frame.columns and not frame[by].dtype.is_object():
                 frame = frame.sort(by, descending=not query.ascending, nulls_last=True, maintain_order=True)
                 frame = frame.head(query.first)
@@ -357,7 +360,7 @@ class _OperatorPartition:
         if query.key:
             if _has_ranges_per_key(self._task.plan):
                 self._task.store.view.prepare_ranges()
-            with self._task.store.view.lock:  # a row may have several entries, which must be of one commit
+            with self._task.store.view.lock:  # read all entries of a row from the same commit
                 matches = self._of_key(table.record_key(query.key), query, window)
             yield matches
             return

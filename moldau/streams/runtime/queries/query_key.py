@@ -1,11 +1,12 @@
-"""The key with which a program's processes sign their queries to each other, if their listeners require logins.
+"""Manages the key with which a program's processes sign their queries to each other.
 
-Any member of the group can advertise any address, so a forwarded query carries no password, neither the caller's nor
-the program's. Its signature is valid for one path at one member. Kafka Connect's workers do the same (KIP-507).
+The key is used only if the HTTP listeners require logins. Any member of the group can advertise any address, so a
+forwarded query must not carry a password. Instead it carries a signature, which is valid only for one path and one
+receiving member. Kafka Connect's workers do the same (KIP-507).
 
-    topic  APP-query-key, one partition, compacted, because a tenant's limits may forbid unlimited retention
-    key    random, so that compaction keeps every record
-    value  32 random bytes. The first record counts, so processes that write at the same time agree.
+The key is stored in the topic `APP-query-key`, which has one partition. The topic is compacted, because a tenant's
+limits may forbid unlimited retention. Each record has a random record key, so compaction keeps it, and 32 random bytes
+as its value. All processes use the first record, so they agree even if several write at once.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from moldau.streams.runtime.internal_topics import ensure_topic, key_topic
 from moldau.worker.rest import RestError
 
 KEY_BYTES = 32
-_KNOWN_S = 60.0  # then it is read again, so that deleting the topic replaces the key
+_KNOWN_S = 60.0  # how long the key is cached; deleting the topic rotates the key within this time
 _CONFIGS = {"cleanup.policy": "compact"}
 
 

@@ -1,7 +1,7 @@
 """Converts between a `RowQuery` and URL parameters, for queries from users and from other processes.
 
-Invalid parameters raise RestError with the status 400. A key with several fields is a JSON array, and a bound may have
-only the first fields.
+Invalid parameters raise RestError with the status 400. A key with several fields is written as a JSON array. The bounds
+of a key range may omit trailing fields.
 """
 
 from __future__ import annotations

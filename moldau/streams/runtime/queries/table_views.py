@@ -1,4 +1,4 @@
-"""Queries from Python: of one process's partitions, and of a whole table across processes."""
+"""Implements table queries from Python, on this process's partitions or across all processes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from moldau.streams.runtime.queries.queried_tables import (
 from moldau.streams.runtime.queries.query_parameters import MAX_ROWS, parameters_of
 from moldau.worker.rest import RestError
 
-_NEVER = 1 << 62  # after every window
+_NEVER = 1 << 62  # a time later than every window
 
 
 class TableView:
@@ -40,7 +40,7 @@ class TableView:
 
     Do not create it directly: use `App.view`. A row is a dict of the table's columns, and times are epoch milliseconds.
     A view of this process's partitions is empty while the program is not running. A view of the whole table raises
-    `TableUnavailable` then, and also during a rebalance or if another process does not respond.
+    `TableUnavailable` if the program is not running, is rebalancing, or has a process that does not respond.
     """
 
     def __init__(self, engine: Callable[[], StreamEngine | None], name: str) -> None:
@@ -115,11 +115,11 @@ class TableView:
         """Return the top rows by a column, or the rows of a range of keys.
 
         Args:
-            window: The start of a window. The default is the latest window; for sessions and sliding windows, all.
+            window: The start of a window. The default is the latest fixed window, or all sessions or sliding windows.
             by: The column to sort by, with the highest value first and nulls last. By default, rows are sorted by key.
             first: The maximum number of rows. A view of the whole table allows at most 10,000.
             ascending: Whether `by` sorts the lowest value first.
-            start: The lowest key to include. For a key with several fields, a bound is a tuple of the first ones.
+            start: The lowest key to include. For a key with several fields, pass a tuple of its leading fields.
                 If a bound is a number, the keys of a topic's table are compared as numbers.
             stop: The key at which to stop, which is excluded.
             since: The start of a range of windows, as for `history`. It cannot be combined with `window`.
@@ -193,6 +193,7 @@ class TableView:
         return query
 
     def _returned(self, query: RowQuery) -> list[Row]:
+        """Run a query, and remove any hidden key column from its rows."""
         rows, table = self.select(query), self._table()
         return rows if table is None else table.returned(query, rows)
 
@@ -249,7 +250,7 @@ class WholeTableView(TableView):
         view, peers = self._local, self._peers()
         before = view.partitions()
         rows = [_plain(row) for row in view.select(query)] if query.first else []
-        # A lookup by key does not pay for the list of windows.
+        # Skip the list of windows for a lookup by key, which does not need it.
         windows, closed_before = ([], 0) if query.key else (view.windows(), view.closed_before())
         if view.partitions() != before:
             raise TableUnavailable(f"partitions of {self._name} are being rebalanced; retry in a moment")
@@ -289,7 +290,7 @@ def _first_rows(table: QueriedTable, query: RowQuery, rows: list[Row]) -> list[R
     by, kind = query.by, table.columns.get(query.by)
     if not by:
         key_in = partial(table.key_in, compare=table.with_comparison(query).compare)
-        with suppress(TypeError):  # a key may be a struct
+        with suppress(TypeError):  # leave the rows unsorted if their keys, such as structs, have no order
             rows = sorted(rows, key=lambda row: (key_in(row), row.get(WINDOW_START) if table.key_columns else 0))
         return rows[: query.first]
     if rows and by not in rows[0]:
