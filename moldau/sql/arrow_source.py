@@ -1,6 +1,7 @@
 """Hands a table to DuckDB as Arrow streams.
 
-Only this file uses `duckdb._sources`. DuckDB's public interfaces do not show a scan its conditions in a readable form.
+Only this file uses the private module `duckdb._sources`. With DuckDB's public interfaces, a scan cannot inspect the
+WHERE conditions that are pushed down to it.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP, Comparison, J
 from moldau.sql.tables import Scan, ScannedTable, quoted
 
 _NUMBER_TYPES = (pa.int32(), pa.int64(), pa.timestamp("us", "UTC"), pa.timestamp("ms", "UTC"))
-_DEPTH_MAX = 100  # DuckDB evaluates a deeper condition itself
+_DEPTH_MAX = 100  # conditions that are nested more deeply are not pushed down to the scan
 
 
 class TableSource(ArrowScanSource):
@@ -32,7 +33,7 @@ class TableSource(ArrowScanSource):
         self._table = table
         self._schema = table.schema if table.inference is None else table.inference.bind()
         self._scans: list[Generator[pa.RecordBatch]] = []
-        self._lock = threading.Lock()  # the scans of a table share its state
+        self._lock = threading.Lock()  # needed because all scans of a table share the table's state
 
     def __arrow_c_schema__(self) -> object:
         return self._schema.__arrow_c_schema__()
@@ -44,9 +45,11 @@ class TableSource(ArrowScanSource):
         return self._table.rows
 
     def accepts(self, predicate: nodes.Node) -> bool:
+        """Return whether the scan can apply this condition, so that DuckDB may push it down."""
         return self._filter(predicate) is not None
 
     def stream(self, columns: Sequence[int] | None, filters: Sequence[nodes.Node]) -> tuple[object, bool]:
+        """Start a scan. Return its Arrow stream, and whether the stream has only the requested columns."""
         schema = self._schema if columns is None else pa.schema(map(self._schema.field, columns))
         conditions = [condition for condition in map(self._filter, filters) if condition is not None]
         scan = self._batches(schema, Junction(True, conditions) if conditions else None)
@@ -75,6 +78,7 @@ class TableSource(ArrowScanSource):
             yield batch
 
     def _batches(self, schema: pa.Schema, condition: RecordFilter | None) -> Generator[pa.RecordBatch]:
+        """Scan the table, and yield the rows that match `condition` as batches with this schema."""
         tested = sorted(condition.columns) if condition else []
         for rows in self._table.scan(Scan(list(dict.fromkeys([*schema.names, *tested])), condition)):
             if condition is not None:
@@ -130,6 +134,7 @@ def _despite_interrupts(call: Callable[[], object]) -> None:
 
 
 def _numbers(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Convert a column to integers for filtering. Timestamps become microseconds."""
     if pa.types.is_timestamp(column.type):
         column = column.cast(pa.timestamp("us", "UTC"))
     return column.cast(pa.int64()).fill_null(NULL)

@@ -1,6 +1,7 @@
 """Resolves the table names in a query to topics, declared tables and table functions.
 
-A table function is a macro that reads a table whose name encodes the call. So a statement's text needs no rewriting.
+Each table function is a DuckDB macro. The macro reads a table whose name contains the function's name and arguments,
+and the catalog decodes that name. This avoids rewriting the statement's text.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from moldau.sql.tables import ScannedTable, quoted
 
 OpenTable = Callable[..., ScannedTable]
 
-_CALL = re.compile(r"(\w+)\(([0-9A-F,]*)\)")  # the arguments are in hexadecimal, because names ignore case
+# Matches a table name that encodes a call. The arguments are hex-encoded, because table names ignore case.
+_CALL = re.compile(r"(\w+)\(([0-9A-F,]*)\)")
 _ARGUMENTS = ("first_name", "second_name", "third_name")
 
 
@@ -63,7 +65,7 @@ class Catalog:
 
 
 def macro_of(function: str, open_table: OpenTable) -> str:
-    """Return the statement that defines a table function, for each number of arguments that it takes."""
+    """Return the CREATE MACRO statement for a table function, with one overload per argument count."""
     overloads = []
     for count in range(1, len(_ARGUMENTS) + 1):
         try:

@@ -27,8 +27,8 @@ def connect(
     """Open a cluster's topics for several queries, which share views, macros and settings.
 
     Args:
-        bootstrap_servers: The brokers. The default is `MOLDAU_BOOTSTRAP`, or else localhost:9092. Only with the
-            default, the client settings in the file `MOLDAU_COMMAND_CONFIG` apply too.
+        bootstrap_servers: The brokers. The default is `MOLDAU_BOOTSTRAP`, or else localhost:9092. If you give no
+            brokers, the client settings in the file `MOLDAU_COMMAND_CONFIG` apply too.
         settings: Settings of the Kafka client and of the schema registry, such as `sasl.username` and
             `schema.registry.url`. The default registry is `MOLDAU_REGISTRY`.
         limits: The limits of each query.

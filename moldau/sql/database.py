@@ -75,7 +75,8 @@ class Database:
         self._resources = ExitStack()
         self.duckdb = self._resources.enter_context(duckdb.connect(config=self._configuration()))
         self.duckdb.execute("SET TimeZone = 'UTC'; SET python_enable_replacements = 0; SET enable_progress_bar = 0")
-        if self.limits.rows_max is not None:  # or DuckDB computes megabytes of rows ahead
+        # With the default buffer size, DuckDB would compute megabytes of rows beyond the row limit.
+        if self.limits.rows_max is not None:
             self.duckdb.execute("SET streaming_buffer_size = '64KB'")
         self.duckdb.execute(";".join(f"CREATE MACRO {quoted(name)}(hidden) AS NULL" for name in SESSION_FUNCTIONS))
         mask_of = masks or (lambda _topic: None)
@@ -99,7 +100,7 @@ class Database:
             self.registry.close()
 
     def query(self, text: str, parameters: Sequence[Any] | Mapping[str, Any] | None = None) -> Result:
-        """Run statements over the records that are committed at the start. All topics end at the same moment.
+        """Run statements over the records that were committed when the call began, in all topics.
 
         Args:
             text: One or more statements in DuckDB's dialect.
@@ -109,7 +110,7 @@ class Database:
             The rows of the last statement.
 
         Raises:
-            QueryError: A statement is not valid, or has failed. The other two are its subclasses.
+            QueryError: A statement is not valid, or has failed. The next two errors are subclasses of it.
             QueryCancelled: `cancel` was called, or the time limit was reached.
             ClusterError: The cluster cannot be reached, or has rejected the login or a request.
         """
@@ -132,10 +133,11 @@ class Database:
         """Let all queries in a `with` block read the same records, as the statements of one `query` do.
 
         Args:
-            text: The block's queries, or the names of its topics. By default it covers all topics, which takes longer.
+            text: The block's queries, or the names of its topics. By default, the snapshot covers all topics,
+                which takes longer.
 
         Yields:
-            Nothing. All topics end where they did when the block first used one of them.
+            Nothing. The end offsets of all topics are fixed when the block first reads a topic.
         """
         outer = self._snapshots
         self._snapshots = outer or Snapshots(has_all_topics=not text)
@@ -152,7 +154,7 @@ class Database:
 
     @property
     def progress(self) -> Progress:
-        """How far the running or last query is. Any thread may read it."""
+        """The progress of the running query, or else of the last query. Any thread may read it."""
         return Progress() if self._run is None else self._run.progress
 
     def table_names(self) -> list[str]:
@@ -187,7 +189,7 @@ class Database:
 
         Args:
             name: The name in queries.
-            open_table: Takes the QueryRun, and one to three texts.
+            open_table: Called with the QueryRun and the function's one to three string arguments.
         """
         self._catalog.functions[name] = open_table
         self.duckdb.execute(macro_of(name, open_table))
@@ -243,7 +245,8 @@ class Database:
             watcher.start()
             try:
                 yield run
-            except (duckdb.Error, OSError, pa.ArrowException) as error:  # a result's stream raises the last two
+            # Reading a result's Arrow stream can raise OSError or ArrowException.
+            except (duckdb.Error, OSError, pa.ArrowException) as error:
                 run.check()
                 raise query_error(error, text) from None
             finally:
@@ -268,6 +271,7 @@ class Database:
 
 @contextmanager
 def _cluster_errors() -> Iterator[None]:
+    """Turn errors from the brokers or the schema registry into ClusterError."""
     try:
         yield
     except (*_OF_BROKERS, RegistryUnreachable, RegistryRejected) as error:

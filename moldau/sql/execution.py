@@ -3,8 +3,9 @@
 A table is opened when DuckDB reports it as missing. Its columns are inferred from a sample, so the statement starts
 again if they prove incomplete. For that reason, no row is returned before the statement has ended.
 
-Only a scan can show that a type is too narrow. But DuckDB omits a scan if no value of the type can meet its condition,
-such as `n * 2 = 3` for an integer. If part of a plan was optimized away, the types are therefore checked first.
+One case needs extra care. Normally a scan notices that an inferred type is too narrow. But DuckDB skips a scan whose
+condition is impossible for that type, such as `n * 2 = 3` for an integer. So if DuckDB has optimized away part of the
+plan, the types are checked against the records before the statement runs.
 """
 
 from __future__ import annotations
@@ -24,9 +25,10 @@ from moldau.sql.side_effects import has_lasting_effects, reject_piped_input
 from moldau.sql.statements import Statement
 from moldau.sql.tables import Inference, ScannedTable, quoted
 
-# These would remove a scan without leaving an EMPTY_RESULT in the plan.
+# These optimizers are disabled because they can remove a scan without leaving an EMPTY_RESULT in the plan.
 DISABLED_OPTIMIZERS = "empty_result_pullup,statistics_propagation"
-# Without parentheses, DuckDB would call these in place of a field that no sampled record has.
+# DuckDB calls these functions even without parentheses. They are hidden by macros, because otherwise a field such as
+# `user` would be taken for the function whenever the sample lacks that field.
 SESSION_FUNCTIONS = ("user", "current_user", "session_user", "current_role")
 
 _MISSING_TABLE = re.compile(r"Catalog Error: Table with name \"?(.+?)\"? does not exist!")
@@ -41,7 +43,7 @@ _DUCKDB_CATALOG = re.compile(r"(?i)\b(information_schema\.|duckdb_(tables|column
 _BEFORE_TARGET = r'(?i)\b(INTO|DELETE\s+FROM|UPDATE|TRUNCATE(\s+TABLE)?)\s+"?'
 _NUMBER_AS_TIME = re.compile(r"(?=.*\b(BIGINT|DOUBLE)\b)(?=.*\b(TIMESTAMP|DATE|INTERVAL)\b)")
 _HIDDEN_FUNCTION = re.compile(rf'(?i)Binder Error: Macro "?({"|".join(SESSION_FUNCTIONS)})"?\(\) does not support')
-# Further fields or wider types may resolve these errors.
+# Matches the errors that may go away once more fields or wider types have been inferred.
 _OF_COLUMNS = re.compile(r"(Binder|Conversion) Error: (?!.*(GROUP BY clause|Ambiguous|cannot contain))")
 
 
@@ -82,6 +84,7 @@ class Execution:
                 raise
 
     def _attempt(self) -> Result:
+        """Run the statement once, with the tables and columns that are known so far."""
         with ExitStack() as stack:
             for name, table in self._tables.items():
                 stack.enter_context(registered(self._run.engine, name, table))
@@ -93,7 +96,10 @@ class Execution:
             return no_rows() if relation is None else result_of(relation, self._run.limits.rows_max)
 
     def _omits_scans(self) -> bool:
-        """Return whether DuckDB has optimized away a part of the plan, which may hide a too narrow type."""
+        """Return whether DuckDB has optimized away part of the plan.
+
+        A skipped scan cannot notice that an inferred column type is too narrow.
+        """
         reads_nothing = (
             self._kind in ("EXPLAIN", "PREPARE") or _DESCRIBES.match(self._text) or _NO_ROWS.search(self._text)
         )
@@ -101,17 +107,20 @@ class Execution:
             return False
         try:
             plans = self._run.engine.execute(f"EXPLAIN (FORMAT JSON) {self._text}", self._parameters).fetchall()
-        except duckdb.Error:  # the statement fails too, with a message that quotes its own text
+        # Ignore the error here. The statement itself will fail too, and its message will not mention EXPLAIN.
+        except duckdb.Error:
             return False
         return any('"EMPTY_RESULT"' in plan for _, plan in plans)
 
     def _warn(self) -> None:
+        """Warn if the statement uses `first` or `last` without an order, or reads DuckDB's own catalog."""
         if self._tables and (call := _UNORDERED.search(self._text)):
             self._run.warn(f"{call[0]} takes the rows in no defined order; write {call[1]}(... ORDER BY TIME)")
         if _DUCKDB_CATALOG.search(self._text):
             self._run.warn("DuckDB's catalog has no topics; use SHOW TABLES and DESCRIBE")
 
     def _search(self) -> bool:
+        """Read the tables to find new or wider columns that the query may use. Return whether any were found."""
         return any(inference.search() for inference in self._inferences())
 
     def _inferences(self) -> list[Inference]:
@@ -135,7 +144,8 @@ class Execution:
         table = self._tables[name] = self._catalog.open(self._run, name)
         if table.inference and _DESCRIBES.search(self._text):
             table.inference.complete()
-        if not self._run.limits.is_locked:  # a locked query must not learn which files exist
+        # These checks look at files. A locked database skips them, so that a query cannot learn which files exist.
+        if not self._run.limits.is_locked:
             reject_piped_input(self._text)
             if table.inference and has_lasting_effects(self._text, self._kind):
                 table.inference.settle()

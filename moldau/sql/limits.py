@@ -10,19 +10,21 @@ class Limits:
     """The limits of each query.
 
     Args:
-        memory_bytes: DuckDB's memory for groups, joins and sorting. It uses temporary files beyond that. The default
-            is 80% of the machine's memory.
+        memory_bytes: The memory that DuckDB may use for groups, joins and sorting, before it spills to temporary files.
+            The default is 80% of the machine's memory.
         timeout_s: The time after which a query is cancelled.
         rows_max: The number of rows at which a result is truncated.
         threads: DuckDB's threads. The default is one for each core.
         columns_max: How many fields of a topic become columns. The others are in the JSON column `_other`.
         describe_records_max: How many records DESCRIBE reads to find fields.
-        clock_skew_s: How far the brokers' clocks may differ or jump back. With LogAppendTime, a scan ends this long
-            after the latest time that its condition allows. None reads to the end.
-        transaction_wait_s: How long a query looks for a moment without a commit in progress, and then waits for the
-            open transactions that hide committed ones. After that, it runs with a warning.
-        commit_skew_s: How far apart the markers of one commit may reach their partitions. A query waits this long
-            if it finds an open transaction that writes nothing.
+        clock_skew_s: How far the brokers' clocks may differ or jump back. It applies to topics with LogAppendTime: a
+            scan with the condition `_timestamp < T` stops at the first record that is later than T plus this margin.
+            With None, the scan reads to the end.
+        transaction_wait_s: The timeout for each of two waits at the start of a query. First, the query waits until no
+            commit is in progress. Second, it waits for open transactions that block the reading of committed records.
+            After a timeout, the query runs with a warning.
+        commit_skew_s: The longest expected delay between the commit markers of one transaction in different partitions.
+            If a query finds an idle open transaction, it waits this long for a marker.
         is_locked: Allow only a single query, without files, temporary files, networks, extensions or settings.
     """
 

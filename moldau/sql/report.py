@@ -13,11 +13,11 @@ _BLOCK_OFFSETS = 4096
 
 
 class Progress(NamedTuple):
-    """How far a query is. Do not create it directly.
+    """The progress of a query. Do not create it directly.
 
     Attributes:
-        records: The offsets that its scans have passed.
-        total: The offsets of the scans that have started. It grows with each further scan.
+        records: The number of offsets that the query's scans have covered so far.
+        total: The number of offsets that the started scans have to cover. It grows when another scan starts.
         bytes: The size of the fetched record batches.
     """
 
@@ -66,7 +66,7 @@ class ScanReport:
         self._warnings[text] = None
 
     def unreadable(self, table: str, place: Hashable, count: int, reason: str) -> None:
-        """Count skipped records. A place that is read several times counts once."""
+        """Count skipped records. `place` identifies them, so that reading them again does not count them twice."""
         with self._lock:
             counts = self._unreadable.setdefault(table, {})
             counts[place] = max(count, counts.get(place, 0))

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 _IN_MEMORY_BYTES = 16 << 20
 _BATCH_ROWS = 16_384
-# Arrow would lose a part of these types, or show their internal bytes.
+# These types are cast to text, because the conversion to Arrow would lose data or expose their internal bytes.
 _AS_TEXT = re.compile(r"\b(BIT|BIGNUM|UHUGEINT|TIME WITH TIME ZONE)(?=$|[,)\[])")
 
 
@@ -34,14 +34,14 @@ class Result:
     Attributes:
         columns: The names of the columns.
         types: Their SQL types.
-        schema: Their Arrow schema. BIT, BIGNUM, UHUGEINT and TIMETZ are text there.
+        schema: The Arrow schema, in which BIT, BIGNUM, UHUGEINT and TIMETZ columns are strings.
         row_count: The number of rows.
         is_truncated: Whether rows were left out because of `Limits.rows_max`.
         is_incomplete: Whether records were deleted before the query could read them.
         is_query: False for a statement such as SET or CREATE.
         unreadable: The number of skipped records, for each table that has any.
         warnings: What the user should know about the result, such as why records were skipped.
-        records_read: The offsets that the scans have passed.
+        records_read: The number of offsets that the scans have covered.
     """
 
     def __init__(self, reader: pa.RecordBatchReader, types: Sequence[str], rows_max: int | None = None) -> None:
@@ -117,14 +117,15 @@ class Result:
     def to_pandas(self) -> pd.DataFrame:
         """Return the rows as a pandas DataFrame. You have to install pandas yourself.
 
-        A DECIMAL has Decimal objects. A HUGEINT, such as a sum, is Int64 if it fits, and else has Python's integers.
+        A DECIMAL column holds Decimal objects. A HUGEINT column, such as a sum, becomes Int64 if all values fit.
+        Otherwise it holds Python integers.
         """
         import pandas as pd
 
         with self._relation() as relation:
             frame = relation.df()
             for index, kind in enumerate(self.types):
-                if "HUGEINT" in kind or "DECIMAL" in kind:  # DuckDB has rounded them to floats
+                if "HUGEINT" in kind or "DECIMAL" in kind:  # read these again, because df() rounds to floats
                     column = pd.Series([cell for (cell,) in relation.project(f"#{index + 1}").fetchall()], dtype=object)
                     fits = kind == "HUGEINT" and all(abs(number) < 2**63 for number in column.dropna())
                     frame.isetitem(index, column.astype("Int64") if fits else column)

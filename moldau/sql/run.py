@@ -1,4 +1,4 @@
-"""Holds the state that all tables of one query share, such as the offsets at which topics end."""
+"""Holds the state that all tables of one query share, such as the end offsets of the topics."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from moldau.sql.topics.snapshots import TopicSnapshot, take_snapshots
 class Snapshots:
     """The fixed offset ranges of the topics that one query, or one block of queries, reads.
 
-    All topics must end at the same moment, but DuckDB asks for tables one by one. The `words` of the SQL text therefore
-    predict which topics are needed.
+    The end offsets of all topics must be taken at the same moment, but DuckDB asks for tables one by one. So every
+    topic whose name is among the `words` of the SQL text is included from the start.
     """
 
     has_all_topics: bool = False
@@ -40,7 +40,7 @@ class Snapshots:
         return is_expected and topic not in self.topics
 
 
-@dataclass(eq=False, repr=False)  # a repr would show the login
+@dataclass(eq=False, repr=False)  # a repr would reveal the credentials
 class QueryRun(ScanReport):
     """The state of one running query: its connections, limits, topic snapshots and progress.
 

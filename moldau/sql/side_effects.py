@@ -11,7 +11,7 @@ from pathlib import Path
 
 from moldau.sql.errors import QueryError
 
-_COPY_TARGET = re.compile(r"(?i)\bTO\b\s*(?:'([^']*)')?")  # empty unless it is a literal
+_COPY_TARGET = re.compile(r"(?i)\bTO\b\s*(?:'([^']*)')?")  # captures the path only if it is a string literal
 _INPUT = re.compile(r"(?i)\b(?:read_\w+\s*\(\s*\[?|FROM|JOIN)\s*'([^']*)'")
 _SEQUENCE = re.compile(r"(?i)\bnextval\s*\(")
 

@@ -1,6 +1,6 @@
 """Speeds up the start of a process that only runs queries.
 
-This changes process-wide settings, so library code must not call it.
+This module changes process-wide settings, so library code must not use it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from importlib import import_module
 
 from moldau.core.base.memory import keep_freed_memory
 
-_YOUNG_OBJECTS_MAX = 50_000  # Numba and decoding create many objects, but hardly any garbage
+# A high threshold for garbage collection, because Numba and decoding create many objects but little garbage.
+_YOUNG_OBJECTS_MAX = 50_000
 
 
 class _WithoutPandas:
@@ -31,16 +32,17 @@ def import_quickly() -> None:
     """
     if "pyarrow" in sys.modules or "pandas" in sys.modules:
         return
-    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # NumPy's idle threads spin
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # extra BLAS threads would waste CPU while idle
     keep_freed_memory()
-    gc.disable()  # the imports create no garbage
+    gc.disable()  # collections would be wasted, because the imports create no garbage
     sys.meta_path.insert(0, finder := _WithoutPandas())
     try:
-        import_module("pyarrow").array([0])  # pyarrow retries the import only when a conversion needs pandas
+        # Make pyarrow try to import pandas now, and fail. It tries again only if a conversion really needs pandas.
+        import_module("pyarrow").array([0])
     finally:
         sys.meta_path.remove(finder)
     import_module("moldau.sql.database")
     gc.freeze()
     gc.set_threshold(_YOUNG_OBJECTS_MAX)
     gc.enable()
-    atexit.register(gc.freeze)  # the last collection would visit all of Numba
+    atexit.register(gc.freeze)  # keeps the garbage collection at exit from visiting all of Numba's objects

@@ -23,7 +23,7 @@ class Statement(NamedTuple):
 
     @property
     def is_read_only(self) -> bool:
-        if self.kind in ("EXPLAIN", "MULTI"):  # any statement with a PIVOT is a MULTI
+        if self.kind in ("EXPLAIN", "MULTI"):  # DuckDB gives any statement with a PIVOT the type MULTI
             return bool(_QUERY.match(_COMMENT.sub(" ", self.text)))
         return self.kind == "SELECT"
 

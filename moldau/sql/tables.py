@@ -14,7 +14,7 @@ from moldau.sql.filters import RecordFilter
 class Scan(NamedTuple):
     """A request to read a table. The table returns at least `columns`, and may skip rows that fail `filter`.
 
-    A sample only serves to infer columns, so any few rows will do.
+    With `is_sample`, the rows are used only to infer columns, so the table may return any few rows.
     """
 
     columns: Sequence[str]
@@ -26,10 +26,13 @@ class Inference(Protocol):
     """The interface of a table that infers its columns from its rows."""
 
     def bind(self) -> pa.Schema:
-        """Return the schema for the statement's next attempt. Columns only grow, so the attempts are finite."""
+        """Return the schema for the next attempt to run the statement.
+
+        Columns are only added or widened, so the number of attempts is finite.
+        """
 
     def search(self) -> bool:
-        """Read until a column that the query may use appears or changes, and return whether one did."""
+        """Read rows until a column that the query may use is added or widened. Return whether that happened."""
 
     def complete(self) -> None:
         """Learn all columns, for DESCRIBE."""
@@ -45,15 +48,15 @@ class Inference(Protocol):
 class ScannedTable:
     """A table that DuckDB can read through a scan function.
 
-    `scan` is called for each use in a query, on any thread. Users see the result of `select`, in which `{}` stands for
-    the scanned rows.
+    `scan` is called once for each use of the table in a query, on any thread. `select` is the SQL that turns the
+    scanned rows into the table that users see. In it, `{}` stands for the scanned rows.
     """
 
     schema: pa.Schema
     scan: Callable[[Scan], Iterator[pa.Table]]
     select: str = "SELECT * FROM {}"
     inference: Inference | None = None
-    rows: int | None = None  # an estimate, by which a join chooses the side to keep in memory
+    rows: int | None = None  # The estimated row count. DuckDB uses it to choose which side of a join to keep in memory.
 
 
 def quoted(name: str) -> str:

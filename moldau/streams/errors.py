@@ -18,7 +18,7 @@ class TaskFailed(MoldauError):
 
 
 class KeysMoved(MoldauError):
-    """An input topic whose partitioning the program relies on has gained partitions."""
+    """An input topic has gained partitions, but the program relies on each key staying in its partition."""
 
     def __init__(self, topic: str, before: int, now: int) -> None:
         super().__init__(
@@ -78,12 +78,12 @@ class NotCopartitioned(MoldauError):
 
 
 class MissingExtra(MoldauError):
-    """An extra is not installed. `streams` is needed to run a program, but not to define one. SQL needs `sql`."""
+    """An optional dependency is not installed. Running a program needs the extra `streams`, and SQL needs `sql`."""
 
 
 def require_streams_extra() -> None:
     """Raise MissingExtra unless the packages that run a program are installed. Call it before importing polars."""
-    # Batches are too small to split, so extra threads would mostly wait. Use `--processes` for more cores.
+    # Give polars one thread: batches are too small to gain from more. Users scale with `--processes` instead.
     os.environ.setdefault("POLARS_MAX_THREADS", "1")
     if find_spec("polars") is None or find_spec("numpy") is None:
         raise MissingExtra(f"running a stream program needs polars and numpy: {install_command('streams')}")
@@ -107,7 +107,7 @@ class SourceTopicRecreated(MoldauError):
 
 
 class RepartitionedRecordsLost(MoldauError):
-    """Records of a repartition topic were deleted before they were processed. Their sources are not read again."""
+    """Records of a repartition topic were deleted before they were processed, and cannot be recovered."""
 
     def __init__(self, topic: str, partition: int, offset: int, log_start: int) -> None:
         super().__init__(

@@ -45,7 +45,9 @@ from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MEMORY_BYTES, MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
 
-_RESTORE_BATCHES = 2  # as on a cluster, a later batch overwrites and deletes what an earlier one has restored
+# A changelog is restored in several batches, as on a cluster. This tests that a later batch can overwrite or delete
+# rows from an earlier one.
+_RESTORE_BATCHES = 2
 
 GivenHeaders = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
 
@@ -107,17 +109,19 @@ class TestDriver:
     It uses the same engine as a running program, but needs no broker. Schemas are registered in memory, whatever the
     program's registry settings say, and their compatibility is not checked.
 
-    By default, it is more lenient about time than a cluster. Record timestamps may run ahead of its clock without
-    `advance`: by any amount, or in steps of up to the stream's `ahead` if `now_ms` is given. Without `now_ms`, a
-    partition without records is idle at once.
+    By default, the driver is more lenient about time than a cluster. It accepts record timestamps that are ahead of its
+    clock, so you need not call `advance` first. The details depend on `now_ms`:
+
+    - Without `now_ms`, any future timestamp is accepted, and an empty partition counts as idle at once.
+    - With `now_ms`, each record may move the time forward by at most the `ahead` option of its stream.
 
     Args:
         app: The program. Add all its steps before you create the driver.
         partitions: The number of partitions of every topic.
         now_ms: The clock's initial time in epoch milliseconds. The default is 1,700,000,000,000.
         strict_clock: Whether to treat future timestamps and empty partitions as a cluster does.
-        memory_bytes: The memory budget for state. More state spills to a temporary directory; with 0, all state spills
-            at each commit.
+        memory_bytes: The memory budget for state. State beyond the budget spills to a temporary directory. With 0, all
+            state spills at each commit.
 
     Attributes:
         now_ms: The clock's current time in epoch milliseconds.
@@ -156,7 +160,7 @@ class TestDriver:
         )
         self._registry: StructRegistry | None = None
         self._routes: set[str] = set()
-        self._manifest: Manifest | None = None  # computed at the first edit
+        self._manifest: Manifest | None = None  # describes the program; computed when it is first replaced
         self._use(app.plan())
         app.attach(lambda: self._engine)
         self._partitions = partitions
@@ -164,13 +168,15 @@ class TestDriver:
         self._positions: dict[tuple[str, int], int] = {}
         self._times: dict[tuple[str, int], str] = {}
         self._frontiers: dict[tuple[str, int], Frontiers] = {}
-        self._unused_positions: dict[tuple[str, int], int] = {}  # in the topics of earlier versions
-        self._sent: set[tuple[tuple[str, int], int]] = set()  # the offsets that the test has written in outputs
+        # The read positions in topics that only earlier versions of the program used.
+        self._unused_positions: dict[tuple[str, int], int] = {}
+        # The ((topic, partition), offset) of each record that the test itself wrote to a topic that is not an input.
+        self._sent: set[tuple[tuple[str, int], int]] = set()
         self._read: dict[str, int] = {}
         self._order: dict[str, list[DriverRecord]] = {}
         self._saved: dict[tuple[str, int], LoadedSnapshot] = {}
         self._memory = MemoryBudget(memory_bytes)
-        self._directory = ""  # for the snapshots of spilled state
+        self._directory = ""  # the temporary directory for snapshots of spilled state
         self._start()
 
     @property
@@ -193,8 +199,8 @@ class TestDriver:
         Args:
             topic: The name of the topic.
             value: The value, or None for a tombstone. Bytes are written as they are, and other values in the topic's
-                format. A struct is written with its own schema, so an older version of a class tests how the program
-                reads old records.
+                format. A struct is written with its own schema. To test how the program reads old records, send an
+                instance of an older version of the class.
             key: The record key. A string is written as UTF-8.
             at: The record timestamp in epoch milliseconds. The default is the clock's time.
             partition: The partition. By default, it is chosen by the key, and is 0 for a record without one.
@@ -223,8 +229,8 @@ class TestDriver:
         Args:
             topic: The name of the topic.
             value: The value, or None for a tombstone. Bytes are written as they are, and other values in the topic's
-                format. A struct is written with its own schema, so an older version of a class tests how the program
-                reads old records.
+                format. A struct is written with its own schema. To test how the program reads old records, send an
+                instance of an older version of the class.
             key: The record key. A string is written as UTF-8.
             at: The record timestamp in epoch milliseconds. The default is the clock's time.
             partition: The partition. By default, it is chosen by the key, and is 0 for a record without one.
@@ -297,8 +303,10 @@ class TestDriver:
 
         Args:
             app: The edited program, with the same name. By default, the program stays the same.
-            rebuild: As `moldau streams run --rebuild`: recompute the state and table outputs that edits affect.
-            keep_state: As `--keep-state`: keep the stored state, and accept what that loses.
+            rebuild: Whether to recompute the state and table outputs that the edits affect, like `moldau streams run
+                --rebuild`.
+            keep_state: Whether to keep the stored state even if it does not fully fit the edited program, like `moldau
+                streams run --keep-state`.
 
         Raises:
             StateMismatch: The stored state does not fit the edited program, or cannot be rebuilt.
@@ -329,7 +337,7 @@ class TestDriver:
             self._saved[place] = LoadedSnapshot(taken.offset, taken.times, list(taken.frames()), spilled)
 
     def read(self, topic: str) -> list[DriverRecord]:
-        """Return the records that were written to a topic since the last call for it, in the order of writing.
+        """Return a topic's records that earlier calls have not returned, in the order in which they were written.
 
         Args:
             topic: The name of the topic. A topic that nothing has written to gives an empty list.
@@ -350,12 +358,13 @@ class TestDriver:
         if topic not in self._declared:
             return value.encode() if isinstance(value, str) else to_json(value)
         form, declared = self._declared[topic]
-        if isinstance(value, dict) and declared.union:  # besides JSON, a union supports only MessagePack
+        # The format must be MessagePack, because that is the only non-JSON format that supports unions.
+        if isinstance(value, dict) and declared.union:
             return msgspec.msgpack.encode(value)
         if isinstance(value, dict) and (rows := row_format(declared.type)) is not None:
             value = rows.row((value, UNKNOWN_TYPE))
         elif isinstance(value, dict):
-            if declared.type is bytes:  # a captured table
+            if declared.type is bytes:  # a table of change events declares no class for its records
                 raise TypeError(
                     f"cannot write a dict to {topic} as {form}, because it has no schema: send the row as an "
                     "instance of its class, or None to delete it"
@@ -367,7 +376,7 @@ class TestDriver:
         return self._encoders[key](value)
 
     def _use(self, plan: ExecutionPlan) -> None:
-        """Switch to a plan: restart the event loop with its lifespans, and note the formats of its topics."""
+        """Switch to a plan. Restart the event loop with the plan's lifespan functions, and record its topic formats."""
         self._plan = plan
         self._clock.user_loop.close()
         loop = self._clock.user_loop = UserLoop(plan.lifespans, lambda _: asyncio.sleep(0))
@@ -413,7 +422,10 @@ class TestDriver:
         self._saved.clear()
 
     def _new_formats(self) -> TopicFormats:
-        """Create the program's encoders and decoders, and register its schemas. Every routed topic exists."""
+        """Create the program's encoders and decoders, and register its schemas.
+
+        If the program chooses a topic per record, the driver treats every chosen topic as existing.
+        """
         routes = self._routes
 
         def exists(topic: str) -> bool:
@@ -473,7 +485,7 @@ class TestDriver:
         tables.reached_global(self._global_positions)
 
     def _has_table_rows(self, topic: str, partition: int) -> bool:
-        """Return whether the tables that this partition joins have been read far enough to process it."""
+        """Return whether this partition can be processed, because the tables that it joins have caught up."""
         tables = self._engine.join_tables
         ends = {(table, at): len(self._log(table)[at]) for table, at in tables.awaited(topic, partition)}
         return tables.have_rows(topic, partition, ends)

@@ -1,8 +1,8 @@
 """Rewrites an ASOF JOIN with a keyed table, so that it sees all versions of the table's rows.
 
-This matches a stream program's lookup. A deletion must take part in the join to hide the version before it, but must
-then count as no match. The join condition therefore reads copies of the columns, while the visible columns are NULL in
-a deletion.
+The result matches the table lookup of a stream program. Deletions need special care. A deletion must take part in the
+join, so that it hides the row's previous version. But a left row that is joined with a deletion must look unmatched.
+Therefore a deletion has NULL in its visible columns, and the join condition reads hidden copies of them.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class VersionJoin:
 
     @property
     def needs_versions(self) -> bool:
-        """Whether the join needs old versions of rows. It does not if its inequality is on the primary key."""
+        """Whether the join needs old versions of rows. False if the ASOF inequality is on the primary key."""
         return not self._ordered or not self._ordered <= set(self._table.primary_key)
 
     def rewrite(self, versions: str, hidden: Sequence[str]) -> tuple[str, list[str]]:
@@ -105,5 +105,6 @@ class VersionJoin:
             )
         for column in join.parent.find_all(exp.Column) if join.side and self._using and join.parent else ():
             is_shared = column.is_star or column.name.lower() in self._using
-            if is_shared and column.table.lower() == self._alias.lower():  # with USING, it is not NULL in a deletion
+            # A USING column keeps its value in a deletion, so the query would see a value where NULL is correct.
+            if is_shared and column.table.lower() == self._alias.lower():
                 raise SqlError("to read this column of the keyed table, write the ASOF join with ON", column)

@@ -1,4 +1,7 @@
-"""Reduces subqueries and views that only compute and filter a table's rows to expressions of its columns."""
+"""Flattens simple subqueries and views into expressions over the columns of the underlying table.
+
+A query is simple if it only filters rows and computes columns.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.window_calls import function_name
 from moldau.streams.sql.topics.tables import DeclaredTable
 
-VERSIONS = "versions"  # the table's name in the expressions
+VERSIONS = "versions"  # the alias by which the expressions refer to the table
 
 _TOO_COMPLEX = "this expression is too complex for an ASOF JOIN with a keyed table: compute it after the join"
 
@@ -28,6 +31,7 @@ class Projection(NamedTuple):
 
     @classmethod
     def of(cls, table: DeclaredTable) -> Projection:
+        """Return the projection that selects all columns of a table unchanged."""
         columns, hidden = (
             {name: exp.column(name, VERSIONS, quoted=True) for name in names}
             for names in (table.columns, table.hidden_columns)
@@ -40,6 +44,7 @@ class Projection(NamedTuple):
         return {name.lower(): value for name, value in {**self.hidden, **self.columns}.items()}
 
     def renamed(self, names: Sequence[str]) -> Projection:
+        """Return a copy in which the leading columns have these names."""
         names = [*names, *list(self.columns)[len(names) :]]
         return self._replace(columns=dict(zip(names, self.columns.values(), strict=False)))
 

@@ -1,4 +1,7 @@
-"""Decodes the records of a declared table with the converters of stream programs, so that both see the same rows."""
+"""Decodes the records of a table that was declared with CREATE TABLE.
+
+It uses the same converters as stream programs, so that a query and a program see the same rows.
+"""
 
 from __future__ import annotations
 
@@ -89,6 +92,7 @@ class RowReader:
                 yield partition, records
 
     def _converter(self, partition: int) -> RecordConverter:
+        """Create the converter that turns one partition's records into rows or change messages."""
         source, rows, formats = self._source, self._table.rows, self._formats
         if source.changes and rows.key_columns:
             return TableChanges(source, rows.value, formats, partition)
@@ -160,6 +164,7 @@ class RowReader:
 
 
 def _sweep(rows: CapturedRows) -> Iterator[None]:
+    """Run the pending sweep of `rows` in small steps, and yield after each step."""
     while rows.is_sweeping:
         rows.sweep(_SWEPT_AT_ONCE)
         yield

@@ -1,7 +1,7 @@
 """Rewrites the streaming features in a SQL statement into plain DuckDB SQL.
 
-These are window calls, hidden columns, aggregates in event order, and ASOF joins with keyed tables. Any other statement
-reaches DuckDB unchanged.
+The features are window calls, hidden columns, aggregates in event order, and ASOF joins with keyed tables. A statement
+without these features reaches DuckDB unchanged.
 """
 
 from __future__ import annotations
@@ -192,6 +192,7 @@ def _keeps_rows(select: exp.Select) -> bool:
 
 
 def _call(table: StoredTable, form: Form) -> str:
+    """Return the SQL call of the internal table function that reads a declared table in this form."""
     return f"{TABLE_FUNCTION}({literal(table.name)}, {literal(form)})"
 
 

@@ -43,7 +43,7 @@ class DeclaredSchema:
         self._functions: dict[str, object] = {}
         self._rewriter = Rewriter(database.duckdb, self._tables, self._views)
         self._schemas = None if database.registry is None else SchemaCache(SerializerSettings(), [database.registry])
-        self.materialized_views: dict[str, str] = {}  # the declared spelling, by lower-case name
+        self.materialized_views: dict[str, str] = {}  # maps each lower-case name to the name as declared
         database.add_table_function(TABLE_FUNCTION, self._open)
 
     def statements(self, text: str) -> Iterator[str]:
@@ -68,7 +68,9 @@ class DeclaredSchema:
         """Apply a declaration or rewrite a query, and yield any SQL that DuckDB must run for it."""
         if not isinstance(statement, CreateTable | CreateView | CreateFunction):
             yield self._query(statement)
-        elif self._database.limits.is_locked:  # a declared table is not masked, and a function runs any code
+        # A locked database rejects declarations, because a declared table bypasses masking and a function can run any
+        # code.
+        elif self._database.limits.is_locked:
             raise QueryError("only a single query is allowed here, such as SELECT, DESCRIBE or SHOW TABLES")
         elif isinstance(statement, CreateFunction):
             self._create_function(statement)
@@ -80,6 +82,7 @@ class DeclaredSchema:
             yield from self._create_view(statement)
 
     def _drop(self, kind: str, condition: str, identifier: str) -> Iterator[str]:
+        """Remove a declared table, or yield the DROP statement for an object that DuckDB holds."""
         name = identifier[1:-1].replace('""', '"') if identifier.startswith('"') else identifier
         if kind == "table" and self._tables.pop(name, None) is not None:
             self._database.add_table(name, None)
@@ -89,6 +92,7 @@ class DeclaredSchema:
         self.materialized_views.pop(name, None)
 
     def _query(self, query: Statement) -> str:
+        """Return a query's text, with any streaming features rewritten for DuckDB."""
         return self._rewriter.rewritten(query) if self.may_need_rewriting(words_of(query.text)) else query.text
 
     def _exists(self, name: str) -> bool:
@@ -129,6 +133,7 @@ class DeclaredSchema:
             self._functions[name] = function
 
     def _open(self, run: QueryRun, name: str, form: str) -> ScannedTable:
+        """Implement the internal table function through which rewritten queries read declared tables."""
         if name.lower() not in self._tables or form not in list(Form):
             raise QueryError(f"{TABLE_FUNCTION} is internal; name the table in FROM")
         return self._tables[name.lower()].open(run, Form(form))

@@ -1,4 +1,4 @@
-"""Detects the statements that DuckDB cannot run as they are, and has them translated.
+"""Detects the statements that DuckDB cannot run directly, and passes them on for translation.
 
 sqlglot and the stream DSL are slow to import, so they are loaded only for such statements.
 """
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from moldau.sql.declarations.schema import DeclaredSchema
 
 _DECLARATION = re.compile(r"create (or replace )?(materialized|view|table|function) ")
-# These create an object of DuckDB, possibly in an attached database.
+# Matches the CREATE statements that DuckDB handles itself: CREATE TABLE AS, and views with a qualified name.
 _LOCAL = re.compile(r"create (or replace )?(table [^(]* as |view [^( ]+ \. )")
 
 
@@ -35,7 +35,7 @@ class Declarations:
     def statements(self, text: str) -> Iterator[str]:
         """Yield the SQL that DuckDB must run for a script. Raise QueryError for an invalid statement.
 
-        Run each text before taking the next one.
+        The caller must run each statement before it requests the next one.
         """
         statements = list(split_statements(text))
         if not any(map(self._is_ours, statements)):

@@ -30,13 +30,15 @@ from moldau.streams.sql.values.types import field_type
 IS_ROW, POSITION = "moldau:is_row", "moldau:position"
 EVENT_TIME = "moldau:event_time"  # a hidden column, in milliseconds
 
-# Within a partition, the highest offset wins. Across partitions, timestamps and then revisions decide.
+# Selects the current row of each key. Within a partition, the highest offset wins. Across partitions, the latest
+# timestamp wins, and then the highest revision.
 _CURRENT = """(
     FROM (FROM {} QUALIFY row_number() OVER (PARTITION BY raw_key, _partition ORDER BY _offset DESC) = 1)
     QUALIFY row_number() OVER (PARTITION BY raw_key ORDER BY _timestamp DESC, revision DESC, _partition DESC) = 1
         AND is_row
 )"""
-# Versions get the same times as in a stream program's lookup; see its `put_in_log_order` and `put_as_newest`.
+# Selects all row versions. Each version gets the same time as in the table lookup of a stream program; see
+# `put_in_log_order` and `put_as_newest`.
 _VERSIONS = """(
     SELECT * REPLACE ({replaced})
     FROM (SELECT *, {own_time} AS own_time FROM {{}})
@@ -49,7 +51,7 @@ _NEXT_ROW = "first_value(CASE WHEN is_row THEN own_time END IGNORE NULLS) OVER l
 
 
 class Form(StrEnum):
-    """Selects what a declared table shows: its declared columns, hidden ones too, or all row versions.
+    """Selects what a scan of a declared table returns: declared columns, all columns, or all row versions.
 
     VERSIONS adds the columns IS_ROW and POSITION. A deletion is then a row with only its key and time.
     """
@@ -66,7 +68,8 @@ class StoredTable:
         app = App("query")
         self.name = statement.name
         self.declared = table = DeclaredTable(statement, app, scalars, schemas)
-        table.stream(table.time_column).to("rows")  # never runs, but a plan omits sources without a sink
+        # This sink never runs. It is needed because a plan omits sources that have no sink.
+        table.stream(table.time_column).to("rows")
         self._plan = app.plan()
         self._schemas = schemas
         self._scanned = {column: f"column_{index}" for index, column in enumerate(table.columns)}
@@ -81,6 +84,7 @@ class StoredTable:
         return ScannedTable(schema, partial(self._scan, run), self._select(form), rows=count)
 
     def _scan(self, run: QueryRun, scan: Scan) -> Iterator[pa.Table]:
+        """Read the table's topic, and yield the requested columns as Arrow tables."""
         table = self.declared
         fields = {name: table.rows.attributes[column] for column, name in self._scanned.items() if name in scan.columns}
         reader, topic = RowReader(run, table, self._plan, self._schemas), TopicReader(run, table.options["topic"], None)
@@ -126,10 +130,12 @@ class StoredTable:
 
     @property
     def _has_epoch_time(self) -> bool:
+        """Whether the time column is an integer of epoch milliseconds, rather than a timestamp."""
         return field_type(self.declared.columns[self.declared.time_column or ""]) is FieldType.INT
 
     @property
     def _field_micros(self) -> str:
+        """The SQL expression for the time column in epoch microseconds."""
         name = self._scanned[self.declared.time_column or ""]
         return f"{name} * 1000" if self._has_epoch_time else f"epoch_us({name})"
 

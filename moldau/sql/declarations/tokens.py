@@ -1,4 +1,4 @@
-"""Divides text into statements and words with DuckDB's tokenizer, which knows its strings and comments."""
+"""Splits SQL into statements and words. It uses DuckDB's tokenizer to handle strings and comments."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from itertools import pairwise
 
 import duckdb
 
-WINDOW_CALL = re.compile(r"\b(tumble|hop|session) \(")  # in the result of `words_of`
+WINDOW_CALL = re.compile(r"\b(tumble|hop|session) \(")  # to be matched against the result of `words_of`
 DROP = re.compile(r'drop (materialized view|view|table) (if exists )?(\w+|"(?:[^"]|"")+") (?:cascade |restrict )?')
 
 

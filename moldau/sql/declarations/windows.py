@@ -1,4 +1,4 @@
-"""Translates `tumble`, `hop` and `session` to subqueries with the window bounds of stream programs."""
+"""Translates `tumble`, `hop` and `session` to subqueries that compute the same windows as stream programs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from moldau.streams.sql.syntax.statements import WindowCall
 from moldau.streams.sql.syntax.window_calls import function_name
 from moldau.streams.sql.values.catalog import is_aggregate
 
-# The macros are overloaded, because the time's type is unknown until the topics are read.
+# The macros are overloaded, because the type of the time column is unknown until the topics are read.
 MACROS = """
 CREATE OR REPLACE MACRO moldau_floor(n, step) AS n - (n % step + step) % step;
 CREATE OR REPLACE MACRO moldau_micros
@@ -103,7 +103,8 @@ def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
     select = table.parent_select
     if select is None or select.args.get("joins") or table.args.get("joins") or table.alias_column_names:
         raise SqlError("session() must be alone in FROM: join and rename in its first argument, (SELECT ...)", table)
-    later, aliases = set(_BOUNDS), []  # the names that have a value only after sessions are formed
+    # `later` collects the names that have a value only after the sessions are formed.
+    later, aliases = set(_BOUNDS), []
     for item in select.expressions:
         if isinstance(item, exp.Alias) and _columns(item) & later:
             later.add(item.alias.lower())
@@ -151,8 +152,10 @@ def _aggregates(item: exp.Expr, select: exp.Select) -> bool:
 
 
 def _columns(value: exp.Expr) -> set[str]:
+    """Return the lower-case names of the columns that an expression uses outside its subqueries."""
     return {node.name.lower() for node in _own_nodes(value) if isinstance(node, exp.Column)}
 
 
 def _own_nodes(value: exp.Expr) -> Iterator[exp.Expr]:
+    """Iterate over the nodes of an expression without entering subqueries."""
     return value.walk(prune=lambda node: isinstance(node, exp.Query))

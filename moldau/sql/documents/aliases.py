@@ -1,4 +1,4 @@
-"""Guesses from a query's text which aliases a field has. When in doubt, it reports too many."""
+"""Guesses from a query's text which aliases a field has. The guess may include names that are not aliases."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ _NAME = re.compile(r'[^\W\d]\w*|".*"')
 _ITEM_END = re.compile(r"[,;]|select|from|where|group|having|qualify|order|limit|join|on|union|except|intersect")
 _OPERATOR = re.compile(r"""[^\w"')\]].*|and|or|not|is|in|i?like|by|distinct|when|then|else|between""")
 _CONVERSION = re.compile(r"(try_)?cast|\w*count\w*|len|length|strlen|hash|over|filter|exists|in")
-_CONSUMING = ("::", "->", "->>", "=", "<>", "is")  # their result has another type
+_CONSUMING = ("::", "->", "->>", "=", "<>", "is")  # operators whose result does not have the field's type
 _COMPARISONS = ("<", "<=", ">", ">=", "between")
-# These name columns by their position: WITH t(a) AS (...), and FROM ... AS t(a).
+# Matches the lists that rename columns by position, as in `WITH t(a) AS (...)` and `FROM ... AS t(a)`.
 _COLUMN_LIST = re.compile(
     r"""\(([\w\s,"]+)\)\s*as\s*(?:\(|materialized\b|select\b|from\b)"""
     r"""|(?:\)\s*|\bas\s+|\b(?:from|join)\s+\S+\s+)"""
@@ -23,7 +23,7 @@ _COLUMN_LIST = re.compile(
 class FieldFlow(NamedTuple):
     """The names under which a query may use a field.
 
-    `is_compared` means that a call or subquery with one of these names is an operand of `<`, `>` or BETWEEN.
+    `is_compared` is true if the field reaches `<`, `>` or BETWEEN through a call or a subquery, as in `max(field) > 1`.
     """
 
     names: frozenset[str]
@@ -48,7 +48,8 @@ class _Level:
         self.has_field = self.item_has_field = False
         self.clause = ""
         self.position = 0
-        self.first_names: dict[int, str] = {}  # by position; the first SELECT names the columns of a UNION
+        # The column names of the first SELECT, by position. In a UNION, they also name the columns of later SELECTs.
+        self.first_names: dict[int, str] = {}
 
 
 def _followed(names: frozenset[str], tokens: list[str]) -> FieldFlow:

@@ -27,13 +27,14 @@ class Decoded(NamedTuple):
 
 
 class DocumentBatch(Protocol):
-    """Rows that have a value and some fixed columns. Nothing is decoded before it is asked for."""
+    """A batch of rows, each with a JSON-like value and fixed columns such as the offset. Decoding is lazy."""
 
     def __len__(self) -> int: ...
 
     def slice(self, start: int, stop: int) -> DocumentBatch: ...
 
-    def fixed(self, name: str) -> pa.Array: ...
+    def fixed(self, name: str) -> pa.Array:
+        """Return a column that does not come from the value, such as the offset."""
 
     def json(self) -> ValueSpans | None:
         """Return the raw values if they can be parsed directly as JSON, or else None."""

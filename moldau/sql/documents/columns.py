@@ -21,7 +21,7 @@ from moldau.sql.documents.scalars import (
 from moldau.sql.documents.shapes import Shape, StructShape, arrow_field, field_values, take_name, widened, with_declared
 
 VALUE = "_value"  # the column for values that are not objects
-OTHER = "_other"  # the fields beyond the limit of columns
+OTHER = "_other"  # the JSON column for the fields that exceed the column limit
 
 _TEXTS = (VARCHAR, TIME_TEXT, NUMBER_TEXT, INTEGER_TEXT, INTERVAL_TEXT, MIXED, JSON)
 
@@ -29,8 +29,8 @@ _TEXTS = (VARCHAR, TIME_TEXT, NUMBER_TEXT, INTEGER_TEXT, INTERVAL_TEXT, MIXED, J
 class InferredColumns:
     """The columns that have been inferred from a table's values.
 
-    `shapes` maps columns to types, and `by_field` maps fields to columns. A column has its field's name, plus a number
-    if that name is taken in SQL.
+    `shapes` maps columns to types, and `by_field` maps fields to columns. A column is named after its field. If that
+    name is already taken, a number is appended.
 
     Fields beyond `columns_max` go into the column `_other`. A field that the query names still gets its own column,
     provided that the query does not mention `_other`.
@@ -39,7 +39,7 @@ class InferredColumns:
     def __init__(self, reserved: Iterable[str], columns_max: int, is_named: Callable[[str], bool]) -> None:
         self.shapes: dict[str, Shape] = {}
         self.by_field: dict[str, str] = {}
-        self.fields: dict[str, str] = {}  # by column
+        self.fields: dict[str, str] = {}  # maps each column name to its field name
         self._taken = {"", VALUE, OTHER, *map(str.lower, reserved)}
         self._columns_max = columns_max
         self._is_named = is_named
@@ -63,8 +63,8 @@ class InferredColumns:
     ) -> dict[str, list[Any]]:
         """Add columns for new fields, widen the types of `columns` to fit, and return the cells by column.
 
-        `texts` returns the values as they were written, because a text column must not reformat lines that happen to be
-        JSON.
+        `texts` returns the original text of the values. A text column uses it, so that a line that happens to be valid
+        JSON is not reformatted.
         """
         objects = [value if type(value) is dict else None for value in values]
         added = self._add(dict.fromkeys(chain.from_iterable(filter(None, objects))))
@@ -76,6 +76,7 @@ class InferredColumns:
         return cells
 
     def _cells(self, column: str, values: Sequence[Any], objects: Sequence[Any]) -> list[Any]:
+        """Extract one column's values from the decoded records."""
         if column == VALUE:
             return [None if type(value) is dict else value for value in values]
         if column == OTHER:

@@ -1,7 +1,7 @@
-"""Recognizes JSON numbers that are decimals, such as a view's DECIMAL columns, by their notation.
+"""Recognizes from their notation which JSON numbers are decimals rather than doubles.
 
-A column is decimal if all its numbers have equally many digits after the point, and at least one number is not written
-as a double would be, such as 12.50.
+A column is decimal if two conditions hold. All its numbers have the same number of digits after the point. And at least
+one number cannot be the printed form of a double: 12.50, for example, would be printed as 12.5.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import msgspec
 from moldau.sql.documents.scalars import DIGITS_MAX, DOUBLE, Scalar, fixed_point_type
 from moldau.sql.documents.shapes import ListShape, Shape, StructShape, field_values
 
-# Only doubles are written with an exponent.
+# A number with an exponent stays a float, because decimals are never written with one.
 _decode = msgspec.json.Decoder(float_hook=lambda text: float(text) if "e" in text.lower() else Decimal(text)).decode
 
 
@@ -28,7 +28,7 @@ def has_doubles(shape: Shape) -> bool:
 
 
 def written_objects(texts: Iterable[str | None]) -> list[dict[str, Any]]:
-    """Return the JSON objects among the texts, with each fraction as a Decimal."""
+    """Parse the texts and return those that are JSON objects. Numbers such as 1.50 become Decimals."""
     values = []
     for text in filter(None, texts):
         with suppress(msgspec.DecodeError, ValueError, ArithmeticError, RecursionError):

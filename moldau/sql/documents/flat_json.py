@@ -40,9 +40,9 @@ def flat_columns(values: ValueSpans, fields: Mapping[str, Shape], wanted: Sequen
 
 
 def _notations(values: ValueSpans, fields: Mapping[str, Shape]) -> Iterator[tuple[ValueSpans, Sequence[bytes]]]:
-    """Yield the variants of values and encoded field names to try, the most common one first.
+    """Yield pairs of values and encoded field names for the JSON kernel to try, the most likely pair first.
 
-    Some writers escape non-ASCII names, or end each value with a line feed.
+    Several attempts are needed, because some producers escape non-ASCII names or end each value with a line feed.
     """
     spellings = dict.fromkeys(
         tuple(quote(name)[1:-1].encode() for name in fields) for quote in (encode_basestring, encode_basestring_ascii)
@@ -67,7 +67,7 @@ def _projected(
         np.asarray(kinds, np.int64),
         np.asarray([wanted.index(name) if name in wanted else -1 for name in fields], np.int64),
         0,  # no field is required
-        (1 << len(wanted)) - 1 | kernels.IS_CLOSED,  # each may be null
+        (1 << len(wanted)) - 1 | kernels.IS_CLOSED,  # every wanted field may be null
         *cells,
     )
     if escaped < 0:
@@ -82,7 +82,7 @@ def _projected(
 
 
 def _kind(kernels: ModuleType, shape: Shape) -> int:
-    """Return the kernel's code for a column type. For an unsupported type, it accepts only null."""
+    """Return the JSON kernel's code for a column type. An unsupported type gets the code for null only."""
     if not isinstance(shape, Scalar):
         return int(kernels.NESTED if isinstance(shape, StructShape) else kernels.NULL)
     if shape.name == FIXED_POINT:
@@ -121,6 +121,7 @@ def _with_nulls(values: pa.Array, present: Any) -> pa.Array:
 
 
 def _objects(shape: StructShape, values: ValueSpans) -> pa.Array:
+    """Parse nested JSON objects into a struct array. Raise ValueError if they do not fit `shape`."""
     if (fields := flat_columns(values, shape.fields, list(shape.fields))) is None:
         raise ValueError("an object does not fit")
     return pa.StructArray.from_arrays(fields, type=arrow_field("", shape).type)

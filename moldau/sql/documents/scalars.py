@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.exact_json import ExactNumber
 
-MISFIT = (ArithmeticError, TypeError, ValueError)  # what a conversion raises
+MISFIT = (ArithmeticError, TypeError, ValueError)  # a conversion raises one of these if a value does not fit
 DIGITS_MAX = 38
 DOUBLE_DIGITS = 17
 FIXED_POINT = "FIXED_POINT"
@@ -37,8 +37,8 @@ _BYTE_TEXTS = [chr(byte) if 32 <= byte < 127 and byte != ord("\\") else f"\\x{by
 class Scalar:
     """A scalar column type, with its conversion from Python values to Arrow.
 
-    `convert` takes a list of values of `classes` or None. A type whose values are text may have `parse` instead, which
-    takes an Arrow string array.
+    `convert` takes a list in which each value is None or an instance of one of `classes`. A type whose values are
+    strings may define `parse` instead, which takes an Arrow string array.
     """
 
     name: str
@@ -46,7 +46,7 @@ class Scalar:
     classes: tuple[type, ...] = field(compare=False)
     convert: Callable[[Sequence[Any]], Any] = field(default=lambda values: values, compare=False)
     parse: Callable[[pa.Array], pa.Array] | None = field(default=None, compare=False)
-    caveat: str = ""  # a warning that follows the column's name
+    caveat: str = ""  # a warning for the user, printed after the column's name
 
     def array(self, values: Sequence[Any]) -> pa.Array:
         """Convert values to an Arrow array of this type. Raise an error in MISFIT if one does not fit."""
@@ -76,6 +76,7 @@ def _json(value: Any) -> str:
 
 
 def _each(convert: Callable[[Any], Any]) -> Callable[[Sequence[Any]], list[Any]]:
+    """Turn a converter of one value into a converter of lists that leaves None unchanged."""
     return lambda values: [None if value is None else convert(value) for value in values]
 
 
@@ -92,7 +93,7 @@ def _doubles(values: Sequence[Any]) -> Sequence[Any]:
 
 
 def _floats(values: Sequence[Any]) -> pa.Array:
-    """Convert values to 32-bit floats. Raise ValueError if that would change one."""
+    """Convert values to 32-bit floats. Raise ValueError if any value would lose precision."""
     doubles = pa.array(_doubles(values), pa.float64())
     floats = doubles.cast(pa.float32())
     if pc.or_(pc.equal(floats, doubles), pc.is_nan(doubles)).false_count:
@@ -111,6 +112,8 @@ def _truncating(scalar: Scalar) -> Scalar:
 
 
 def _time_type(name: str, arrow: pa.DataType, pattern: str) -> Scalar:
+    """Return a date or timestamp type that accepts only strings that match `pattern`."""
+
     def parse(texts: pa.Array) -> pa.Array:
         if pc.match_substring_regex(texts, pattern).false_count:
             raise ValueError(name)
@@ -133,7 +136,7 @@ def _durations(texts: pa.Array) -> pa.Array:
 
 
 def decimal_type(precision: int, scale: int) -> Scalar:
-    """Return the column type for a schema's decimals. It also accepts text, which Avro's decoder gives."""
+    """Return the column type for a schema's decimals. It accepts strings, because Avro decimals decode to them."""
     arrow = pa.decimal128(min(precision, DIGITS_MAX), min(scale, DIGITS_MAX))
     return Scalar("DECIMAL", arrow, (Decimal, int, str), _each(Decimal))
 
@@ -147,7 +150,10 @@ def fixed_point_type(scale: int) -> Scalar:
 
 
 def fixed_points(texts: pa.Array, arrow: pa.DataType) -> pa.Array:
-    """Cast texts to a decimal type, or raise ValueError. Check first, as Arrow's cast can overflow."""
+    """Cast strings to a decimal type. Raise ValueError if a number does not fit.
+
+    The digits are checked before the cast, because Arrow's cast can overflow.
+    """
     pattern = rf"^-?0?\d{{0,{DIGITS_MAX - arrow.scale}}}(\.\d{{1,{arrow.scale}}})?$"
     if pc.match_substring_regex(texts, pattern).false_count:
         raise ValueError(FIXED_POINT)
@@ -166,7 +172,8 @@ VARCHAR = Scalar("VARCHAR", pa.string(), (str,), parse=lambda texts: texts.cast(
 DATE = _time_type("DATE", pa.date32(), _DATE)
 TIMESTAMP = _time_type("TIMESTAMP", pa.timestamp("us"), _DATE_TIME)
 TIMESTAMPTZ = _time_type("TIMESTAMPTZ", pa.timestamp("us", "UTC"), _DATE_TIME)
-DATE_TIME = replace(TIMESTAMPTZ, name="DATE_TIME")  # of a JSON Schema, whose writers often omit the zone
+# JSON Schema's "date-time". It is a separate type, because producers often omit the time zone.
+DATE_TIME = replace(TIMESTAMPTZ, name="DATE_TIME")
 TIME = Scalar("TIME", pa.time64("us"), (str,), parse=_times_of_day)
 INTERVAL = Scalar("INTERVAL", pa.duration("us"), (str,), parse=_durations)
 BLOB = Scalar("BLOB", pa.binary(), (bytes,))
@@ -231,7 +238,10 @@ def _candidates(scalar: Scalar, values: Sequence[Any]) -> Iterator[Scalar]:
 
 
 def _text_type(texts: pa.Array) -> Scalar:
-    """Return a text type whose warning suits most of the strings: times, intervals or numbers."""
+    """Return the column type for strings.
+
+    If most strings look like timestamps, intervals or numbers, the type carries a warning that they need a cast.
+    """
 
     def are_most(pattern: str) -> bool:
         matches = pc.match_substring_regex(texts, pattern)
@@ -239,7 +249,8 @@ def _text_type(texts: pa.Array) -> Scalar:
 
     if are_most(_WHOLE_TIME):
         return TIME_TEXT
-    if are_most(_INTERVAL) and pc.match_substring_regex(texts, r"^\d\d:").false_count:  # times of day sort as text
+    # Times of day also match the pattern, but they sort correctly as text and need no warning.
+    if are_most(_INTERVAL) and pc.match_substring_regex(texts, r"^\d\d:").false_count:
         return INTERVAL_TEXT
     if not are_most(r"^-?\d+(\.\d+)?$"):
         return VARCHAR

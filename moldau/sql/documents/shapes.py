@@ -1,4 +1,7 @@
-"""Defines *shapes*, the types of columns of JSON-like values, with their widening and Arrow conversion."""
+"""Defines *shapes*, which are the column types of JSON-like values.
+
+The module also widens a shape to fit new values, and converts shapes and values to Arrow.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +27,8 @@ from moldau.sql.documents.scalars import (
     widened_scalar,
 )
 
-DEPTH_MAX = 12  # deeper values are JSON
-_FIELDS_MAX = 200  # an object with more names is a map
+DEPTH_MAX = 12  # values that are nested more deeply get the type JSON
+_FIELDS_MAX = 200  # an object with more fields becomes a MAP instead of a STRUCT
 HOW_TO_DECLARE = "with CREATE TABLE (not in the console); a PRIMARY KEY then takes the place of latest()"
 _JSON_MARK = {"ARROW:extension:name": "arrow.json", "ARROW:extension:metadata": ""}
 
@@ -48,7 +51,7 @@ class ListShape:
 @dataclass(frozen=True)
 class MapShape:
     item: Shape
-    key: pa.DataType = UNKNOWN.arrow  # the values have their keys as text
+    key: pa.DataType = UNKNOWN.arrow  # the key type in SQL; decoded values always have string keys
 
 
 Shape = Scalar | StructShape | ListShape | MapShape
@@ -161,6 +164,7 @@ def _keys(shape: MapShape, values: Sequence[Any]) -> pa.Array:
 
 
 def _items(shape: ListShape | MapShape, values: Sequence[Any]) -> list[Any]:
+    """Return the items of all lists, or the values of all maps, as one flat list."""
     present = filter(None, values)
     return list(chain.from_iterable(present if isinstance(shape, ListShape) else map(dict.values, present)))
 

@@ -1,7 +1,8 @@
 """Implements a table whose columns are inferred from the fields of its JSON-like values.
 
-The first columns come from a sample. A scan checks each value against the columns that it reads. If one does not fit,
-or a field appears that the query may use, the columns change and the statement starts again.
+The initial columns are inferred from a sample. A scan then checks each value against the types of the columns that it
+reads. The columns are updated and the statement restarts if a value does not fit, or if a new field appears that the
+query may use.
 """
 
 from __future__ import annotations
@@ -30,8 +31,10 @@ from moldau.sql.tables import Scan, ScannedTable, quoted
 _PAIRED_ESCAPES = re.compile(r"(?i)\\\\|\\ud[89ab]..\\ud[c-f]..")
 _SURROGATE = re.compile(r"(?i)\\ud[89a-f]")
 _SAMPLE_ROWS = 4000
-_SLICE_ROWS = 2048  # the most rows that exist as Python objects at a time
-_LOOKAHEAD = 3  # to avoid many restarts, later column changes read ahead by this multiple of the rows so far
+_SLICE_ROWS = 2048  # the maximum number of rows that are held as Python objects at a time
+# From the second column change on, a scan reads ahead before it restarts, so that one restart covers many changes. It
+# reads this multiple of the rows that it has read so far.
+_LOOKAHEAD = 3
 
 
 class DocumentTable:
@@ -60,11 +63,12 @@ class DocumentTable:
         return ScannedTable(self.bind(), self._scan, inference=self, rows=rows)
 
     def bind(self) -> pa.Schema:
+        """Return the current schema, and remember it as the schema that DuckDB knows."""
         self._bound = dict(self._columns.shapes)
         return pa.schema([*self._columns.arrow_fields(), *self._fixed])
 
     def search(self) -> bool:
-        """Read until a column that the query may use appears or changes, and return whether one did."""
+        """Read records until a column that the query may use is added or widened. Return whether that happened."""
         if self._is_searched:
             return False
         scan = Scan(list(filter(self._usage.may_use, self._bound)))
@@ -88,7 +92,7 @@ class DocumentTable:
     def settle(self) -> None:
         """Read the whole table repeatedly, until the column types no longer change."""
         before = None
-        while before != self._columns.shapes:  # a wider type may not hold the earlier values
+        while before != self._columns.shapes:  # repeat, because earlier values may not fit a changed type
             before = dict(self._columns.shapes)
             for batch in self._read(Scan(self._fixed.names)):
                 for _ in self._converted(batch, list(self._columns.shapes)):
@@ -128,6 +132,7 @@ class DocumentTable:
         self._find_decimals(sample)
 
     def _find_decimals(self, sample: Sequence[DocumentBatch]) -> None:
+        """Change DOUBLE columns to DECIMAL where the sample's numbers are written as decimals."""
         shapes = self._columns.shapes
         if fields := {column: field for column, field in self._columns.fields.items() if has_doubles(shapes[column])}:
             rows = written_objects(text for batch in sample for text in batch.texts())
@@ -135,6 +140,7 @@ class DocumentTable:
                 shapes[column] = with_decimals(shapes[column], field_values(rows, field))
 
     def _scan(self, scan: Scan) -> Iterator[pa.Table]:
+        """Warn of likely mistakes in the use of the scanned columns, and start the scan."""
         if OTHER in scan.columns:
             self._warn(self._usage.other_warnings(self._columns.by_field))
         for column in scan.columns:
@@ -181,7 +187,8 @@ class DocumentTable:
         """Convert a batch with the fast JSON kernel, or return None if it needs the general path."""
         columns = self._columns
         inferred = [name for name in names if name in columns.shapes]
-        # With the fields `schema` and `payload`, the kernel could not tell a row from JsonConverter's wrapper.
+        # Skip the kernel if the fields include `schema` and `payload`, because it cannot tell such a row from the
+        # envelope of Kafka Connect's JsonConverter.
         if not columns.fields.keys() >= set(inferred) or columns.by_field.keys() >= {"schema", "payload"}:
             return None
         if (spans := batch.json()) is None:
@@ -206,13 +213,14 @@ class DocumentTable:
         return rows.filter([index not in reasons for index in range(len(values))]) if reasons and names else rows
 
     def _decoded(self, batch: DocumentBatch) -> Sequence[Any]:
+        """Return a batch's decoded values, and add the columns that their schemas declare."""
         values, declared = batch.decoded()
         for shape in declared:
             self._columns.declare(shape)
         return values
 
     def _unreadable(self, values: Sequence[Any]) -> dict[int, str]:
-        """Return why each value that cannot become a row is skipped, by index."""
+        """Find the values that cannot become rows. Return a dict from each one's index to the reason."""
         classes = set(map(type, values))
         classes = classes & {Unreadable} if VALUE in self._columns.shapes else classes - {dict, NoneType}
         return {
@@ -221,6 +229,7 @@ class DocumentTable:
 
 
 def _reason(value: Any) -> str:
+    """Return an explanation of why a value cannot become a row."""
     if type(value) is Unreadable:
         return value.reason
     if type(value) is str and value.startswith("{") and _SURROGATE.search(_PAIRED_ESCAPES.sub("", value)):

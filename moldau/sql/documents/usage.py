@@ -1,4 +1,4 @@
-"""Guesses from a query's text which fields it uses, and whether their inferred types could mislead it."""
+"""Guesses from a query's text which fields the query uses, and warns of likely mistakes in their use."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from moldau.sql.documents.aliases import flow_of
 from moldau.sql.documents.scalars import INTEGER_TEXT, JSON, TIME_TEXT, Scalar
 from moldau.sql.documents.shapes import MapShape, Shape, StructShape
 
-MOVED_FIELDS = "other_fields"  # where a connector's converter puts what does not fit its inferred schema
+# A connector's converter moves values that do not fit its inferred schema into this field.
+MOVED_FIELDS = "other_fields"
 
-# With these keywords, a query may use a column without naming it and without reading all columns.
+# Matches the keywords with which a query can use some columns without naming them.
 _PATTERNS = re.compile(r"(?i)\b(COLUMNS|EXCLUDE|REPLACE|NATURAL|UNPIVOT)\b|\*\s*(EXCEPT|NOT|I?LIKE|GLOB|SIMILAR)\b")
 
 _BEFORE_ORDERED = (
@@ -25,7 +26,7 @@ _ORDER_WITHOUT_NAME = re.compile(r"\border\s+by\s+([^;()]*,\s*)?(all\b|\d)")
 
 
 class FieldUsage:
-    """Searches a query's text for uses of fields, and words warnings about likely mistakes."""
+    """Searches a query's text for uses of fields, and produces warnings about likely mistakes."""
 
     def __init__(self, text: str) -> None:
         self._text = text.lower().replace('""', '"')
@@ -35,14 +36,17 @@ class FieldUsage:
         return self._has_patterns or self.names(field)
 
     def names(self, field: str, before: str = "", after: str = "") -> bool:
-        """Return whether the query mentions a field, between the optional patterns `before` and `after`."""
+        """Return whether the query mentions a field.
+
+        `before` and `after` are regular expressions that must match directly before and after the name.
+        """
         name = field.lower()
         return name in self._text and bool(
             re.search(rf'{before}(?<!\w){re.escape(name)}(?!\w)"?\s*{after}', self._text)
         )
 
     def type_warnings(self, field: str, shape: Shape, prefix: str = "") -> Iterator[str]:
-        """Yield warnings where the inferred type of a field or its parts may mislead the query."""
+        """Yield warnings if the inferred type of a field, or of a nested field, may give surprising results."""
         path = prefix + field
         if isinstance(shape, StructShape) and shape.fields and self._reads_as_json(field):
             yield f"{path} is a STRUCT with the fields and types of all records; records() has the JSON as written"
@@ -59,6 +63,7 @@ class FieldUsage:
             yield from self.type_warnings(field, shape.item, prefix)
 
     def name_warnings(self, sql_names: Mapping[str, str], prefix: str = "") -> Iterator[str]:
+        """Yield a warning if the query uses a field's own name, but the field's column had to be renamed."""
         for field, name in sql_names.items():
             if field and field != name and self.names(field) and not self.names(name):
                 yield f"the field {prefix}{field} is in the column {prefix}{name}, because its name is taken"
@@ -73,7 +78,7 @@ class FieldUsage:
         return "limit" in self._text and FieldUsage(re.sub(sources, " ", self._text)).names(table, after='(?!"?[.])')
 
     def other_warnings(self, fields: Iterable[str]) -> Iterator[str]:
-        """Yield a warning for each of `fields` that the query seeks in `_other`, although it has a column."""
+        """Yield a warning if the query looks in `_other` for a field that has its own column."""
         for field in fields:
             if field and self.names(field, before=r"""_other"?\s*(\.|(->>?|\[|,)\s*'(\$\.|/)?)"?"""):
                 yield f"{field} is a column, and not in _other; name it directly, and leave _other out of the query"
@@ -86,11 +91,13 @@ class FieldUsage:
                 yield f"some values of {field} did not fit the schema, and are text in {MOVED_FIELDS}['{field}']"
 
     def unit_warnings(self, field: str, values: Sequence[Any]) -> Iterator[str]:
+        """Yield a warning if a window's time field seems to be in seconds instead of milliseconds."""
         is_time = self.names(field, r"\b(tumble|hop|session)\s*\([^;]*,\s*[\w.\"]*", r"(::\w+\s*)?,\s*(interval|')")
         if is_time and any(isinstance(value, int | float) and 10**9 <= value < 10**10 for value in values):
             yield f"{field} looks like seconds, but windows take milliseconds; write to_timestamp({field})"
 
     def _may_order_by(self, field: str) -> bool:
+        """Return whether the query may sort, compare or aggregate the field's values."""
         is_compared = self.names(field, after=r"(<(?!>)|>|(not\s+)?between\b)")
         return is_compared or self.names(field, _BEFORE_ORDERED) or bool(_ORDER_WITHOUT_NAME.search(self._text))
 
@@ -100,15 +107,20 @@ class FieldUsage:
     def _uses_unconverted(self, field: str, shape: Scalar) -> bool:
         """Return whether the query may use a text or JSON column without the cast that it needs."""
         if shape == TIME_TEXT and self.names(field, after=r"(::|as\s)\s*(date|time|timestamp)\b(?!\s+with\b)"):
-            return True  # these casts ignore an offset
-        if shape == JSON and self.names(field, after=r"(::|as\s)\s*(text|varchar|string)\b"):  # it keeps the quotes
+            return True  # casts to these types ignore the UTC offset in the text
+        # A cast from JSON to text keeps the quotes around a string.
+        if shape == JSON and self.names(field, after=r"(::|as\s)\s*(text|varchar|string)\b"):
             return True
         flow = flow_of(field.lower(), self._text)
         is_ordered_unnamed = not self.names(field) and bool(_ORDER_WITHOUT_NAME.search(self._text))
         return flow.is_compared or is_ordered_unnamed or any(self._uses_as_text(name, shape) for name in flow.names)
 
     def _uses_as_text(self, field: str, shape: Scalar) -> bool:
-        """Return whether the query uses a field without a cast. For quoted integers, only ordering counts."""
+        """Return whether the query uses a field without a cast.
+
+        Integers in quotes are usually ids, which work well as text. For them, return True only if the query also
+        depends on their order.
+        """
         name = rf'"?(?<!\w){re.escape(field)}(?!\w)"?\s*'
         rest = FieldUsage(re.sub(rf"{name}(::|->>?)|cast\s*\([^()]*{name}as\b|\bas\s+{name}", " ", self._text))
-        return rest.names(field) and (shape != INTEGER_TEXT or rest._may_order_by(field))  # most such integers are ids
+        return rest.names(field) and (shape != INTEGER_TEXT or rest._may_order_by(field))

@@ -2,7 +2,7 @@
 
 It leaves out receipts, erasure records and the events of deleted streams.
 
-There are no event classes here, so nothing is upcast or decrypted.
+The application's event classes are not available to SQL, so events are neither upcast nor decrypted.
 """
 
 from __future__ import annotations
@@ -52,14 +52,14 @@ COLUMNS = pa.schema(
 
 _WITH_VALUE = COLUMNS.append(pa.field("_value", pa.large_string()))
 _TYPE, _VERSION, _ID, _METADATA = (name.decode() for name in (TYPE_HEADER, VERSION_HEADER, ID_HEADER, METADATA_HEADER))
-_ROWS_AT_ONCE = 2048  # the most rows that exist as Python objects at a time
+_ROWS_AT_ONCE = 2048  # the maximum number of rows that are held as Python objects at a time
 _UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def open_events(run: QueryRun, topic: str, *, masks: Callable[[str], RecordMask | None] | None = None) -> ScannedTable:
     """Return the table of a store's events. Raise QueryError if the topic is not an event store."""
-    log = run.topic(topic)  # fix the end offsets first, so that the list below has all earlier deletions
+    log = run.topic(topic)  # Fix the end offsets first, so that `deleted` includes every deletion before those offsets.
     try:
         deleted = _read_deletions(TopicLog(run.connection, topic, partitions=0, operations="read"))
     except StoreError as error:
@@ -82,7 +82,10 @@ def open_events(run: QueryRun, topic: str, *, masks: Callable[[str], RecordMask 
 
 
 def _read_deletions(log: TopicLog) -> set[str]:
-    """Return the deleted streams. Use a new thread, because the caller's may already run an event loop."""
+    """Return the names of the deleted streams.
+
+    The read runs on a new thread, because the calling thread may already run an event loop.
+    """
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(asyncio.run, log.run(_deleted_streams)).result()
 
@@ -121,7 +124,7 @@ def _event_rows(
 def _described(stream: str, headers: dict[str, bytes | None]) -> tuple[Any, ...]:
     """Return an event's columns from `_stream` to `_metadata`, derived from its headers."""
     digits, append_id = headers.get(_VERSION) or b"", (headers.get(_ID) or b"").decode()
-    version = int(digits) if digits.isdigit() else None  # it may be masked
+    version = int(digits) if digits.isdigit() else None  # a masked version is not a number
     correlation, causation, metadata = _split_metadata(headers.get(_METADATA) or b"{}")
     event_id = append_id or f"{stream}@{version}"
     event_type = (headers.get(_TYPE) or b"").decode()
@@ -149,12 +152,15 @@ def _masked(mask: RecordMask, stream: str, headers: dict[str, bytes | None], dat
     masked_headers = dict(record.headers)
     *first, correlation, causation, metadata = _described(str(record.key), masked_headers)
     if record.key != stream or any(masked_headers.get(name) != headers.get(name) for name in (_ID, _METADATA)):
-        correlation = causation = None  # they contain the ids and streams of other events
+        correlation = causation = None  # hide these ids, because they reveal other events' ids and streams
     return (*first, correlation, causation, metadata), exact_json.dumps(value).decode()
 
 
 def _without_envelope(data: str) -> str:
-    """Remove the ciphertext and the subjects of personal fields. Their placeholders stay."""
+    """Remove the envelope with the encrypted personal data from an event's JSON.
+
+    The personal fields themselves keep their placeholder values.
+    """
     if ENVELOPE in data:
         with suppress(*_UNREADABLE):
             return msgspec.json.encode({key: raw for key, raw in _members(data).items() if key != ENVELOPE}).decode()

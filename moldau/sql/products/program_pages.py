@@ -20,9 +20,10 @@ from moldau.sql.errors import QueryError
 
 Row = dict[str, Any]
 
-PAGE_ROWS = 10_000  # the most that a program returns
+PAGE_ROWS = 10_000  # the maximum number of rows that a program returns for one request
 _RETRY_S = 0.2
-_AMBIGUOUS = re.compile(r"^(\\+N|NaN|-?Infinity)$|\ufffd")  # the null group, special floats, and non-text bytes
+# Matches keys whose text form is ambiguous: the null group's marker, special floats, and undecodable bytes.
+_AMBIGUOUS = re.compile(r"^(\\+N|NaN|-?Infinity)$|\ufffd")
 
 
 class _Page(msgspec.Struct):
@@ -55,7 +56,7 @@ class TablePages:
     def _pages(self, query: dict[str, Any]) -> Iterator[list[Row]]:
         """Yield all pages of a request, starting each at the key where the previous page stopped."""
         rows = self._get(query).rows
-        # A SQL view that does not select its key returns the key only if the request has `start`.
+        # A SQL view may omit its key columns, but paging needs them. A request with `start` includes them.
         hidden = set(self._table.keys).difference(rows[0]) if len(rows) == PAGE_ROWS else set()
         if hidden:
             rows = self._get({**query, "start": ""}).rows
@@ -69,7 +70,7 @@ class TablePages:
     def _next_start(self, rows: list[Row]) -> tuple[int, str]:
         """Return the index and key of the row at which the next page starts.
 
-        It is the first row of its key, because a key may have several sessions.
+        A page always starts at the first row of a key. This matters for session windows, where a key has several rows.
         """
         keys = [[row[name] for name in self._table.keys] for row in rows]
         for index in reversed(range(1, len(keys))):
@@ -97,7 +98,10 @@ class TablePages:
 
 
 def _is_exact_bound(field: Any) -> bool:
-    """Return whether a key field can start a page: it must be ordered and survive conversion to text."""
+    """Return whether a key field can be the `start` of a page request.
+
+    The field must be a scalar whose text form is unambiguous.
+    """
     return not _AMBIGUOUS.search(field) if isinstance(field, str) else not isinstance(field, dict | list)
 
 

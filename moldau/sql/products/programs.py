@@ -1,6 +1,7 @@
 """Implements the SQL function `program_table`, which reads a table of a running stream program.
 
-Only configured URLs are contacted. An address from a query or from a group member could be used to steal the login.
+Only configured URLs are contacted, because requests carry the user's credentials. An address that came from a query or
+from a group member could be used to steal them.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS
 
 
 class ProgramTable(NamedTuple):
-    """A table, and the URL of a process that serves it. `mask` replaces the hidden parts of a row with text."""
+    """A table, and the URL of a process that serves it. `mask` applies the masking rules to a row."""
 
     program: str
     url: str
@@ -101,7 +102,8 @@ def _client(run: QueryRun, url: str) -> PartClient:
 def _window_bounds(sample: list[Row]) -> list[str]:
     """Return the names of the window start and end columns that the sampled rows have.
 
-    An aggregation has both, but does not report them. A SQL view has only the bounds that it selects.
+    A sample is needed because an aggregation's status report omits these two columns. A SQL view has them only if it
+    selects them.
     """
     return [name for name in (WINDOW_START, WINDOW_END) if all(name in row for row in sample)]
 

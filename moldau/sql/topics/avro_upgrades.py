@@ -1,4 +1,4 @@
-"""Adds the fields of the newest Avro schema to older decoded values, by their aliases and defaults.
+"""Adds the fields of the newest Avro schema to older decoded values, using field aliases and defaults.
 
 Unlike Avro's resolution, it keeps the fields that the newest schema has dropped, and never rejects a value.
 """
@@ -15,8 +15,10 @@ from moldau.serialization.schemas.avro.codec import AvroCodec, AvroValueMismatch
 from moldau.serialization.schemas.avro.types import AvroArray, AvroField, AvroMap, AvroRecord, AvroType, AvroUnion
 from moldau.sql.topics.captured import restored, restorer
 
-Upgrade = Callable[[Any], None]  # changes a value in place; a masked one may have any type
-_Records = dict[tuple[AvroType, AvroType], Upgrade]  # a record may contain itself
+# An upgrade changes a value in place. It must accept any type, because masking may have replaced the value.
+Upgrade = Callable[[Any], None]
+# Caches the upgrade for each pair of old and new record types, so that recursive types do not loop forever.
+_Records = dict[tuple[AvroType, AvroType], Upgrade]
 
 
 def upgrade_of(old: AvroType, new: AvroType, records: _Records) -> Upgrade | None:
@@ -69,7 +71,8 @@ class _RecordUpgrade:
 
 
 def _default(field: AvroField) -> Any:
-    with suppress(AvroValueMismatch):  # registries accept defaults that do not fit
+    """Return the decoded default of an Avro field, or None if it has no valid default."""
+    with suppress(AvroValueMismatch):  # registries accept defaults that do not match the field's type
         if field.has_default:
             return restored(restorer(from_avro(field.type), True), AvroCodec(field.type).decode(default_bytes(field)))
     return None

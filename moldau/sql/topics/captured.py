@@ -17,6 +17,7 @@ Restore = Callable[[Any], Any]
 
 @lru_cache(CACHED_SCHEMAS)
 def wrapped_types(schema: bytes) -> ColumnType:
+    """Return the column types that the `schema` part of a Kafka Connect JSON envelope declares."""
     return from_connect_json(exact_json.loads(schema))
 
 
@@ -34,14 +35,14 @@ def restorer(column: ColumnType, is_avro: bool) -> Restore | None:
         return None if is_avro else partial(decimal, column)
     if column.items is not None and (item := restorer(column.items, is_avro)):
         return lambda values: [restored(item, value) for value in values]
-    # The header of an envelope describes the row only once.
+    # A change event's type header describes only `after`, so `before` gets the same type.
     types = {"before": column.of("after"), **column.fields}
     fields = {name: restore for name, inner in types.items() if inner.name and (restore := restorer(inner, is_avro))}
     return partial(_fields, fields) if fields else None
 
 
 def restored(restore: Restore | None, value: Any) -> Any:
-    """Apply `restore` to a value. Return the value unchanged if that fails, as it may for a masked one."""
+    """Apply `restore` to a value. If that fails, for example on a masked value, return the value unchanged."""
     try:
         return value if restore is None or value is None else restore(value)
     except UNREADABLE:
@@ -49,6 +50,7 @@ def restored(restore: Restore | None, value: Any) -> Any:
 
 
 def _fields(fields: dict[str, Restore], row: Any) -> Any:
+    """Apply each field's restore function to a row, in place."""
     for name in fields.keys() & row.keys():
         row[name] = restored(fields[name], row[name])
     return row

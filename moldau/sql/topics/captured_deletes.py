@@ -1,7 +1,7 @@
-"""Finds the rows of a captured table that a delete event, a truncate or a snapshot has removed.
+"""Finds the rows of a change data capture topic that a delete, a truncate or a new snapshot has removed.
 
-`latest()` needs this because such rows may have no tombstone. The module also warns of incomplete rows, which only a
-declared table can fill in.
+`latest()` needs this because such rows may have no tombstone. The module also warns of incomplete rows. Only a table
+that is declared with CREATE TABLE can fill in their missing values.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ from moldau.serialization.schemas import exact_json
 from moldau.sql.filters import Mask
 from moldau.sql.topics.table import TopicBatch
 
-# This also matches the placeholder of an omitted value, as text or encoded, which may be a flattened row's only sign of
-# capture.
+# A quick test for values that may be change events. It also matches Debezium's placeholder for an unavailable value, in
+# plain or encoded form, because a flattened change event may have no other recognizable part.
 _MAY_BE_CHANGE = r'^[^{]|"(op|__op|__deleted)"|__debezium_unavailable|X19kZWJleml1bV91|5f5f646562657a69|95, ?95, ?100'
 _FINISHED = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
 
@@ -45,9 +45,9 @@ class CapturedDeletes:
         self._events = ChangeEventReader(json_payload, {}, has_all_columns=False, is_table=False)
         self._no_headers = RowHeaders(())
         self._truncates: dict[str, tuple[int, int]] = {}  # the sort key of the last truncate, by table
-        self._snapshot_ms = 0  # the id of the last finished snapshot, which is its start
+        self._snapshot_ms = 0  # the id of the last finished snapshot; an id is the snapshot's start time
         self._follows_snapshots = True
-        self._renames = b""  # the longest header, which lists all renames so far
+        self._renames = b""  # the longest header of column renames, which lists all renames so far
 
     def note_truncates(self, keyless: TopicBatch) -> int:
         """Remember the truncate events among these records, and return their number."""
@@ -64,6 +64,7 @@ class CapturedDeletes:
                 self._snapshot_ms = max(self._snapshot_ms, mark.id)
 
     def note_renames(self, batch: TopicBatch) -> None:
+        """Remember the most complete list of column renames in the records' headers."""
         if batch.may_have_header(RENAMES_HEADER):
             self._renames = max(self._renames, *_renames(batch), key=len)
 
@@ -110,6 +111,7 @@ def _candidates(batch: TopicBatch) -> dict[int, Any]:
 
 
 def _has_omitted(value: Any) -> bool:
+    """Return whether a change event has a placeholder instead of a column's value."""
     row = value.get("after") if is_envelope(value) else value
     return type(row) is dict and any(map(is_omitted, row.values()))
 

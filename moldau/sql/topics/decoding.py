@@ -30,8 +30,8 @@ from moldau.sql.topics.schemas import TopicSchemas
 from moldau.streams.columnar.headers import Header
 
 _ROW_HEADERS = (TYPES_HEADER, VALUES_HEADER, TEXTS_HEADER)
-DECODING_HEADERS = (KEY_HEADER, VALUE_HEADER, *_ROW_HEADERS)  # they change what a record's bytes mean
-_MSGPACK_MAPS = frozenset({*range(0x81, 0x90), 0xDE, 0xDF})  # first bytes
+DECODING_HEADERS = (KEY_HEADER, VALUE_HEADER, *_ROW_HEADERS)  # These headers affect how a record's bytes are decoded.
+_MSGPACK_MAPS = frozenset({*range(0x81, 0x90), 0xDE, 0xDF})  # the possible first bytes of a MessagePack map
 
 _row_headers = lru_cache(CACHED_SCHEMAS)(RowHeaders)
 
@@ -58,7 +58,9 @@ class _Payload(NamedTuple):
     is_avro: bool = False
     problem: Unreadable | None = None  # if set, `value` has the raw bytes
     upgrade: Upgrade | None = None
-    message: str = ""  # the only name in `value`, for a Protobuf message that is not the first of its file
+    # If a Protobuf message is not the first in its schema file, `value` is `{message name: fields}`, and this attribute
+    # holds that name.
+    message: str = ""
 
 
 class TopicDecoder:
@@ -108,7 +110,7 @@ class TopicDecoder:
             return Unreadable(f"its header {described[0][0]} is not valid")
 
     def whole(self, data: bytes | None, headers: list[Header], *, is_key: bool) -> Any:
-        """Return a key or value to show as text. JSON and text keep their bytes, unless they are masked."""
+        """Return a key or value to show as text. Unmasked JSON and plain text are returned as the original bytes."""
         if data is None or (self.mask is None and not headers and data[:1] > b"\1" and b'"payload"' not in data):
             return data
         payload = self._payload(data, headers, is_key=is_key)
@@ -117,11 +119,14 @@ class TopicDecoder:
             return value["payload"]
         if frame(data, headers, is_key=is_key) is not None or value != payload.value:
             return value
-        # Return the parsed value, because the bytes could have a duplicate key that the mask did not see.
+        # With a mask, return the parsed value. The raw JSON could contain a duplicate field that the mask never saw.
         return value if self.mask is not None and isinstance(value, dict | list) else data
 
     def headers(self, headers: list[Header]) -> list[Header]:
-        """Return the masked headers. If keys are masked, drop the headers that may reveal stream names."""
+        """Return the masked headers.
+
+        If keys are masked, also drop the headers that may reveal an event store's stream names, which are its keys.
+        """
         if self.mask is None:
             return headers
         key, _, masked, _ = self.mask(DecodedRecord("stream", None, headers))
@@ -155,14 +160,16 @@ class TopicDecoder:
         for field, inner in masked.items() if has_fields else ():
             self._warn_if_used(field, value.get(field), inner)
         is_used = self._is_named(name) and (not has_fields or name in ("_value", "_headers"))
-        if is_used or (name == "_value" and type(value) is dict and not has_fields):  # then it has no other column
+        # Also warn if a whole object was masked, because the table then has no columns for its fields.
+        if is_used or (name == "_value" and type(value) is dict and not has_fields):
             part = f"a part of {name}" if has_fields else name
             self._run.warn(f"{self._topic}: {part} is masked, so conditions, joins and aggregates see the mask")
 
     def _described(self, value: Any, types: ColumnType, is_avro: bool, headers: RowHeaders) -> Any:
         """Apply the column types and exact values from a captured record's headers to its value."""
         row = value.get("after") if is_envelope(value) else value
-        has_exact_values = type(row) is dict and self.mask is None  # they would replace masked ones
+        # The exact values from the headers are not used with a mask, because they would overwrite masked values.
+        has_exact_values = type(row) is dict and self.mask is None
         if has_exact_values and headers.values:
             row.update(exact_json.loads(dump_json(headers.values)))
         value = captured.restored(captured.restorer(effective_type(types, headers.value_type), is_avro), value)

@@ -1,7 +1,8 @@
 """Implements the SQL function `latest('topic')`, which returns the newest record of each key.
 
-A first pass finds the offsets of these records from the real keys, which a query never sees if they are masked. Scans
-then decode only these records, so replaced values affect neither the conditions of a query nor the types of columns.
+A first pass finds the offsets of these records. It compares the unmasked keys, but does not expose them to the query.
+Scans then decode only the records at these offsets. So older values affect neither the query's conditions nor the
+inferred column types.
 """
 
 from __future__ import annotations
@@ -31,8 +32,9 @@ from moldau.sql.topics.table import KEY, RECORD_COLUMNS, TopicBatch, TopicReader
 
 _DECODED_AT_ONCE = 2048
 _KEY_COLUMNS = pa.schema(map(RECORD_COLUMNS.field, (KEY, TIMESTAMP, PARTITION, OFFSET))).append(REVISION)
-# Within a partition, the highest offset wins. Across partitions, timestamps and then revisions decide. The query uses
-# digests and packed numbers, which need far less memory than texts and structs.
+# Finds the newest record of each key. Within a partition, the highest offset wins. Across partitions, the latest
+# timestamp wins, and then the highest revision. The query uses digests and packed numbers, which need far less memory
+# than strings and structs.
 _NEWEST = """
 SELECT arg_max(_partition, rank) AS partitions, arg_max(last_offset, rank) AS offsets FROM (
     SELECT md5_number(_key) AS digest, _partition, max(_offset) AS last_offset,
@@ -53,7 +55,7 @@ def latest_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedT
         for batch in newest.batches(scan):
             is_empty = False
             yield from reader.visible(batch.partition, batch.records)
-        if is_empty and scan.is_sample:  # a table keeps its columns when all rows are deleted
+        if is_empty and scan.is_sample:  # if all rows are deleted, infer the columns from old records
             yield from reader.batches(scan)
 
     declared = UNKNOWN if reader.log.offset_count else reader.decoder.schemas.latest_shape()
@@ -79,7 +81,8 @@ class _NewestRecords:
         self._reader = reader
         self._topic = reader.log.name
         self._captured = CapturedDeletes()
-        self._retractions: dict[bytes, tuple[_Position, ...]] = {}  # the last in each partition, by `_identities`
+        # Maps the digest of a key and value to the position of its last retraction in each partition.
+        self._retractions: dict[bytes, tuple[_Position, ...]] = {}
         partitions, offsets = map(np.concatenate, zip(*self._newest_positions(), strict=True))
         self._offsets = {partition: np.sort(offsets[partitions == partition]) for partition in reader.log.ranges}
         self.count = sum(map(len, self._offsets.values()))
@@ -161,7 +164,10 @@ def _only(batch: TopicBatch, mask: Mask) -> TopicBatch:
 
 
 def _identities(batch: TopicBatch) -> Iterator[tuple[bytes, _Position]]:
-    """Yield a digest of each record's key and value, and its position. Retractions match by this digest."""
+    """Yield (digest of key and value, position) for each record.
+
+    A retraction has the same digest as the record that it retracts.
+    """
     records = batch.records
     numbers = zip(records.offsets.tolist(), records.timestamps.tolist(), revisions(batch).to_pylist(), strict=True)
     for key, value, place in zip(records.keys, records.values, numbers, strict=True):

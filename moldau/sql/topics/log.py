@@ -28,19 +28,22 @@ from moldau.sql.topics.snapshots import TopicSnapshot, take_snapshots
 from moldau.streams.columnar.records import Numbers, RecordColumns, columns, columns_without_kernels
 
 T = TypeVar("T")
-Chunks = Iterator[tuple[int, RecordColumns]]  # each with its partition
+Chunks = Iterator[tuple[int, RecordColumns]]  # yields (partition, records)
 
 _POLL_S = 0.1
-_STALL_TIMEOUTS = 3  # multiples of the connection's timeout, because an election may take longer than one
+# A read counts as stalled after this many connection timeouts. One timeout may be too short for a leader election.
+_STALL_TIMEOUTS = 3
 _SAMPLE_PARTITIONS, _SAMPLE_RECORDS = 16, 100
 # Short scans use small fetches and no compiled kernels. A long scan starts the same way if a LIMIT may end it early.
 _START_RECORDS, _START_FETCH_BYTES = 30_000, 128 << 10
 _LONG_SCAN_RECORDS = 50_000
-_COMPACTION_MIN_S = 2.0  # for a new record to replace an older one, its segment must be rolled and cleaned
+# Queries shorter than this get no compaction warning, because rolling and cleaning a segment takes time.
+_COMPACTION_MIN_S = 2.0
 _CHUNKS_AHEAD = 2
-_FETCH_BYTES = 3 << 20  # a response has up to twice that, and the allocator reuses blocks below 8 MB
+# Keeps responses, which can be twice this size, below the 8 MB up to which the allocator reuses memory.
+_FETCH_BYTES = 3 << 20
 _CHUNK_RECORDS = 65_536  # bounds the memory for batches that compress well
-# A batch does not state its decompressed size, so that is estimated generously.
+# Sizes for limiting a chunk's memory. A batch does not state its decompressed size, so the estimates are generous.
 _CHUNK_BYTES, _LARGE_RECORD_BYTES, _FULL_BATCH_BYTES = 24 << 20, 64 << 10, 1 << 20
 _TIMESTAMP_MAX_MS = 2**63 // 1000 - 86_400_000
 _ELECTING = (
@@ -55,7 +58,8 @@ _ELECTING = (
 class TopicLog:
     """Fetches the committed records of one topic for a query, up to fixed end offsets.
 
-    `ranges` has the offsets of each partition. `has_limit` and `has_filter` are guesses that affect only speed.
+    `ranges` has the offset range of each partition. `has_limit` and `has_filter` say whether the query seems to have a
+    LIMIT or a filter. They affect only speed.
     """
 
     def __init__(
@@ -158,8 +162,8 @@ class TopicLog:
     def _appended_after(self, partitions: list[int], time_ms: int) -> dict[int, int]:
         """Return, by partition, the offset from which all records are later than `time_ms`.
 
-        Only partitions with LogAppendTime are included, because only those timestamps rise with offsets. The batches at
-        both ends are checked, since the topic's setting may have changed.
+        Only partitions with LogAppendTime are included, because only their timestamps increase with the offsets. The
+        timestamp type is checked at both ends of the remaining offsets, because the topic's setting may have changed.
         """
         firsts = self._offsets(partitions, time_ms + 1).items()
         later = {partition: range(first, self.ranges[partition].stop) for partition, first in firsts if first >= 0}
@@ -222,7 +226,8 @@ class TopicLog:
     def _warn_of_compaction(self, part: FetchedPartition, report: ScanReport) -> None:
         """Warn if a gap in the offsets may come from a compaction during the query.
 
-        A broker does not say when a gap formed. A record after the query's end may have replaced an earlier one.
+        Compaction may remove a record in favor of a newer one that is beyond the query's end offset. The query then
+        sees neither. This is only a suspicion, because a broker does not report when a gap formed.
         """
         is_suspect = part.first_gap is not None and part.first_gap < self.ranges[part.partition].stop < part.end
         if is_suspect and time.monotonic() - self._snapshot.taken_s >= _COMPACTION_MIN_S:
@@ -266,6 +271,7 @@ class TopicLog:
         return start
 
     def _offsets(self, partitions: list[int], timestamp: int) -> dict[int, int]:
+        """Look up each partition's offset for a timestamp, or for EARLIEST or LATEST."""
         keys = [(self.name, partition) for partition in partitions]
         with BulkReader(self._connection) as reader:
             offsets = self._with_retries(lambda: reader.offsets(keys, timestamp))
@@ -283,13 +289,14 @@ class TopicLog:
                     raise QueryError(f"topic {self.name} does not exist. SHOW TABLES lists the tables.") from None
                 if error.code not in _ELECTING or time.monotonic() > deadline_s:
                     raise
-            except Unreachable:  # a dead leader stays in the metadata until it is fenced
+            except Unreachable:  # retry, because the metadata lists a dead leader until it is fenced
                 if time.monotonic() > deadline_s:
                     raise
             time.sleep(_POLL_S)
 
 
 def _excludes(condition: RecordFilter, partition: int) -> bool:
+    """Return whether no record of the partition can match the condition."""
     low, high = condition.bounds(OFFSET, partition)
     return low > high
 
@@ -297,7 +304,7 @@ def _excludes(condition: RecordFilter, partition: int) -> bool:
 def positions(partition: int, records: RecordColumns) -> dict[str, Numbers]:
     """Return the timestamp, partition and offset columns of the records.
 
-    A timestamp is NULL if it is missing, or beyond DuckDB's last year, 294,247.
+    A timestamp is NULL if it is missing, or outside the range that DuckDB supports (up to the year 294247).
     """
     times = records.timestamps
     is_valid = (times != -1) & (times > -_TIMESTAMP_MAX_MS) & (times < _TIMESTAMP_MAX_MS)

@@ -16,7 +16,7 @@ from moldau.serialization.schemas.protobuf.parser import is_map, is_repeated, it
 from moldau.serialization.schemas.values import decimal_of
 from moldau.sql.documents.scalars import MISFIT
 
-_Conversion = Callable[[Any], Any]  # a masked value may have any type
+_Conversion = Callable[[Any], Any]  # must accept any type, because masking may have replaced the value
 
 _SCALAR_MESSAGES: dict[str, _Conversion] = {
     "google.type.Date": "{year:04d}-{month:02d}-{day:02d}".format_map,
@@ -30,14 +30,14 @@ class MessageUpgrade:
     """Upgrades a message's JSON in place from the descriptor `old` to `new`, which may be the same."""
 
     def __init__(self, old: Any, new: Any, messages: dict[tuple[Any, Any], MessageUpgrade]) -> None:
-        messages[old, new] = self  # a message may contain itself
+        messages[old, new] = self  # register first, so that a recursive message type finds this upgrade
         self._messages = messages
         self._conversions: dict[str, _Conversion] = {}
         self._old_names: dict[str, str] = {}
         self._defaults = {field.name: _default(field) for field in new.fields if field.name not in old.fields_by_name}
         for field in old.fields:
             current = new.fields_by_number.get(field.number, field)
-            if _kind(current) != _kind(field):  # the number was used again
+            if _kind(current) != _kind(field):  # the field number was reused for an unrelated field
                 current = field
             if current.name != field.name:
                 self._old_names[current.name] = field.name
@@ -93,6 +93,7 @@ def _default(field: Any) -> Any:
 
 
 def _scalar(convert: _Conversion, value: Any) -> Any:
+    """Convert a date, time or decimal message to one value. If that fails, return the message unchanged."""
     with suppress(KeyError, *MISFIT):
         return convert(value)
     return value

@@ -13,7 +13,7 @@ from moldau.sql.topics.table import TopicBatch
 
 REVISION = pa.field("revision", pa.int32())
 _EARLY_HEADER, _REVISION_HEADER = "moldau.early", "moldau.revision"
-_DIGITS_MAX = 9  # fits the column
+_DIGITS_MAX = 9  # a revision with more digits could overflow the int32 column
 
 
 def revisions(batch: TopicBatch) -> pa.Array:
@@ -28,6 +28,7 @@ def revisions(batch: TopicBatch) -> pa.Array:
 
 
 def _revision(headers: dict[str, bytes | None]) -> int:
+    """Return a result's revision number from its headers: -1 for an early result, and 0 by default."""
     if _EARLY_HEADER in headers:
         return -1
     digits = headers.get(_REVISION_HEADER) or b""

@@ -1,6 +1,6 @@
 """Derives SQL column types from registered Avro, Protobuf and JSON schemas.
 
-What a schema leaves open, such as a union or a recursive type, is inferred from the values.
+Where a schema gives no single column type, as for a union or a recursive type, the type is inferred from the values.
 """
 
 from __future__ import annotations
@@ -38,14 +38,15 @@ _WELL_KNOWN = {
     "google.protobuf.BytesValue": scalars.BASE_64,
     **dict.fromkeys(("google.protobuf.FloatValue", "google.protobuf.DoubleValue"), scalars.DOUBLE),
     **dict.fromkeys(("google.protobuf.Int32Value", "google.protobuf.UInt32Value"), scalars.BIGINT),
-    # Their JSON form is text.
+    # These 64-bit integers are strings in JSON, which the decimal type accepts.
     **dict.fromkeys(("google.protobuf.Int64Value", "google.protobuf.UInt64Value"), scalars.decimal_type(20, 0)),
-    # See `protobuf_upgrades`. Each decimal has its own scale.
+    # `protobuf_upgrades` converts these messages to single values. A decimal's scale is inferred from the values.
     "google.type.Date": scalars.DATE,
     "google.type.TimeOfDay": scalars.TIME,
     "confluent.type.Decimal": scalars.decimal_type(scalars.DIGITS_MAX, 0),
 }
-_CONVERTED = ("io.debezium.time.", "io.debezium.data.VariableScale", "org.apache.kafka.connect.data.")  # see `captured`
+# The module `captured` converts values whose type names start like this, so their column types are inferred.
+_CONVERTED = ("io.debezium.time.", "io.debezium.data.VariableScale", "org.apache.kafka.connect.data.")
 
 
 def declared_shape(schema: Any) -> Shape:
@@ -109,6 +110,7 @@ def message_shape(message: Any, outer: tuple[str, ...] = ()) -> Shape:
 
 
 def _field(field: Any, outer: tuple[str, ...]) -> Shape:
+    """Return the column type for a Protobuf field descriptor."""
     message = field.message_type
     if message is not None and message.GetOptions().map_entry:
         key, value = (_field(message.fields_by_name[name], outer) for name in ("key", "value"))

@@ -24,7 +24,7 @@ from moldau.sql.run import QueryRun
 from moldau.sql.topics.avro_upgrades import Upgrade, upgrade_of
 from moldau.sql.topics.schema_shapes import declared_shape, message_shape
 
-_LOOKUPS_MAX = 1000  # binary data can look like any number of ids
+_LOOKUPS_MAX = 1000  # limits registry requests, because arbitrary binary data can look like many schema ids
 _NO_REGISTRY = "it has a schema id, but no registry is set; use MOLDAU_REGISTRY or schema.registry.url"
 
 
@@ -57,7 +57,7 @@ class TopicSchemas:
         self._outage: Unreadable | None = None
 
     def latest_shape(self) -> Shape:
-        """Return the columns of the newest schema for the topic's values, which no record may have yet."""
+        """Return the column types of the topic's newest value schema, even if no record uses that schema yet."""
         return UNKNOWN if self._latest is None else declared_shape(self._latest.parsed)
 
     def layout(self, schema: ParsedSchema, message: str) -> Layout:
@@ -80,7 +80,10 @@ class TopicSchemas:
         return None
 
     def get(self, name: int | str, topics: str) -> TopicSchema | Unreadable:
-        """Return the schema with this id or GUID, or why it is unavailable. See `schema_topics` for `topics`."""
+        """Return the schema with this id or GUID, or an Unreadable with the reason why it is unavailable.
+
+        `topics` is the result of `schema_topics` for the record.
+        """
         if (name, topics) not in self._schemas:
             if len(self._schemas) >= _LOOKUPS_MAX:
                 return Unreadable(f"the topic has more than {_LOOKUPS_MAX:,} schema ids")
@@ -102,7 +105,7 @@ class TopicSchemas:
                 self.paths.add_versions(registry, schema.parsed, registered.id, topics)
             return schema
         except RegistryUnreachable as error:
-            # In a topic without schemas, a damaged record that looks like it has an id must not fail the query.
+            # If no schema has been found so far, the "id" may just be damaged data, which must not fail the query.
             if any(isinstance(known, TopicSchema) for known in self._schemas.values()):
                 raise QueryError(f"{self._topic} cannot be read: {error}") from None
             self._outage = Unreadable(str(error))
@@ -111,6 +114,7 @@ class TopicSchemas:
             return Unreadable(f"schema {name}: {error}")
 
     def _parsed(self, registry: RegistryClient, schema: RegisteredSchema) -> TopicSchema:
+        """Parse a registered schema, and extract the Debezium or Kafka Connect column types that it declares."""
         if warning := schema.fields.get("warning"):
             self._run.warn(f"{self._topic}: {warning}")
         parsed: Any = parse_registered(registry, schema)
@@ -124,6 +128,7 @@ class TopicSchemas:
 
 
 def _layout(schema: ParsedSchema, latest: ParsedSchema) -> Layout:
+    """Return a schema's column types and, for Avro, the upgrade of its values to the `latest` schema."""
     upgrade = None
     if isinstance(schema, AvroSchema) and isinstance(latest, AvroSchema):
         is_latest = schema.formatted("resolved") == latest.formatted("resolved")
@@ -132,7 +137,8 @@ def _layout(schema: ParsedSchema, latest: ParsedSchema) -> Layout:
 
 
 def _message_layout(schema: Any, latest: Any, name: str) -> Layout:
-    from moldau.sql.topics.protobuf_upgrades import MessageUpgrade  # it needs the extra `schema`
+    """Return a Protobuf message's column types, and the upgrade of its values to the `latest` schema."""
+    from moldau.sql.topics.protobuf_upgrades import MessageUpgrade  # imported late: it needs the `schema` extra
 
     old = new = schema.linked.pool.FindMessageTypeByName(name)
     if latest.kind == "PROTOBUF":

@@ -1,4 +1,4 @@
-"""Determines the offsets at which a query's topics end, all as of the same moment."""
+"""Determines consistent end offsets for all topics that a query reads."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def take_snapshots(
 
 
 class _Partitions:
-    """Finds end offsets for the partitions of several topics that do not split any transaction.
+    """Finds end offsets for the partitions of several topics, such that no transaction is read only in part.
 
     A partition whose offsets cannot be listed counts as offline, and is not asked again.
     """
@@ -82,7 +82,9 @@ class _Partitions:
         }
 
     def snapshots(self) -> dict[str, TopicSnapshot]:
-        starts, written = self._offsets(EARLIEST), self._offsets(LATEST)  # first, so that new records do not count
+        """Determine the offset range of every partition, and return the snapshots by topic name."""
+        # List these offsets first, so that records written meanwhile are not mistaken for an open transaction.
+        starts, written = self._offsets(EARLIEST), self._offsets(LATEST)
         tails = self._tails()
         self._wait_for_skipped(tails)
         now_s = time.monotonic()
@@ -112,9 +114,9 @@ class _Partitions:
                 return tails
 
     def _follow(self, tails: _Tails, deadline_s: float) -> Iterator[None]:
-        """Read the partitions' newest batches until their ends are decided, or they stay idle or time out.
+        """Fetch each partition's newest batches until its end offset is decided.
 
-        Yield after each round of fetches.
+        Stop early for a partition that stays idle, or when the deadline passes. Yield after each round of fetches.
         """
         silent_at_s = time.monotonic() + self._limits.commit_skew_s
         left = {key: tail for key, tail in tails.items() if not tail.is_decided}
@@ -134,9 +136,10 @@ class _Partitions:
                 time.sleep(_POLL_S)
 
     def _wait_for_skipped(self, tails: _Tails) -> None:
-        """Wait for the open transactions that hide committed records, because brokers withhold those records.
+        """Wait for the open transactions that precede committed records which the query must read.
 
-        After the timeout, a blocked partition ends at its last stable offset.
+        Brokers do not return those records until the open transactions end. After the timeout, the query reads a
+        blocked partition only up to its last stable offset.
         """
         deadline_s = time.monotonic() + self._limits.transaction_wait_s
         while any(tail.skipped for tail in tails.values()):
@@ -149,6 +152,7 @@ class _Partitions:
             time.sleep(_POLL_S)
 
     def _offsets(self, timestamp: int, *, read_committed: bool = False) -> dict[PartitionKey, int]:
+        """List each partition's offset for `timestamp`, and forget the partitions that do not answer."""
         self._report.check()
         times = dict.fromkeys(self._leaders, timestamp)
         listed = list_offsets(self._brokers, self._leaders, times, read_committed=read_committed)

@@ -72,7 +72,8 @@ class TopicReader:
         for partition, records in self.log.sample() if scan.is_sample else ():
             has_values = has_values or any(records.values)
             yield from self.visible(partition, records)
-        if not has_values:  # a sample may have only tombstones, or offsets without committed records
+        # Read the whole topic if this is a full scan, or if the sample had no values (only tombstones, for example).
+        if not has_values:
             for partition, records in self.log.read(scan.filter):
                 yield from self.visible(partition, records)
 
@@ -103,6 +104,7 @@ class TopicBatch:
         return pa.array(numbers, mask=numbers == NULL).cast(RECORD_COLUMNS.field(name).type)
 
     def json(self) -> ValueSpans | None:
+        """Return the raw values if they can be parsed directly as JSON, or else None."""
         return self.records.nullable_spans if self._is_plain else None
 
     def decoded(self) -> Decoded:
@@ -119,6 +121,7 @@ class TopicBatch:
         return list(self.fixed(VALUE).to_pylist())
 
     def skip(self, reasons: Mapping[int, str]) -> None:
+        """Report the records at these indexes as unreadable."""
         topic, offsets = self.reader.log.name, self.records.offsets[list(reasons)].tolist()
         first = f"at offset {offsets[0]} of partition {self.partition}, {next(iter(reasons.values()))}"
         self.reader.run.unreadable_offsets(topic, self.partition, offsets, f"{first}; records('{topic}') shows it")
@@ -135,10 +138,11 @@ class TopicBatch:
 
     @cached_property
     def _is_plain(self) -> bool:
-        """Whether the records have neither a mask nor headers that affect their decoding."""
+        """Whether no mask applies and no header affects the decoding of the records."""
         return self.reader.decoder.mask is None and not self.may_have_header(*DECODING_HEADERS)
 
     def _texts(self, data: pa.Array, *, is_key: bool) -> pa.Array:
+        """Convert raw keys or values to a string array, decoding and masking them where needed."""
         if self._is_plain and not pc.match_substring_regex(data, _NEEDS_DECODING).true_count:
             with suppress(pa.ArrowInvalid):
                 return data.cast(pa.string())
@@ -172,7 +176,8 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
         for batch in reader.batches(scan):
             if batch.may_have_header(*_CORRECTION_HEADERS):
                 advice = "give its view WITH (updating = true) and a new topic, and read that with latest()"
-                if not batch.records.keys.null_count():  # a join's rows may have the key of an input
+                # Keys need not be unique: several rows of a join can inherit the same key from an input.
+                if not batch.records.keys.null_count():
                     advice = f"latest('{topic}') applies them by key. If several rows share a key, {advice}"
                 run.warn(f"{topic}: corrections of earlier results count as rows; {advice}")
             elif not scan.is_sample and (is_compacted or (is_compacted is None and _repeats_keys(batch))):

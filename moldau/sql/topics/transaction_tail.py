@@ -1,12 +1,12 @@
-"""Decides where a partition ends for a query, so that each transaction is read whole or not at all.
+"""Chooses a query's end offset in a partition, so that each transaction is read whole or not at all.
 
 Last stable offsets do not guarantee this. The markers of a commit reach their partitions one by one, and an open
 transaction hides the committed transactions after it. A query therefore reads the transactions whose markers are before
 the high watermarks.
 
-A transaction without a marker in this partition may already have one in another. If it writes again, it was not
-committing, because a commit starts only after all records are acknowledged. If it writes nothing, the caller must wait
-for a possible marker. This module does no I/O.
+A transaction that looks open in this partition may already have its commit marker in another partition. If the
+transaction writes another record, it is really open, because a commit starts only after all records are acknowledged.
+If it writes nothing, the caller must wait to see whether a marker arrives. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from moldau.core.protocol.batch import RecordBatch
 
 @dataclass
 class TransactionTail:
-    """Tracks the transactions after a partition's last stable offset, to find where a query ends.
+    """Tracks the transactions after a partition's last stable offset, to find a query's end offset.
 
-    `end` and `position` start at the last stable offset. `later_watermark` is a second high watermark, read after the
-    `high_watermark` of all partitions.
+    `end` and `position` start at the last stable offset. The high watermarks of all partitions are read twice:
+    `high_watermark` is from the first round, and `later_watermark` from the second.
 
     `skipped` has the first offset of each transaction that is open at `end`, by producer id. `may_be_torn` means that a
     transaction ended just after the high watermark, so other partitions may already include it.

@@ -25,10 +25,10 @@ _NUMBERS = ("int", "float", "decimal")
 class Accumulator(Protocol):
     """The methods that your own aggregate function needs; see `accumulate` for an example.
 
-    The return annotations of `create` and `result` are required: they give the types of the state and the result.
-    Values are added in any order, and possibly to states that are then discarded, so the methods must have no side
-    effects. To aggregate results that can be updated, such as those of a table, also define `retract(state, value)`,
-    which undoes `add` and returns the state.
+    The return annotations of `create` and `result` are required: they give the types of the state and the result. The
+    methods must have no side effects, because values are added in any order, and a state may be discarded. To aggregate
+    an input whose rows can be updated, such as a table, also define `retract(state, value)`, which undoes `add` and
+    returns the state.
     """
 
     def create(self) -> Any:
@@ -108,7 +108,7 @@ class Aggregate:
         return self.kind in _PICKING or self.accumulator is not None
 
     def inferred(self, schema: FieldTypes) -> Aggregate:
-        """Return a copy in which the undeclared fields of a dict have types.
+        """Return a copy in which the types of untyped dict fields are inferred from their use.
 
         For internal use.
 
@@ -130,7 +130,7 @@ class Aggregate:
         )
 
     def needs_rows(self, value: ValueType) -> bool:
-        """Return whether the aggregate needs whole values, because a conversion to columns would change them.
+        """Return whether the aggregate needs Python objects, because conversion to columns would alter the values.
 
         For internal use.
 
@@ -243,7 +243,7 @@ def count(of: str | Expr | None = None, *, where: Expr | None = None) -> Aggrega
 def sum(of: str | Expr, *, where: Expr | None = None, null_if_empty: bool = False) -> Aggregate:
     """Add up the values of a group.
 
-    In a stream, a record that makes a sum of integers exceed 64 bits fails.
+    When a stream is aggregated, a record fails if adding it would overflow a 64-bit integer sum.
 
     Args:
         of: The numeric field or expression. Nulls are ignored.
@@ -275,7 +275,7 @@ def max(of: str | Expr, *, where: Expr | None = None, nan_is_largest: bool = Fal
     Args:
         of: The field or expression. Nulls are ignored.
         where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
-        nan_is_largest: Whether NaN is larger than every number, as in SQL. By default, it is the result only if all
+        nan_is_largest: Whether NaN is larger than every number, as in SQL. By default, the result is NaN only if all
             values are NaN.
 
     Returns:
@@ -344,7 +344,7 @@ def top(
         of: The field or expression that gives the values. Nulls are ignored. By default, the values are whole records.
         by: The field or expression to rank by, or a list of them. The default is `of`. Of two equal records, the
             earlier one comes first.
-        ties: Whether to also keep, beyond `n`, the values that rank equal to the last one.
+        ties: Whether the list also includes all values that tie with the `n`-th value.
         where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
 
     Returns:
@@ -376,7 +376,7 @@ def bottom(
         of: The field or expression that gives the values. Nulls are ignored. By default, the values are whole records.
         by: The field or expression to rank by, or a list of them. The default is `of`. Of two equal records, the
             earlier one comes first.
-        ties: Whether to also keep, beyond `n`, the values that rank equal to the last one.
+        ties: Whether the list also includes all values that tie with the `n`-th value.
         where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
 
     Returns:
@@ -397,9 +397,10 @@ def collect(
 
     Args:
         of: The field or expression that gives the values. Nulls are ignored. By default, the values are whole records.
-        by: The field or expression to sort by first, in ascending order, or a list of them. Records in which one of
-            them is null or NaN are ignored.
-        distinct: Whether to list each value only once, or once for each `by`. Only `by` then defines the order.
+        by: A field or expression, or a list of them, that sorts the values in ascending order and takes precedence over
+            the timestamp. A record is ignored if any of these is null or NaN.
+        distinct: Whether to remove duplicates. With `by`, duplicates are equal in both the value and `by`. The
+            timestamp then no longer affects the order.
         where: A condition that selects the records for this aggregate. Other aggregates of the table are not affected.
 
     Returns:
@@ -411,7 +412,7 @@ def collect(
 def count_distinct(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
     """Count the different values of a group exactly.
 
-    The state has an entry for each different value. `approx_count_distinct` needs less.
+    The state has an entry for each different value. `approx_count_distinct` needs less state.
 
     Args:
         of: The field or expression. Nulls are ignored.
@@ -426,8 +427,8 @@ def count_distinct(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
 def approx_count_distinct(of: str | Expr, *, where: Expr | None = None) -> Aggregate:
     """Estimate the number of different values of a group, with a standard error of 0.8%.
 
-    It uses HyperLogLog, with at most 16 KiB of state for each group. Over results that can be updated, such as those of
-    a table, it stores each value and is exact.
+    It uses HyperLogLog, with at most 16 KiB of state for each group. If the input's rows can be updated, as in a table,
+    it stores each value instead and is exact.
 
     Args:
         of: The field or expression. Nulls are ignored.
@@ -442,7 +443,7 @@ def approx_count_distinct(of: str | Expr, *, where: Expr | None = None) -> Aggre
 def quantile(of: str | Expr, q: float, *, where: Expr | None = None, nan_is_largest: bool = False) -> Aggregate:
     """Compute an exact quantile of a group's values as a float, interpolating linearly between two values.
 
-    The state grows with the values. `approx_quantile` needs less.
+    The state grows with the number of values. `approx_quantile` needs less state.
 
     Args:
         of: The numeric field or expression. Nulls are ignored.

@@ -124,20 +124,21 @@ class App:
                 timestamp.
             errors: What happens to a record that cannot be processed: "stop" stops the program, and "skip" skips and
                 counts the record.
-            dead_letters: A topic that receives such records, with the reason in their headers. The program then
-                continues.
+            dead_letters: A topic that receives the records that cannot be processed, with the reason in their headers.
+                The program then continues.
             partitioned_by_key: Whether the topic's producers partition by key as Kafka's Java client does. A join on
                 the record key then needs no repartitioning.
-            idle: How long a partition must be without new records before it stops keeping windows open. With None, a
-                partition is never idle.
-            ahead: How far a record's time may be ahead of the wall clock. Windows drop later records.
-            repeated_rows: Whether the stream has the rows that a capture connector reads again after a migration. Set
-                it if the program keeps only the latest value of each key. By default they are dropped and counted.
+            idle: A partition without new records for this long counts as idle, and windows close without waiting for
+                it. With None, a partition is never idle.
+            ahead: How far a record's time may be ahead of the wall clock. Windows drop records that are further ahead.
+            repeated_rows: Whether to keep the rows that a capture connector sends again after a migration. Set it if
+                the program keeps only the latest value of each key. By default, these rows are dropped and counted.
             key_format: The encoding of the keys: "long", "int", "short", "double" or "float" for Java's serializers, or
-                one of the formats of values. A key is then equal to the fields with its values. By default, keys are
-                compared as they are.
-            key_type: The type of the keys: `str`, `int`, `Decimal`, `datetime`, `date` or `UUID`, or a tuple with one
-                for each part. Equal values are then one key in any spelling, and a `str` loses its trailing spaces.
+                one of the formats of values. Keys are then decoded, so that a join can match them with field values. By
+                default, keys are compared without decoding.
+            key_type: The type of the keys: `str`, `int`, `Decimal`, `datetime`, `date` or `UUID`, or a tuple of these
+                for a composite key. Keys are then compared by value, however they are written. Trailing spaces are
+                removed from a `str`.
             changes: With "debezium", the records are change events, as envelopes or flattened. The stream has the new
                 row of each insert and update, with the values of its primary key as the key.
             renames: The renames of columns, as for `table`.
@@ -170,7 +171,8 @@ class App:
             timestamp,
             errors,
             dead_letters,
-            partitioned_by_key and not (key_format or key_type or changes),  # decoding changes a key's partition
+            # A decoded key hashes to a different partition than the key that the producer wrote.
+            partitioned_by_key and not (key_format or key_type or changes),
             *times,
             checked_format(format, declared),
             repeated_rows,
@@ -212,26 +214,27 @@ class App:
             format: The encoding of the values, as for `stream`.
             timestamp: The field with a row's time, or a function of the value that returns it, as for `stream`. The
                 default is the record timestamp.
-            history: How long a replaced row is kept for joins: until the joined stream is this far past its
-                replacement.
+            history: How long an old version of a row is kept for joins. It is deleted when the joined stream's time is
+                this much later than the update that replaced it.
             history_rows: The maximum number of replaced rows that are kept in each partition. The oldest are deleted
                 first.
             partitioned_by_key: Whether the topic's producers partition by key as Kafka's Java client does. A join then
                 reads the topic itself instead of a repartitioned copy.
-            name: The name under which the rows are stored and can be queried. The default is "TOPIC-table". Without a
-                name, a table that is used only for lookups by streams is not stored in this way.
-            errors: What happens to a record that cannot be stored in that table, as for `stream`.
-            dead_letters: A topic that receives such records, as for `stream`. A table that is not stored only skips
-                and counts them.
+            name: The name under which the table is stored and can be queried. The default is "TOPIC-table". If you give
+                no name and only look up rows from streams, no such stored table is created.
+            errors: What happens to a record that cannot be added to the stored table, as for `stream`.
+            dead_letters: A topic that receives such records, as for `stream`. Without a stored table, the records are
+                skipped and counted instead.
             key_format: The encoding of the keys, as for `stream`.
             key_type: The type of the keys, as for `stream`.
             changes: With "debezium", the records are change events, as envelopes or flattened. A row's key is the
                 values of its primary key, and deletes and truncates remove rows. Such a table is always stored.
-            snapshot_wait: With `changes`, how long idle partitions may take to deliver the missing rows of a repeated
-                snapshot. After that, the rows count as compacted away, and the snapshot ends.
-            renames: With `changes`, the renames of columns after which they have the names of the fields. Each is the
-                old name, the new name or None for a drop, and a time in epoch milliseconds by which it was done. The
-                program stops and prints them if it needs them.
+            snapshot_wait: With `changes`, how long to wait for the missing rows of a repeated snapshot while the
+                partitions are idle. The program then assumes that compaction has removed those rows, and ends the
+                snapshot.
+            renames: With `changes`, the column renames that lead to the field names of `value`. Each is a tuple of the
+                old name, the new name (None for a dropped column), and a time in epoch milliseconds when the rename was
+                complete. If this argument is needed, the program stops and prints the value to use.
 
         Returns:
             The table. See `Stream.join` for an example.
@@ -287,7 +290,7 @@ class App:
         errors: str = "stop",
         renames: Sequence[DeclaredRename] = (),
     ) -> GlobalTable:
-        """Read a topic as a table of which every process holds all rows.
+        """Read a topic as a table that is fully replicated to every process.
 
         A stream can join it by any field without repartitioning. Each process reads the whole topic at every start.
 
@@ -297,8 +300,8 @@ class App:
             format: The encoding of the values, as for `stream`.
             timestamp: The field with a row's time, or a function of the value that returns it, as for `stream`. The
                 default is the record timestamp.
-            history: How long a replaced row is kept for joins: until the joined stream is this far past its
-                replacement.
+            history: How long an old version of a row is kept for joins. It is deleted when the joined stream's time is
+                this much later than the update that replaced it.
             history_rows: The maximum number of replaced rows that are kept in each partition. The oldest are deleted
                 first.
             key_format: The encoding of the keys, as for `stream`.
@@ -342,7 +345,8 @@ class App:
         """
         topic = f"{app_id}-{table}-changelog"
         self._faust_changelogs[topic] = FaustChangelog(windowed, value is str)
-        # Faust partitions a changelog like the events that changed it, so a join must copy it.
+        # Faust writes a changelog record to the partition number of the event that caused it, regardless of the key. So
+        # a join must repartition the topic.
         return self.table(topic, value=value, format=JSON, partitioned_by_key=False, **options)
 
     def sql(
@@ -365,7 +369,7 @@ class App:
             tables: Streams and tables of this app, by the names under which SQL reads them.
             functions: Python functions that SQL can call, as a list or by name. They need type annotations. In a join's
                 condition, a function must give the same result for the same arguments.
-            grace: How far the records of the streams that this call adds in `tables` may be out of order.
+            grace: How far records may be out of order in the streams that `tables` adds.
             name: The name of a final SELECT's stored state. The default is "query-N", so give a name if you may add or
                 reorder queries later.
             file: The name of the file that the text is from, for messages. A file cannot end with a SELECT.
@@ -374,7 +378,8 @@ class App:
             The rows of a final SELECT as a `Stream`, or as a `Table` if they can be updated. Otherwise None.
 
         Raises:
-            SqlError: A statement is not valid or not supported. The app may have some of its steps, so discard it.
+            SqlError: A statement is not valid or not supported. Discard the app, because the statement may have been
+                added in part.
             TypeError: A table is not a stream.
             MissingExtra: The `sql` extra is not installed.
 
@@ -403,8 +408,8 @@ class App:
     def lifespan(self, function: Callable[[], AsyncIterator[None]]) -> Callable[[], AsyncIterator[None]]:
         """Register a function that opens and closes the resources that the program's async functions share.
 
-        Use it as a decorator. The function runs on the event loop of the async steps: up to its `yield` before the
-        first record, and the rest when the program stops.
+        Use it as a decorator. The function runs on the event loop of the async steps. The code before its `yield` runs
+        before the first record, and the code after it runs when the program stops.
 
         Args:
             function: An `async def` without arguments that yields once.
@@ -455,14 +460,16 @@ class App:
     ) -> None:
         """Run the program in this process until it receives SIGTERM or Ctrl-C.
 
-        Call it from the main thread. Errors of the cluster that a retry cannot fix are raised too.
+        Call it from the main thread. Besides the errors below, it raises any cluster error that a retry cannot fix.
 
         Args:
             http: The HOST:PORT on which to serve queries, status and metrics, or "" for no HTTP server. The default is
                 127.0.0.1:8084, or a free port if that one is in use.
             once: Whether to return after the available input has been processed. Open windows stay open.
-            rebuild: Whether to first recompute the state and the table outputs that an edit has affected.
-            keep_state: Whether to keep the stored state after an edit. `StateMismatch` explains what this loses.
+            rebuild: Whether to first recompute the state and the table outputs that are affected by a change to the
+                program.
+            keep_state: Whether to keep the stored state after a change to the program. The message of `StateMismatch`
+                explains what is lost by doing so.
 
         Raises:
             TaskFailed: A record cannot be processed, and its stream has neither `errors="skip"` nor `dead_letters`.
@@ -487,7 +494,7 @@ class App:
     def view(self, table: str, *, whole: bool = False) -> TableView:
         """Return a view for querying a table while the program runs.
 
-        Queries see the last commit. Because `run` blocks, make them from other threads.
+        Queries see the last commit. Run them on another thread, because `run` blocks.
 
         Args:
             table: The name of the table.

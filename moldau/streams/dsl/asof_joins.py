@@ -5,9 +5,9 @@ The join pairs each left record with the nearest right record that has the same 
 Without `grace`, both sides are stored until they are retracted. A result is emitted at once, and is replaced whenever
 its nearest record changes. Such results have no event time.
 
-With `grace`, the state is bounded: a left record waits until both sides have passed its time plus `grace`. This works
-only if the compared values are the records' timestamps. The join checks this when it is declared, if possible, and
-otherwise for each record.
+With `grace`, the state is bounded. A left record waits until the event time of both sides has passed the record's time
+plus `grace`. This requires that the compared values are the records' timestamps. Where possible, the join verifies this
+when it is declared. Otherwise it checks each record.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from moldau.streams.dsl.windows import milliseconds
 ASOF_HISTORY = timedelta(hours=1)
 _COMPARISONS = (">=", ">", "<=", "<")
 _UNITS_MS = (1, 1e3, 1e-3, 1e-6)
-_ROUNDING_MS = 1.01  # a timestamp has whole milliseconds, and a float is not exact
+_ROUNDING_MS = 1.01  # the tolerance for comparing times: timestamps are whole milliseconds, and floats are inexact
 
 
 @dataclass(frozen=True, eq=False)
@@ -162,7 +162,10 @@ def _is_event_time(field: str, step: Step) -> bool:
 
 
 def time_units(compared: float, time_ms: int) -> set[float]:
-    """Return each time unit in which `compared` equals `time_ms`. A unit is given in milliseconds."""
+    """Return the possible units of the number `compared`, given that it is the same time as `time_ms`.
+
+    Each unit is returned as its length in milliseconds, such as 1000 for seconds.
+    """
     return {unit_ms for unit_ms in _UNITS_MS if abs(compared * unit_ms - time_ms) < _ROUNDING_MS}
 
 

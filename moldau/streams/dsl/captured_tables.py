@@ -18,7 +18,7 @@ from moldau.streams.dsl.values.timestamps import TimestampSource
 
 DEBEZIUM = "debezium"
 
-_NAME_MAX = 130  # leaves room for a number and a suffix
+_NAME_MAX = 130  # limits the topic part of a default step name, to leave room for a suffix
 
 
 @dataclass(frozen=True, eq=False)

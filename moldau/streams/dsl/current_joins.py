@@ -1,8 +1,8 @@
 """Adds a join of the current rows of two streams or tables to the topology. Does not import polars.
 
-A row is current until it is retracted, so the records of a stream are stored forever. When a row changes, the join
-retracts the row's results and emits new ones. The join ignores the times of its inputs, so its results have no event
-time.
+A row is current until it is retracted. A stream's records are never retracted, so they are stored forever. When a row
+changes, the join retracts the row's results and emits new ones. The join ignores the times of its inputs, so its
+results have no event time.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from moldau.streams.dsl.values.expressions import Expr
 
 @dataclass(frozen=True, eq=False)
 class CurrentJoinNode(OperatorNode):
-    """Describes a join of all rows of two inputs that have not been retracted, whatever their times."""
+    """Describes a join that pairs the current rows of two inputs, regardless of their timestamps."""
 
     sides: tuple[JoinSide, JoinSide]
     how: str

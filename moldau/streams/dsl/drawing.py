@@ -34,7 +34,7 @@ def graph(plan: ExecutionPlan) -> list[GraphNode]:
 def as_text(plan: ExecutionPlan) -> str:
     """Draw the topology as trees of text.
 
-    Each source starts a tree, as does each operator with several inputs. Numbers in brackets connect the trees.
+    A new tree starts at each source, and at each operator with several inputs. Numbers in brackets connect the trees.
     """
     nodes = graph(plan)
     roots = sorted((at for at, node in enumerate(nodes) if len(node.inputs) != 1), key=lambda at: nodes[at].step.number)
@@ -81,7 +81,7 @@ DRAWINGS = {"text": as_text, "list": ExecutionPlan.describe, "mermaid": as_merma
 def _shapes(plan: ExecutionPlan) -> tuple[list[tuple[str, bool]], list[tuple[int, int]]]:
     """Return the nodes to draw as (label, is_topic), and the edges as pairs of node indexes.
 
-    A table that a stream looks up gets a node too.
+    Besides the steps, each table that is used in a lookup gets a node.
     """
     nodes = graph(plan)
     labels = [(_label(node.step), isinstance(node.step.what, SourceNode | SinkNode)) for node in nodes]

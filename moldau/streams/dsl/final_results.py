@@ -51,8 +51,8 @@ def final_results(step: Step, reader: str, register: Callable[[str], None], inde
 def aggregation_input(step: Step, what: AggregationNode, register: Callable[[str], None]) -> Step:
     """Return the step that the aggregation `what` should read.
 
-    Normally this is `step`. An aggregation that cannot handle retractions gets only the final results of `step`,
-    provided that the results become final.
+    Normally this is `step` itself. But if the aggregation cannot handle retractions and the results of `step`
+    eventually become final, a step that waits for the final results is inserted and returned.
     """
     window = what.group.window
     accumulators = [column.accumulator for column in what.aggregates.values() if column.accumulator is not None]

@@ -1,10 +1,9 @@
 """Chooses the kind of a join from its two sides and its arguments. Does not import polars.
 
-left      right                    module
-table     table or global table    `tables`, which follows the changes of both sides
-stream    any table                `table_lookups`, which finds the row as of each record's time
-stream    window results           `table_lookups`
-any       any, with a time bound   `stream_joins`
+- Two tables are joined by the module `tables`. The result follows the changes of both sides.
+- A stream is joined with a table or with window results by `table_lookups`, which finds the row that was valid at each
+  record's time.
+- Any join with a time bound is a join of two streams, which `stream_joins` builds.
 """
 
 from __future__ import annotations
@@ -53,13 +52,19 @@ def _is_table_for(left: Step, right: Step) -> bool:
     """Return whether a join with `left` treats `right` as a table instead of a stream."""
     if _has_table_rows(right):
         return True
-    if _has_table_rows(left):  # for compatibility, a filtered or mapped table joins each key's last window result
+    # A filtered or mapped table may be joined with a windowed aggregation. The aggregation then acts as a table with
+    # the latest window result of each key. This case is kept so that existing programs still work.
+    if _has_table_rows(left):
         return left.is_table and left.follows_table and _aggregates(right)
-    return _aggregates(_origin(right)[0]) and not _aggregates(left)  # the results of two windows are both streams
+    # A stream looks up window results as a table. But two windowed aggregations are joined as streams.
+    return _aggregates(_origin(right)[0]) and not _aggregates(left)
 
 
 def _by_key(step: Step, register: Register) -> Step:
-    """Return a step with one row for each key, or for each key and window."""
+    """Return a step with one row per key, or per key and window.
+
+    If rows of `step` may share a key, add a step that stores them by key. Otherwise return `step`.
+    """
     if step.is_table or not (step.is_rekeyed or _origin(step)[1]):
         return step
     if step.follows_table and not step.is_rekeyed:
@@ -80,7 +85,10 @@ def _aggregates(step: Step) -> bool:
 
 
 def _origin(step: Step) -> tuple[Step, bool]:
-    """Return the nearest source or stateful step up to `step`, and whether a `flat_map` lies in between."""
+    """Walk back from `step` to the nearest source or stateful step.
+
+    Return that step, and whether a `flat_map` was passed on the way.
+    """
     many = False
     while isinstance(what := step.what, FilterNode | MapNode | StatelessNode | AsyncNode) and step.previous:
         many |= (isinstance(what, MapNode) and what.many) or (isinstance(what, AsyncNode) and what.kind == "flat_map")

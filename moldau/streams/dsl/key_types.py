@@ -16,9 +16,11 @@ from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.dsl.values.value_classes import fields_of_class
 
-# Keys are compared as text. Values of two different classes never have the same text, but a string can match any class.
+# Groups the key types into classes that can match each other. Keys are compared as text, so values of different classes
+# never match. Strings are not listed, because a string can match any class.
 _CLASSES = {"int": "number", "decimal": "number", "bool": "bool", "date": "date", "datetime": "time", "uuid": "uuid"}
-_UNQUOTED = (FieldType.INT, FieldType.BOOL)  # written without quotes in the JSON array of a compound key
+# These types are written without quotes in the JSON array of a compound key, so they cannot match a string there.
+_UNQUOTED = (FieldType.INT, FieldType.BOOL)
 
 
 def key_types(step: Step, of_source: Callable[[SourceNode], list[FieldType]] = lambda _: []) -> list[FieldType]:
@@ -64,7 +66,8 @@ def check_key_types(left: Step, on: Sequence[FieldType], table: Step) -> None:
     side = "on=" if on else f"the key of {left.label}"
     if len(parts) != len(wanted):
         if [FieldType.STR] in (parts, wanted) and not (on and isinstance(table.what, AggregationNode)):
-            return  # the string may hold the JSON array; `KeyForms` warns if it does not
+            # A string key may contain the JSON array of a compound key. If it does not, `KeyForms` warns at run time.
+            return
         raise ValueError(f"the key of {table.label} has {len(wanted)} fields, but {side} has {len(parts)}")
     for pair in zip(parts, wanted, strict=True):
         classes = {_CLASSES.get(kind.family.lower()) for kind in pair} - {None}

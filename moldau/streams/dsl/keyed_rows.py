@@ -1,8 +1,8 @@
 """Builds the step that stores a table's rows under their current keys. Does not import polars.
 
 `with_key` and `map_record` are stateless, so several rows may share a key afterwards. A grouping can handle this, but
-`join` and `as_table` need one row for each key and read this step instead. Among rows that share a key, the step shows
-the row with the greatest original key, compared as bytes.
+`join` and `as_table` need one row for each key. They read the output of this step instead. If rows share a key, the
+step emits the row whose original key is greatest, compared as bytes.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ class KeyedRowsNode(OperatorNode):
         return "window results by their keys" if self.is_windowed else "a table's rows by their keys"
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
+        """Return whether a later step waits for this step's input table, so that its progress must be tracked."""
         return is_awaited(step)
 
     def __str__(self) -> str:

@@ -22,7 +22,7 @@ from moldau.streams.dsl.values.schema import ValueType
 class MaterializedNode(OperatorNode):
     """Describes a table that stores results until they are retracted.
 
-    If `is_keyed` is set, the record key identifies a row; otherwise the row's content does. `key_fields` names the
+    A row is identified by its record key if `is_keyed` is set, and otherwise by its content. `key_fields` names the
     fields that form the key, if the rows contain them.
     """
 
@@ -34,6 +34,7 @@ class MaterializedNode(OperatorNode):
         return f"the current rows by their {'keys' if self.is_keyed else 'content'}"
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
+        """Return whether a later step waits for this step's input table, so that its progress must be tracked."""
         return is_awaited(step)
 
     def __str__(self) -> str:
@@ -74,8 +75,9 @@ def add_recent_results(
 ) -> None:
     """Add a step that keeps the recent results of `source` for queries.
 
-    Each partition expires results relative to its own newest result, so partitions can disagree. Queries can hide this
-    only for whole windows. Results without windows therefore all go to one partition.
+    Each partition expires results relative to its own newest result, so partitions can keep different time ranges. For
+    windowed results, a query compensates for that difference. For other results it cannot, so they all go to one
+    partition.
 
     `is_keyed` means that the record key already identifies a row, so the results can be partitioned by that key.
     """

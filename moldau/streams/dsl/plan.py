@@ -37,10 +37,10 @@ from moldau.streams.faust_apps.changelog import FaustChangelog
 class TablePlan:
     """The topics of one aggregation. `repartition` is empty if the input is partitioned by group."""
 
-    root: Step  # the source, join, table or operator before it
+    root: Step  # the source, join, table or operator that precedes the aggregation
     step: Step
     what: AggregationNode
-    source: str  # the topic its records come from
+    source: str  # the topic from which the input records are read
     repartition: str
     changelog: str
     layout: ColumnLayout = UNEDITED  # see `ExecutionPlan.use_layouts`
@@ -64,23 +64,23 @@ class JoinPlan:
 
     @property
     def waiting(self) -> str:
-        """The topic whose records must not overtake the table's rows."""
+        """The topic of the join's stream side. Its records wait until the table has caught up."""
         return self.repartition or self.source
 
 
 @dataclass(eq=False, slots=True)
 class InputPlan:
-    """One input of an operator. Its records come from `root` through the topic `source`.
+    """One input of an operator. Its records come from the step `root`, which reads the topic `source`.
 
-    `tracked_topics` holds the source topics whose offsets this input reports, because a lookup waits for them. A
-    topic's value is True if the topic is read as a table.
+    `tracked_topics` holds the source topics for which this input reports how far they have been read. A later table
+    lookup waits for these reports. A topic's value is True if the topic is read as a table.
     """
 
     root: Step
     step: Step
     what: InputNode
     source: str
-    stored_label: str  # the label of `step`, which a rename does not change
+    stored_label: str  # the original label of `step`, which stays the same after a rename
     tracked_topics: dict[str, bool] = field(default_factory=dict)
     layout: ColumnLayout = UNEDITED  # see `ExecutionPlan.use_layouts`
 
@@ -115,12 +115,13 @@ class ExecutionPlan:
         self.app = app
         self.lifespans: Sequence[Lifespan] = ()
         self.sql_stages: set[str] = set()  # names of the stages that SQL queries added
-        self.sql_texts: dict[str, list[str]] = {}  # `Translation.texts`, for the stages that a query names
-        # Output topics in which each task writes its own partition, if there are as many partitions as tasks. Tasks
-        # work through a backlog at different speeds, so a shared partition would not be ordered by time.
+        self.sql_texts: dict[str, list[str]] = {}  # by stage name: the `Translation.texts` of its SQL query
+        # In these output topics, each task writes to its own partition, provided that the counts of tasks and
+        # partitions match. This keeps each partition in time order, although tasks work through a backlog at different
+        # speeds.
         self.ordered_outputs: list[str] = []
         self.faust_changelogs: dict[str, FaustChangelog] = {}  # by topic
-        self.stored_names: Mapping[str, str] = {}  # by the names of steps; see `use_stored_names`
+        self.stored_names: Mapping[str, str] = {}  # maps each renamed step's current name to its stored name
         self._roots = list(roots)
         self.sources: dict[str, list[Step]] = {}
         self.tables: dict[str, TablePlan] = {}
@@ -168,7 +169,7 @@ class ExecutionPlan:
 
     @property
     def table_sources(self) -> dict[str, list[JoinPlan]]:
-        """The source topics that are copied for joins, with one join for each copy."""
+        """Maps each table topic that joins copy to a list of joins, with one representative join per copy."""
         copies: dict[str, list[JoinPlan]] = {}
         for join in {join.table: join for join in self.joins.values() if join.copied}.values():
             copies.setdefault(join.what.table.topic, []).append(join)
@@ -237,7 +238,7 @@ class ExecutionPlan:
 
     @property
     def outputs(self) -> list[str]:
-        """The output topics, without dead letter topics. A route contributes only its declared topics."""
+        """The output topics, without dead letter topics. Dynamically chosen topics count only if declared."""
         return list(dict.fromkeys(step.what.topic for step in self.steps if isinstance(step.what, SinkNode)))
 
     @property
@@ -274,7 +275,7 @@ class ExecutionPlan:
             operator.layout = operator.inputs[0].layout = layouts[name]
 
     def stream_of(self, root: Step) -> SourceNode:
-        """Return the source whose error policy applies after `root`, by following each step's first input."""
+        """Return the source whose error policy applies after `root`. Follow first inputs back to find it."""
         while not isinstance(what := root.what, SourceNode):
             if isinstance(what, OperatorNode):
                 root = self.operators[what.name].inputs[0].root
@@ -284,7 +285,7 @@ class ExecutionPlan:
         return what
 
     def _add(self, step: Step, root: Step, source: str, *, by_key: bool) -> None:
-        """Plan the steps after `step`, whose records come from `root` through the topic `source`.
+        """Plan the steps after `step`. Their records come from the step `root`, which reads the topic `source`.
 
         `by_key` says whether the records are already partitioned by their key.
         """
@@ -310,7 +311,7 @@ class ExecutionPlan:
             self._add(following, root, source, by_key=by_key and following.is_keyed)
 
     def _track_sources(self, input: InputPlan) -> None:
-        """Fill `input.tracked_topics` with the source topics whose offsets reach this input.
+        """Fill `input.tracked_topics` with the source topics whose read offsets are reported to this input.
 
         Only operators pass offsets on. If another kind of stage lies in between, a lookup relies on event time instead.
         """
@@ -337,10 +338,10 @@ class ExecutionPlan:
             return JoinPlan(root, step, what, source, "", topic, copied=False)
         # If a topic is also read as a stream, the table is read from a copy.
         copied = topic in self._copied or topic in self.sources
-        # Without repartitioning, the stream's task waits for the table. That task must not also be the one that copies
-        # it.
+        # Without repartitioning, the stream's task waits for the table. If the same task also had to copy the table, it
+        # would wait for itself, so the stream is repartitioned in that case.
         stays = not what.on and by_key and not (copied and topic in self.sources)
-        # A later join shares the first join's copy of the table, because that copy has the rows that were already read.
+        # Share the first join's copy of the table. A new copy would lack the rows that the program has already read.
         first = self._join_nodes.get(f"{topic}-join", what)
         owner = first if copied and not what.is_named and first.table.has_same_rows(what.table) else what
         repartition = "" if stays and owner is what else self._topic(what.name, "repartition")

@@ -37,7 +37,7 @@ NewHeaders = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes 
 
 
 class Context(Protocol[S]):
-    """The state, timers and output of the current key, as the functions of `Grouped.process` receive them.
+    """The state, timers and output of the current key. It is passed to the functions of `Grouped.process`.
 
     It is valid only during the call. `Context[S]` has a state of type `S`.
 
@@ -49,7 +49,7 @@ class Context(Protocol[S]):
 
     @property
     def key(self) -> Any:
-        """The value of the group's field; a tuple if it has several."""
+        """The value of the grouping field, or a tuple of values if there are several fields."""
 
     @property
     def time(self) -> int:
@@ -76,7 +76,7 @@ class Context(Protocol[S]):
 
         Args:
             time: When the timer fires, in epoch milliseconds or as a `datetime` with a time zone.
-            name: The name of the timer. It replaces the key's timer with the same name.
+            name: The name of the timer. If the key already has a timer with this name, that timer is replaced.
             wall_clock: Whether `time` refers to the wall clock instead of event time. Wall-clock timers do not fire in
                 a run with `once`.
 
@@ -187,7 +187,7 @@ def _check_function(function: Any, role: str, parameters: str) -> None:
         raise TypeError(f"{role} is a generator, which would never run: call ctx.emit(value) instead of yield")
     try:
         signature = inspect.signature(function)
-    except ValueError:  # a builtin
+    except ValueError:  # some builtins have no signature to check
         return
     try:
         signature.bind(*parameters.split(","))

@@ -1,8 +1,8 @@
 """Builds the aggregations that cannot be computed by merging partial aggregates.
 
-Such an aggregation reads results that can be updated, keeps an entry for each value, or emits a result for every
-record. When an input row changes, its old value is first retracted from its old group, so every aggregate must support
-retractions.
+This applies to an aggregation whose input rows can be updated, that keeps an entry for each value, or that emits a
+result for every record. When an input row changes, its old value is first retracted from its old group. With such an
+input, every aggregate must therefore support retractions.
 """
 
 from __future__ import annotations
@@ -36,7 +36,8 @@ class StoredAggregationNode(OperatorNode):
         what = self.aggregation
         groups = what.group.shape
         by = ", ".join(map(repr, what.group.by.values())) or "key"
-        # The type of a list of records may change, as long as it can read the stored ones.
+        # Complex types are described only by their family, such as "list". Their details may then change, as long as
+        # the stored values can still be read.
         kinds = {
             name: kind.value if kind.is_exact or kind.scale else kind.family for name, kind in self.row.schema.items()
         }
@@ -49,7 +50,7 @@ class StoredAggregationNode(OperatorNode):
 
     @property
     def is_total(self) -> bool:
-        """Whether this is a `group_all` without windows, whose row stays when the input becomes empty."""
+        """Whether this is a `group_all` without windows. Such an aggregation keeps its row if the input is empty."""
         group = self.aggregation.group
         value = group.by.get("group")
         return group.window is None and len(group.by) == 1 and isinstance(value, LiteralExpr) and value.value == TOTAL
@@ -59,6 +60,7 @@ class StoredAggregationNode(OperatorNode):
         return self.aggregation.calls_functions
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
+        """Return whether a later step waits for this step's input table, so that its progress must be tracked."""
         return self.aggregation.group.window is None and is_awaited(step)
 
     def __str__(self) -> str:

@@ -27,13 +27,14 @@ from moldau.streams.dsl.values.expressions import Expr, RecordExpr, fields_of
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
 
 TIMESTAMP = f"{RECORD_MARK}timestamp"
-HEADER = f"{RECORD_MARK}header "  # followed by its name
-EVERYTHING = "*"  # what a function of `map_record` may read
+HEADER = f"{RECORD_MARK}header "  # the prefix of a header column; the header's name follows
+EVERYTHING = "*"  # stands for all metadata, because a `map_record` function may read any of it
 
-# Only the steps that directly follow a stream's source can read these.
+# These expressions work only in steps that directly follow a stream's source.
 SOURCE_PARTITION = RecordExpr(f"{RECORD_MARK}partition{TYPE_MARK}int", "record_partition()")
 SOURCE_OFFSET = RecordExpr(f"{RECORD_MARK}offset{TYPE_MARK}int", "record_offset()")
-SOURCE_TIMESTAMP = RecordExpr(f"{RECORD_MARK}source timestamp{TYPE_MARK}int", "source_timestamp()")  # not event time
+# This is the Kafka record's own timestamp, even if the event time comes from a field.
+SOURCE_TIMESTAMP = RecordExpr(f"{RECORD_MARK}source timestamp{TYPE_MARK}int", "source_timestamp()")
 PACKED_HEADERS = RecordExpr(f"{RECORD_MARK}headers{TYPE_MARK}bytes", "record_headers()")
 
 _STORING = (LatestRowsNode, CapturedRowsNode, KeyedRowsNode, TopicVersionsNode, KeyedVersionsNode)
@@ -129,7 +130,7 @@ def _columns_read(step: Step) -> set[str]:
             node = operator.what.stored if isinstance(operator.what, GroupVersionsNode) else operator.what
             if isinstance(node, StoredAggregationNode):
                 return set(map(_untyped, node.aggregation.columns))
-            # A join computes the foreign keys of its left rows again.
+            # To retract a left row, a table join evaluates its foreign key again, so it reads those columns.
             return _columns_of(node.on if isinstance(node, TableJoinNode) and index == 0 else by)
     return _columns_of(selectors_of(step))
 

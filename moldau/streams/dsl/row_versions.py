@@ -1,8 +1,8 @@
 """Builds the steps that compute every version of a derived table's rows. Does not import polars.
 
-A lookup needs the row that was valid at a record's time. The table itself cannot supply it: a table applies a whole
-commit's records at once, in order of arrival, so its results skip versions. The lookup therefore reads a copy of the
-steps that lead to the table. In this copy, each stateful step is replaced by a step that keeps the times:
+A lookup needs the row that was valid at a record's time. The table itself cannot supply that row. It applies all
+records of a commit at once, in order of arrival, so its results skip versions. The lookup therefore reads a copy of the
+steps that lead to the table. In this copy, each stateful step is replaced by a node that keeps track of time:
 
     an aggregation of a stream       `RowVersionsNode`, which takes its records in timestamp order
     a topic's table                  `TopicVersionsNode`
@@ -10,8 +10,8 @@ steps that lead to the table. In this copy, each stateful step is replaced by a 
     a re-keyed table                 `KeyedVersionsNode`
     an aggregation of such a table   `GroupVersionsNode`
 
-The last four accept versions in any order. They emit spans: versions with the interval in which they are valid. See
-`operators/versions/spans.py`.
+The last four nodes accept versions in any order. They emit spans. A span is a row version with the interval in which it
+is valid; see `operators/versions/spans.py`.
 
 Because of the copy, user functions are called twice. `peek` is not copied.
 """
@@ -56,14 +56,16 @@ _OTHERS = (FilterNode, MapNode, StatelessNode, AsyncNode, MergeNode, KeyedRowsNo
 class Backdating(Enum):
     """Says whether the oldest known row of a key is also valid before its own timestamp."""
 
-    NONE = 0  # before an aggregation, whose totals would otherwise include the future
-    PLAIN = 1
-    MARKED = 2  # before a re-keying, where the row that really had the key at that time takes precedence
+    NONE = 0  # Not backdated. Used for an aggregation's input, so that past totals do not include future rows.
+    PLAIN = 1  # Backdated.
+    # Backdated and marked as such. Used before a change of keys, so that a row that really had the new key at that time
+    # takes precedence.
+    MARKED = 2
 
 
 @dataclass(frozen=True, eq=False)
 class RowVersionsNode(OperatorNode):
-    """Describes a step that repeats a stream's aggregation in timestamp order, to emit every version.
+    """Describes a step that computes a stream's aggregation again in timestamp order, to emit every version.
 
     A result is valid from its timestamp on. `table` is the original step, and `stored` is its aggregation.
     """
@@ -179,7 +181,7 @@ def exact_versions(step: Step, name: str, register: Callable[[str], None], histo
 
 
 def topic_table(step: Step) -> Step | None:
-    """Return the topic's table that `step` only filters or maps, or None if there is none."""
+    """Return the topic-backed table from which `step` is derived by filters and maps alone, or None."""
     while isinstance(step.what, FilterNode | MapNode | StatelessNode) and step.previous:
         step = step.previous
     return step if isinstance(step.what, _TOPICS) else None
@@ -229,7 +231,7 @@ class _Builder:
         self._is_exact = is_exact
         self._name = name
         self._register = register
-        # These steps need history for versions that are out of order, however little the lookup keeps.
+        # Keep at least the default history, even if the lookup asks for less. It is needed for out-of-order versions.
         self._history_ms = max(history[0], milliseconds(HISTORY, "history"))
         self._history_rows = max(history[1], HISTORY_ROWS)
         self._built: dict[tuple[Step, Backdating], Versions] = {}
@@ -287,7 +289,7 @@ class _Builder:
     def _copied_operator(
         self, step: Step, what: OperatorNode, sources: list[Versions], backdating: Backdating
     ) -> Versions:
-        """Copy a merge or an async step, so that it reads row versions. It treats them like any other changes."""
+        """Copy a merge or an async step, so that it reads row versions. Its logic needs no change for that."""
         if has_spans := any(rows.has_spans for rows in sources):
             sources = [
                 self._keyed(rows, backdating) if rows.step.is_table and not rows.has_spans else rows for rows in sources
@@ -314,7 +316,7 @@ class _Builder:
 def _copied_step(step: Step, source: Step) -> Step:
     """Attach a copy of the stateless `step` to `source`, and return the copy.
 
-    A branch is copied with all its arms, because earlier arms take rows away from later ones.
+    A branch is copied with all its arms, because an arm gets only the rows that no earlier arm has matched.
     """
     if isinstance(step.what, BranchArm):
         return next(arm for arm in source.next if arm.what is step.what)

@@ -1,7 +1,8 @@
 """Finds the results of user functions that must be stored, so that they can be retracted later.
 
-A function may return something else when it is called again. If its input can be updated, the results that were sent on
-are therefore stored, by `engine/retractions.py`. Does not import polars.
+A retraction must repeat the original result, but a second call of the function may return something else. So if the
+function's input can be updated, `engine/retractions.py` stores the results that were sent to the next step. Does not
+import polars.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ _RECEIVERS = (InputNode, JoinNode, SinkNode, RouteNode)
 class SentPlan(NamedTuple):
     """Describes one changelog of sent results. The tasks of the topic `source` write it.
 
-    `path` leads from a stateful step to the receiver. `first` is the first step on it that calls a function.
+    `path` lists the steps from a stateful step to the step that receives the results. `first` is the first of these
+    steps that calls a user function.
     """
 
     path: tuple[Step, ...]
@@ -30,9 +32,13 @@ class SentPlan(NamedTuple):
 
 
 def sent_plans(path: tuple[Step, ...], source: str, first: Step | None = None) -> Iterator[SentPlan]:
-    """Yield a plan for each receiver after `path` that may have to retract the result of a function."""
+    """Yield a plan for each later operator, join or output that may need a function's result retracted.
+
+    `path` lists the steps from a stateful step up to the current step. `first` is the first of them that calls a user
+    function.
+    """
     root = path[0]
-    # Partial aggregates never remove a window's row, so such a row is retracted only as the old value of an update.
+    # A windowed aggregation never deletes a row. It retracts a result only when it replaces that result.
     only_updates = isinstance(root.what, AggregationNode) and not root.is_table
     for step in path[-1].next if root.is_updating else ():
         needs_only_keys = isinstance(step.what, MapNode) and ignores_old_values(step)
@@ -45,7 +51,7 @@ def sent_plans(path: tuple[Step, ...], source: str, first: Step | None = None) -
 
 
 def ignores_old_values(step: Step) -> bool:
-    """Return whether the steps after `step` need only the key of an old value, to write a tombstone."""
+    """Return whether the steps after `step` can ignore a row's old value, because a tombstone needs only the key."""
     return step.is_table and all(
         isinstance(following.what, SinkNode | MapNode | PeekNode) and ignores_old_values(following)
         for following in step.next

@@ -40,7 +40,8 @@ TOPIC_END = b"\0"
 class EncodeNode(StatelessNode):
     """Describes a step that encodes values for `output` before they are repartitioned.
 
-    For a route, each value is prefixed with its topic and TOPIC_END. `sinks` holds the route's declared topics.
+    If the topic is chosen per record (a route), each value is prefixed with its topic name and TOPIC_END. `sinks` then
+    holds the topics that the route may choose.
     """
 
     output: SinkNode | RouteNode
@@ -51,7 +52,7 @@ class EncodeNode(StatelessNode):
         return isinstance(self.output, RouteNode) and self.output.calls_functions
 
     def fields_read(self, *_: object) -> None:
-        return None
+        """Return None, which means that this step needs whole values instead of single fields."""
 
     def __str__(self) -> str:
         return f"encode as {self.output.format}"
@@ -59,9 +60,9 @@ class EncodeNode(StatelessNode):
 
 @dataclass(frozen=True, eq=False)
 class OutputKeysNode(OperatorNode):
-    """Tracks which rows have each key of an output topic, to decide when to write a tombstone.
+    """Tracks which rows currently have each output key. A key gets a tombstone when no row has it.
 
-    The step also works if it has not seen the table's earlier rows.
+    The step also works if it was added later and has not seen the table's earlier rows.
     """
 
     is_routed: bool
@@ -129,7 +130,7 @@ def _has_chosen_keys(step: Step) -> bool:
 
 
 def _check_route(options: SinkNode, topics: Sequence[str]) -> None:
-    """Raise an error if an output that chooses a topic for each record lacks a needed list of topics."""
+    """Check `topics` for an output that chooses a topic per record. Raise an error if it is needed but missing."""
     if isinstance(topics, str):
         raise TypeError(f"topics must be a list of names, not {topics!r}")
     if options.new_topic is not None and not topics:

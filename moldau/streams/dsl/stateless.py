@@ -1,4 +1,4 @@
-"""Builds the stateless steps besides filters and maps: select, with_key, branch, peek and map_record."""
+"""Builds the stateless steps select, with_key, branch, peek and map_record."""
 
 from __future__ import annotations
 
@@ -75,9 +75,15 @@ class SelectNode(StatelessNode):
     computed: Mapping[str, Expr]
     extends: bool
     text: str
-    declared: str = ""  # for the fingerprint: how the passed fields were read, if the input's class does not say
+    # Describes how the passed fields were decoded, if the input's class does not show that. It is part of the
+    # fingerprint that detects edits to the program.
+    declared: str = ""
 
     def fields_read(self, given: ValueType, result: ValueType, later: list[str] | None, /) -> list[str] | None:
+        """Return the input fields that this step and later steps read, or None if whole values are needed.
+
+        `later` lists the output fields that later steps read. Knowing the fields avoids decoding the others.
+        """
         if self.extends or not all(name in given.schema for name in self.passed.values()):
             return None
         if later is None or not all(name in result.schema or name.startswith(RECORD_MARK) for name in later):
@@ -101,6 +107,7 @@ class KeyNode(StatelessNode):
         return not isinstance(self.key, Expr)
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
+        """Return the input fields that this step and later steps read, or None if whole values are needed."""
         return _with_fields_of([self.key], later)
 
     def __str__(self) -> str:
@@ -119,6 +126,7 @@ class FieldsKeyNode(StatelessNode):
     keeps_key = False
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
+        """Return the input fields that this step and later steps read, or None if whole values are needed."""
         return None if later is None else [*later, *self.fields]
 
     def __str__(self) -> str:
@@ -136,6 +144,7 @@ class BranchNode(StatelessNode):
         return not all(isinstance(condition, Expr) for condition in self.conditions)
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
+        """Return the input fields that this step and later steps read, or None if whole values are needed."""
         return _with_fields_of(self.conditions, later)
 
     def __str__(self) -> str:
@@ -175,13 +184,13 @@ class RecordMapNode(StatelessNode):
 
 @dataclass(frozen=True, eq=False)
 class RouteNode(StatelessNode):
-    """Writes each record to the topic that `topic` gives. The steps after it are the declared topics, if any."""
+    """Describes an output that chooses a topic for each record. Its next steps are the declared topics' sinks."""
 
     topic: Selector
     format: str
     key_format: str | None = None
     key_type: Any = str
-    is_encoded: bool = False  # an `EncodeNode` has chosen the topics and encoded the values
+    is_encoded: bool = False  # whether an earlier `EncodeNode` has chosen the topics and encoded the values
 
     is_filter = is_output = True
 
@@ -190,6 +199,7 @@ class RouteNode(StatelessNode):
         return not isinstance(self.topic, Expr)
 
     def fields_read(self, given: ValueType, _result: ValueType, _later: list[str] | None, /) -> list[str] | None:
+        """Return the fields needed to route and encode a record, or None if whole values are needed."""
         return _with_fields_of([self.topic], list(given.schema) if self.format == JSON and given.json_names else None)
 
     def __str__(self) -> str:
@@ -272,11 +282,12 @@ def add_peek(step: Step, function: Callable[[Any], object]) -> Step:
 def add_record_map(step: Step, function: Callable[[StreamRecord[Any]], Any], value: Any) -> Step:
     """Add a `map_record` step and return it.
 
-    The result type is `value`, or else comes from the function's return annotation, or else stays the same.
+    The result type is `value` if given. Otherwise it comes from the function's return annotation. Without either, it is
+    the input type.
     """
     _function(function, "map_record")
     hint = typing.get_type_hints(function).get("return") if value is None and hasattr(function, "__code__") else None
-    while typing.get_args(hint) and value is None:  # StreamRecord[X], or a list of them
+    while typing.get_args(hint) and value is None:  # find X in StreamRecord[X] or list[StreamRecord[X]]
         is_record, hint = typing.get_origin(hint) is StreamRecord, typing.get_args(hint)[0]
         value = hint if is_record and hint is not Any else None
     return step.then(RecordMapNode(function), step.value if value is None else value_type(value))
@@ -285,7 +296,7 @@ def add_record_map(step: Step, function: Callable[[StreamRecord[Any]], Any], val
 def checked_selector(selector: Selector, step: Step, call: str, wanted: FieldType | None = None) -> Selector:
     """Validate the function or expression passed to the method `call`, and return it with inferred types.
 
-    If `wanted` is selector, an expression must have that type.
+    If `wanted` is given, an expression must have that type.
     """
     if not isinstance(selector, Expr):
         return _function(selector, call)

@@ -98,8 +98,8 @@ class Stream:
 
         Raises:
             ValueError: A field does not exist.
-            TypeError: An expression does not fit the types of its fields. It must be boolean. This error is also raised
-                for options with a function that is not async.
+            TypeError: The expression is not boolean or does not fit the types of its fields, or options are given for a
+                function that is not async.
 
         Example:
             >>> app = App("shop")
@@ -186,11 +186,13 @@ class Stream:
     def map_record(self, function: Callable[[StreamRecord[Any]], Any], *, value: Any = None) -> Stream:
         """Replace each record, including its key, timestamp and headers, with the result of a function.
 
-        A record whose timestamp was changed fails if a stateful step follows, because watermarks come from the source's
-        timestamps. A value of None is written as a tombstone if `to` follows directly; other steps drop such a record.
+        Do not change a timestamp if a stateful step follows. The record would fail, because watermarks come from the
+        source's timestamps. A value of None is written as a tombstone if `to` follows directly; other steps drop such a
+        record.
 
         Args:
-            function: A synchronous function that takes a `StreamRecord` and returns one, or a list of any number.
+            function: A synchronous function that takes a `StreamRecord`, and returns a `StreamRecord` or a list of
+                them.
             value: The type of the new values. The default is `X` if the return annotation is `StreamRecord[X]` or a
                 list of it, and otherwise the type of the old values.
 
@@ -248,7 +250,8 @@ class Stream:
             **expressions: The fields by name, as for `select`.
 
         Returns:
-            The stream of extended values. A plain dict keeps all its other fields, and a class its declared ones.
+            The stream of extended values. A plain dict keeps all its other fields, and a class keeps its
+            declared fields.
 
         Raises:
             ValueError: A field does not exist.
@@ -270,13 +273,14 @@ class Stream:
 
         Strings, dates, times, decimals and UUIDs are written as UTF-8 text, bytes as they are, and other keys as JSON.
 
-        A table stays a table: a topic gets a tombstone for a key that no row has any more. If rows share a key,
-        `group_by` sees them all, but joins and queries see only one; this is logged and counted as `duplicate-key`.
+        If the input is a table, the result is a table too. When the last row with a key is gone, an output topic gets a
+        tombstone for that key. If rows share a key, `group_by` sees them all, but joins and queries see only one. This
+        is logged and counted as `duplicate-key`.
 
         Args:
             key: The name of a field, an expression, or a synchronous function of the value. A list of fields gives the
-                key that their group has after `Grouped.with_nulls`, which is never null. None removes the key, so that
-                a topic gets a retraction before each corrected result.
+                same key as `group_by(*fields).with_nulls()`, which is never null. None removes the key. An output topic
+                then gets a retraction before each corrected result.
 
         Returns:
             The stream with the new keys. A later `group_by_key` or join repartitions it.
@@ -400,9 +404,9 @@ class Stream:
         return Table(add_keyed_rows(self._step, checked_name(name, "a table"), self._register), self._register)
 
     def materialize(self, name: str, *, key: str | list[str] | None = None) -> Table:
-        """Store the results that have not been retracted as a table, such as those of an outer join of streams.
+        """Store the current results as a table, for example those of an outer join of streams.
 
-        A topic then gets tombstones instead of retractions. Rows are stored until they are retracted.
+        Rows are stored until they are retracted. An output topic of the table gets tombstones instead of retractions.
 
         Args:
             name: The name of the table. It identifies the stored state.
@@ -415,7 +419,7 @@ class Stream:
 
         Raises:
             ValueError: The name is invalid or taken, or a field does not exist.
-            TypeError: Expressions cannot use a field of the key, or, without `key`, any field.
+            TypeError: A key field has a type that expressions cannot use. Without `key`, this applies to every field.
 
         Example:
             >>> app = App("shop")
@@ -437,14 +441,16 @@ class Stream:
     ) -> None:
         """Keep the recent records for queries, such as the results of windows after a filter or a join.
 
-        With `window`, they are partitioned by `key` or by their content, and a query reads all records of its window.
-        Without it, they are stored in one partition, and a query reads them all. Retracted records are not shown.
+        With `window`, the records are partitioned by `key` or by their content, and a query reads all records of one
+        window. Without `window`, the records are stored in one partition, and a query reads them all. Retracted records
+        are not shown.
 
         Args:
-            name: The name under which they are stored and queried.
-            keep: How much older than the newest record a record may be, by their timestamps.
+            name: The name under which the records are stored and queried.
+            keep: How long a record is kept, measured back from the newest record's timestamp.
             key: The fields that identify a row in queries, apart from its window.
-            window: For the results of tumbling or hopping windows, their size. Queries then select a window.
+            window: The window size, if the records are results of tumbling or hopping windows. Queries then select a
+                window.
 
         Raises:
             ValueError: The name is invalid or taken, or a field does not exist.
@@ -490,11 +496,11 @@ class Stream:
     def group_all(self, *, initial_row: bool = False) -> Grouped:
         """Put all records into one group.
 
-        Without windows, the row stays when all rows of an input table are deleted: its counts are then 0.
+        Without windows, the aggregation keeps its result row even if all input rows are deleted. Its counts are then 0.
 
         Args:
-            initial_row: Whether `Grouped.aggregate` also has that row before the first record, as in SQL. It cannot be
-                combined with windows, `ttl` or `reduce`.
+            initial_row: Whether `Grouped.aggregate` has a result row even before the first record, as in SQL. It cannot
+                be combined with windows, `ttl` or `reduce`.
 
         Returns:
             The grouped records. The group's key, and the field `group` of an aggregation's results, is "all".
@@ -565,19 +571,20 @@ class Stream:
                 if a partner arrives.
             grace: For two streams, how far records may be out of order before they are dropped as late. The default is
                 `within` (the larger of two values) or `ttl`, and zero with `window`.
-            revise_for: For two streams, how long to keep records that expired only because a partition was idle, so
-                that a delayed partner still finds them.
-            revise_bytes: The maximum size of those records in each partition.
-            history: For a table that this program computes, how long a replaced row is kept. The default is the
-                longest of its source tables, or 24 hours. For a topic's table, pass it to `App.table` instead.
-            history_rows: For such a table, the maximum number of replaced rows in each partition. The default is the
-                largest of its source tables, or 1,000,000.
+            revise_for: For two streams, how long to keep records that expired only because a partition was idle. A
+                matching record that arrives late from that partition can then still be joined.
+            revise_bytes: The maximum total size of the records that `revise_for` keeps, per partition.
+            history: For a table that this program computes, how long a replaced row is kept. The default is the longest
+                `history` of its source tables, or 24 hours. For a topic's table, pass it to `App.table` instead.
+            history_rows: For a computed table, the maximum number of replaced rows in each partition. The default is
+                the largest `history_rows` of its source tables, or 1,000,000.
             where: For two streams, a further condition on the fields of a pair. Unlike a later `filter`, it also
                 decides which records count as having no match.
-            timestamp: For two streams, whose timestamp a pair has: "left", "right", or "later" for the later one.
-            as_of: For a stream and a topic's table, the time to look up: a field or an expression with a datetime or
-                epoch milliseconds. A key then has no row before its first, and a row that arrives after a lookup that
-                needed it is counted as late. `grace` is how long records wait for such rows, by default zero.
+            timestamp: For two streams, which record's timestamp the result gets: "left", "right" or "later".
+            as_of: For a stream and a topic's table, the time at which to look up the row: a field or an expression with
+                a datetime or epoch milliseconds. A time before the key's first row finds no match. A row counts as late
+                if it arrives after a lookup that needed it. `grace` is how long records wait for such rows, by default
+                zero.
 
         Returns:
             A stream, or for two tables a `Table`, whose values have the fields of both sides. The key is the join key,
@@ -710,10 +717,11 @@ class Stream:
         history: timedelta = ASOF_HISTORY,
         revise_bytes: int = REVISE_BYTES,
     ) -> Stream:
-        """Join each record with the nearest record of another stream, by default the latest one that is not after it.
+        """Join each record with the nearest record of another stream, by default at the same or an earlier time.
 
         Args:
-            other: The right side. Of a table, only the current rows count; `join` looks up its earlier versions.
+            other: The right side. If it is a table, only its current rows are used. To look up earlier versions, use
+                `join`.
             on: This side's join key: a field, an expression, or a list of them. The default is the record key.
             right_on: The right side's join key. The default is `on`.
             by: The field or expression of this side that is compared. The default is the record's timestamp.
@@ -725,7 +733,8 @@ class Stream:
             grace: How far the right records may be out of order. It bounds the state, and needs `by` and `right_by` to
                 be the records' event times, in any unit. Without it, all records are stored.
             history: With `grace`, how long a replaced right record is kept for left records that are out of order.
-            revise_bytes: With `grace`, the size of the left values that each partition keeps to correct their results.
+            revise_bytes: With `grace`, how many bytes of left values each partition keeps so that it can correct their
+                results.
 
         Returns:
             The stream of results, keyed by the join key. It has event time only with `grace`.
@@ -766,14 +775,14 @@ class Stream:
     def merge(self, *others: Stream, name: str = "", ordered: bool = True) -> Stream:
         """Combine this stream with others into one, in timestamp order.
 
-        A record waits until every other input partition has passed its time or is idle. Later steps use this stream's
-        `errors` and `dead_letters`.
+        A record waits until every other input partition is idle or has passed the record's timestamp. Later steps use
+        this stream's `errors` and `dead_letters`.
 
         Args:
             *others: Streams with the same value type. Results of `select`, joins and aggregations only need the same
                 fields.
-            name: The name of the step's state and internal topics. The default is "INPUT-merge", after the topic or
-                named step before it.
+            name: The name of the step's state and internal topics. The default is "INPUT-merge", where INPUT is the
+                preceding topic or named step.
             ordered: With False, no record waits, so only the records of each input partition keep their order.
 
         Returns:
@@ -795,9 +804,9 @@ class Stream:
 
         Args:
             *by: The fields or expressions that form the id. The default is the record key.
-            within: For how much stream time after the first record its id counts as a duplicate.
-            name: The name of the stored state. The default is "INPUT-deduplicate", after the topic or named step before
-                it.
+            within: How long an id is remembered after its first record, in stream time.
+            name: The name of the stored state. The default is "INPUT-deduplicate", where INPUT is the preceding topic
+                or named step.
 
         Returns:
             The stream without duplicates. It is repartitioned by the id, so records with different ids may change their
@@ -833,17 +842,18 @@ class Stream:
     ) -> Stream:
         """Add columns that depend on the other rows of a group: ranks, neighbouring values and running aggregates.
 
-        With `window`, or in the order of `record_timestamp()`, each row is emitted when the watermark has passed it.
-        Otherwise the result is a table, in which a row is updated whenever one of its columns changes.
+        With `window` or `order_by=record_timestamp()`, each row is emitted when the watermark has passed it. Otherwise
+        the result is a table, in which a row is updated whenever one of its columns changes.
 
         Args:
             name: The name of the step. It identifies the stored state.
             columns: The new fields by name, each a function such as `row_number()`, `lag("cents")` or
                 `running(sum("cents"))`.
             group_by: A field or expression, or a list of them. Null is a group. By default, all rows form one group.
-            order_by: A field, an expression, `ascending(...)` or `descending(...)`, or a list of them. If a range is
-                measured in a key that follows `record_timestamp()`, that key must grow with the timestamp.
-            limit: The name of a column with a rank, and its maximum. Rows beyond it are left out.
+            order_by: A field, an expression, `ascending(...)` or `descending(...)`, or a list of them. With
+                `[record_timestamp(), KEY]`, a "range" frame is measured in KEY, which must then grow with the
+                timestamp.
+            limit: The name of a rank column and the highest rank to keep, such as `("place", 3)`.
             window: A `tumbling` window. Its rows are ordered separately from those of other windows.
             grace: How far records may be out of order before they are dropped as late.
             revise_for: How long to keep rows that were emitted only because a partition was idle, so that they can be
@@ -887,8 +897,8 @@ class Stream:
         """Write the records to a topic.
 
         Records are written in transactions, so consumers need `isolation.level=read_committed` to see each result once.
-        They keep their headers, and are partitioned by key as by Kafka's Java producer. When a table's row leaves a
-        topic, that topic gets a tombstone.
+        Records keep their headers, and are partitioned by key in the same way as by Kafka's Java producer. When a
+        table's row is deleted or moves to another topic, its old topic gets a tombstone.
 
         Args:
             topic: The name of the topic. An expression or a synchronous function of the value chooses a topic for each
@@ -898,18 +908,20 @@ class Stream:
             topics: The topics that an expression or function may choose; a record for any other topic fails. Without
                 this list, registry formats cannot be used, and ACLs are not checked at the start. A record then fails
                 if its topic is missing or internal, and the program stops if it may not write to the topic.
-            tombstones: Whether to also write the source's records that have no value, regardless of filters. This needs
-                a fixed topic, and only stateless steps that keep the key may precede it.
+            tombstones: Whether to also write the source's tombstones, regardless of filters. This requires a fixed
+                topic. All earlier steps must be stateless and keep the key.
             key_format: The encoding of the keys: "long", "int", "short", "double" or "float" for Java's serializers, or
                 one of the value formats. By default, the key's bytes are written.
             key_type: With a value format as `key_format`, the type of the keys: `str`, `int` and so on, or a class with
                 a field for each part of the key.
-            create: Whether to create the topic at the start if it is missing. A table's topic is compacted. The program
-                then does not start if an existing topic's `cleanup.policy` would lose results. If you add such an
-                output after the input was read, the program stops until a rebuild has filled it.
-            partitions: The number of partitions of a created topic. The default is that of the largest input.
-            retention: How long the created topic of a stream keeps a record, from its event time. The default is no
-                limit, because results with old event times would otherwise be deleted at once.
+            create: Whether to create the topic at the start if it is missing. A table's topic is created as compacted.
+                If the topic exists with a `cleanup.policy` that would lose results, the program does not start. If you
+                add such an output to a program that has already read input, the program stops until a rebuild has
+                filled the topic.
+            partitions: The number of partitions of a created topic. The default is the highest partition count among
+                the inputs.
+            retention: The retention of a topic that is created for a stream, measured from each record's event time.
+                The default is no limit, because results with old event times would otherwise be deleted at once.
 
         Raises:
             ValueError: A topic name or the format is not valid, or the arguments cannot be combined.
@@ -953,8 +965,8 @@ class Grouped:
     def with_nulls(self) -> Grouped:
         r"""Treat null as a group like any other, as SQL does, instead of dropping its records.
 
-        The key of a group with one field is `\N` for null. A text that consists of backslashes and a final `N` gets one
-        more backslash. The key of a group with several fields is a JSON array, with `null` for null.
+        With one grouping field, the null group has the key `\N`. To avoid a clash, strings such as `\N` and `\\N` get
+        one more backslash. With several fields, the key is a JSON array that may contain `null`.
 
         Returns:
             The grouped records.
@@ -996,9 +1008,9 @@ class Grouped:
             grace: How long a window still accepts records after its end. Later records are dropped and counted as
                 `late`; see `Table.late`.
             keep: How long a closed window can be queried. The default is the window's size, or a session's gap.
-            emit: "close" emits a result only when its window closes. "update" also emits the changes of open windows at
-                each commit, "record" after each record, and a `timedelta` at that interval. Such early results have the
-                header `moldau.early`.
+            emit: When to emit results. "close" emits a result only when its window closes. The other choices also emit
+                early results of open windows: "update" at each commit, "record" after each record, and a `timedelta` at
+                that interval. Early results have the header `moldau.early`.
             time: "event" uses the records' timestamps. "processing" uses the wall clock, and allows no `grace`.
             revise_for: How long to keep the state of a window that closed only because a partition was idle. If a
                 record for it arrives in that time, a corrected result is emitted.
@@ -1049,7 +1061,7 @@ class Grouped:
     def aggregate(self, name: str | None = None, /, **given: Aggregate | timedelta | str | None) -> Table:
         """Compute a table with one row for each group, or for each group and window.
 
-        Without windows, each commit emits the rows that got records.
+        Without windows, each commit emits the rows of the groups that received records.
 
         Args:
             name: The name of the table. It identifies the stored state, so a table that is renamed loses its state.
@@ -1147,7 +1159,7 @@ class Grouped:
     ) -> Stream:
         """Call your own function for each record, with state and timers for each group.
 
-        Records arrive in timestamp order, except for a late one: it is not dropped, so it follows newer records. State
+        Records are passed in timestamp order. A late record is not dropped, but is passed after newer records. State
         and output are committed exactly once, but a call may be repeated after a crash. A call that raises an exception
         leaves no state change, timer or output.
 
@@ -1159,9 +1171,11 @@ class Grouped:
             state: The type of `ctx.state`, such as `int`, `list[str]`, a `msgspec.Struct`, a dataclass or a pydantic
                 model.
             value: The type of the emitted values. `Context.emit` needs it.
-            ttl: A key's state is deleted when this much event time has passed without a call for it. Its timers stay.
-            migrate: A function for each field that the state's classes have lost, by its path, such as "saldo" or
-                "items.*.qty". It gets a stored state with that field as dicts and lists, and returns the new state.
+            ttl: A key's state is deleted when this much event time has passed since the last call for that key. The
+                key's timers are kept.
+            migrate: Functions that upgrade stored state after you remove or rename a field. Each key is the old field's
+                path, such as "saldo" or "items.*.qty". The function receives an old state as plain dicts and lists, and
+                returns the new state.
 
         Returns:
             The stream of the values that the functions pass to `Context.emit`.
@@ -1270,9 +1284,11 @@ class Cogrouped:
             state: The type of `ctx.state`, such as `int`, `list[str]`, a `msgspec.Struct`, a dataclass or a pydantic
                 model.
             value: The type of the emitted values. `Context.emit` needs it.
-            ttl: A key's state is deleted when this much event time has passed without a call for it. Its timers stay.
-            migrate: A function for each field that the state's classes have lost, by its path, such as "saldo" or
-                "items.*.qty". It gets a stored state with that field as dicts and lists, and returns the new state.
+            ttl: A key's state is deleted when this much event time has passed since the last call for that key. The
+                key's timers are kept.
+            migrate: Functions that upgrade stored state after you remove or rename a field. Each key is the old field's
+                path, such as "saldo" or "items.*.qty". The function receives an old state as plain dicts and lists, and
+                returns the new state.
 
         Returns:
             The stream of the values that the functions pass to `Context.emit`.
@@ -1291,8 +1307,8 @@ class Table(Stream):
     """A table with one row for each key, and also the stream of its results.
 
     Do not create it directly: use `Grouped.aggregate`, `Grouped.reduce`, `App.table`, or a join of two tables. With
-    windows, a row is emitted when its window closes; without them, whenever it changes. If you group or join the
-    results again, a changed row replaces its earlier value there.
+    windows, a row is emitted when its window closes. Without windows, it is emitted whenever it changes. In a later
+    aggregation or join, a changed row replaces its earlier version.
     """
 
     def __init__(self, step: Step, register: Callable[[str], None], late: Callable[[], Step] | None = None) -> None:

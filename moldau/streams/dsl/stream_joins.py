@@ -2,9 +2,9 @@
 
 Exactly one of `within`, `window` and `ttl` says which records pair. Each is converted to a `JoinBound`.
 
-With `within` or `window`, an outer join emits an unmatched record only when no partner can arrive in time any more.
-With `ttl`, the join is eager: it emits the unmatched record at once, and retracts it if a partner arrives. With
-`ttl=None`, this can happen at any time, so the results have no event time.
+With `within` or `window`, an outer join emits an unmatched record only once it is too late for a match. With `ttl`, the
+join is eager: it emits the unmatched record at once, and retracts it if a match arrives. With `ttl=None`, a match can
+arrive at any time, so the results have no event time.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from moldau.streams.dsl.windows import Session, Tumbling, milliseconds
 
 logger = logging.getLogger("moldau.streams")
 
-FOREVER = 1 << 61  # milliseconds: no two timestamps differ by more
+FOREVER = 1 << 61  # in milliseconds; larger than the difference between any two timestamps
 
 JoinKey = str | Expr | Sequence[str | Expr] | None
 HistoryLimits = tuple[timedelta | None, int | None]
@@ -191,10 +191,10 @@ class StreamJoinNode(OperatorNode):
         if self.where is not None and any(name not in self.where.pair.schema for name in tested):
             return None
         if self.how in LEFT_ONLY and not all(source.value.json_names for source in self.sides):
-            return None  # the results are of the left side's own class
+            return None  # a semi or anti join emits the left values themselves, so it needs them whole
         shown = list(result) if read is None else read
         wanted = [*shown, *tested], tested if self.how in LEFT_ONLY else [*shown, *tested]
-        # A retraction is identified by all its fields.
+        # A side that can be updated stores all fields, because a retraction finds its record by comparing them all.
         fields = [
             [name for name in source.value.schema if source.is_updating or source.prefix + name in names]
             for source, names in zip(self.sides, wanted, strict=True)
@@ -333,7 +333,10 @@ def join_streams(left: Step, right: Step, options: JoinOptions, register: Callab
 
 
 def _warn_of_session_times(node: StreamJoinNode, steps: tuple[Step, Step]) -> None:
-    """Warn if session results are timestamped too late to pair with records from within the session."""
+    """Warn if session results cannot be joined with records from the time of the session.
+
+    By default, a session's timestamp is one gap after its last record, which may be outside the join's time bound.
+    """
     delays = [_session_delay_ms(step) for step in steps]
     for side, reach_ms in (LEFT, node.bound.before_ms), (RIGHT, node.bound.after_ms):
         if delays[side] - delays[1 - side] > reach_ms + node.bound.size_ms - 1:
@@ -367,5 +370,5 @@ def _check_comparable(kinds: tuple[list[FieldType], list[FieldType]], values: tu
 
 
 def _key_types(kinds: list[FieldType]) -> list[FieldType | str]:
-    """Return the types for comparing join keys, ignoring the scale of decimals, as their keys do."""
+    """Return the key types in a form for comparison. Decimals lose their scale, because keys do not include it."""
     return [kind.family if kind.family == "decimal" else kind for kind in kinds]

@@ -1,7 +1,8 @@
 """Adds stream-table joins to the topology. Does not import polars.
 
-Such a join, also called a lookup, finds the table's row as of each record's time. A record waits until the lookup has
-every row that was in the table's topic when the record was fetched.
+Such a join, also called a lookup, finds the table row that was valid at each record's time. A stream record waits until
+the table has caught up, that is, until the table's topic has been read up to where it ended when the record was
+fetched.
 
 A topic's table is looked up by a `JoinNode`, usually in an internal copy of the topic that keeps the history. A table
 that the program stores is looked up by a `TableLookupNode`.
@@ -49,7 +50,7 @@ logger = logging.getLogger("moldau.streams")
 
 @dataclass(frozen=True, eq=False)
 class GlobalTable:
-    """A table of which every process holds all rows, so that a stream can join it without repartitioning.
+    """A table that is fully replicated to every process, so that a stream can join it without repartitioning.
 
     Do not create it directly: use `App.global_table`. Its only use is as the argument of `Stream.join`.
     """
@@ -78,6 +79,7 @@ class TableLookupNode(OperatorNode):
     shape = "the versions of a table's rows"
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
+        """Return whether the lookup waits for this input to catch up. It waits for the table, which is input 1."""
         return input == 1
 
     def __str__(self) -> str:
@@ -134,7 +136,7 @@ def _history_limits(history: timedelta | None, rows: int | None) -> tuple[int, i
 
 
 def join_table(stream: Step, table: TableSource, options: JoinOptions, register: Callable[[str], None]) -> Step:
-    """Add the lookup of each record's row in a topic's table."""
+    """Add a step that joins each stream record with its row in a topic's table, and return the step."""
     by, (value, combine) = _checked(stream, table.value, options, ())
     name = registered_name(options.name, checked_name(f"{table.topic}-join", "a join"), register)
     step = stream.then(JoinNode(name, table, by, options.how == "left", combine, is_named=bool(options.name)), value)
@@ -143,7 +145,7 @@ def join_table(stream: Step, table: TableSource, options: JoinOptions, register:
 
 
 def join_computed_table(stream: Step, table: Step, options: JoinOptions, register: Callable[[str], None]) -> Step:
-    """Add the lookup of each record's row in a table that the program stores."""
+    """Add a step that joins each stream record with its row in a stored table, and return the step."""
     how, history, as_of = options.how, options.history, options.as_of
     history_ms, history_rows = _history_limits(*history)
     if history[0] is None:

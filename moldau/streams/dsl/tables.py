@@ -23,7 +23,7 @@ from moldau.streams.dsl.topology import OperatorInput, OperatorNode, SourceNode,
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 
-_NAME_MAX = 130  # leaves room for a number and a suffix
+_NAME_MAX = 130  # limits the base of a default step name, to leave room for a suffix
 _OPTIONAL = {"inner": (False, False), "left": (False, True), "right": (True, False), "outer": (True, True)}
 
 Register = Callable[[str], None]

@@ -21,13 +21,14 @@ from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windows import FixedWindow, Window, milliseconds
 
 KEY_FIELD = "key"
-TOTAL = "all"  # the group of `group_all`
+TOTAL = "all"  # the key of the single group that `group_all` forms
 WINDOW_START = "window_start"
 WINDOW_END = "window_end"
-REDUCED = "\0reduced"  # the only column of a reduce: encoded values
+REDUCED = "\0reduced"  # the name of the only column of a `reduce`, which holds encoded values
 
 JSON = "json"
-REGISTRY_FORMATS = {"avro": "AVRO", "protobuf": "PROTOBUF", "json-schema": "JSON"}  # with their schema types
+# Maps each format that needs a schema registry to its schema type.
+REGISTRY_FORMATS = {"avro": "AVRO", "protobuf": "PROTOBUF", "json-schema": "JSON"}
 FORMATS = (JSON, "msgpack", *REGISTRY_FORMATS)
 ERRORS = ("stop", "skip")
 
@@ -37,11 +38,12 @@ REVISE_FOR = timedelta(hours=24)
 REVISE_BYTES = 64 << 20
 HISTORY = timedelta(hours=24)
 HISTORY_ROWS = 1_000_000
-SNAPSHOT_WAIT = timedelta(seconds=30)  # an idle partition may be about to deliver the missing rows of a snapshot
+SNAPSHOT_WAIT = timedelta(seconds=30)  # how long to wait for a snapshot's missing rows from idle partitions
 
-TIMELESS = "the results of a table without windows, or of an outer join with ttl=None,"  # for messages
+# A phrase for error messages that names the results without event time.
+TIMELESS = "the results of a table without windows, or of an outer join with ttl=None,"
 
-# These names become part of topic names.
+# The valid names of apps and steps. They are restricted, because they become part of topic names.
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,150}")
 
 _step_number = count().__next__
@@ -64,19 +66,19 @@ class Step:
     number: int = field(default_factory=_step_number)
     follows: str = ""  # the `label` of the step before it
     previous: Step | None = field(default=None, repr=False)  # its input; for an operator, the first input
-    inputs: Sequence[OperatorInput] = field(default=(), repr=False)  # of an operator
-    has_source_keys: bool = False  # only stateless steps that keep the key lie between a source and this one
-    has_event_time: bool = True  # also implies that a retraction has the timestamp of the retracted record
-    becomes_final: bool = False  # a record is never retracted once the watermark has passed its stream time
-    is_table: bool = False  # a record's key identifies the row that it replaces
-    follows_table: bool = False  # its records are a table's rows after stateless steps, but may share a key
-    is_rekeyed: bool = False  # a step since the last stateful one may have changed the keys
+    inputs: Sequence[OperatorInput] = field(default=(), repr=False)  # set only for an operator
+    has_source_keys: bool = False  # whether all steps since the source are stateless and keep the key
+    has_event_time: bool = True  # if true, a retraction also has the timestamp of the record that it retracts
+    becomes_final: bool = False  # whether records can no longer be retracted once the watermark has passed them
+    is_table: bool = False  # whether each record replaces the row with the same key
+    follows_table: bool = False  # whether the records derive from table rows by stateless steps; keys may repeat
+    is_rekeyed: bool = False  # whether the keys may have changed since the last stateful step
     table_source: TableSource | None = None  # for a topic's table: the options that lookups need
-    memory: Step | None = None  # for a lookup of updating input: the step that can store its results
+    memory: Step | None = None  # for a lookup whose input can be updated: the step that can store its results
 
     @property
     def label(self) -> str:
-        """The name of the nearest topic or named step up to this one. Default names are derived from it."""
+        """This step's name or topic, or else that of the nearest earlier step. It is used in default names."""
         if isinstance(self.what, SourceNode):
             return self.what.topic
         return self.what.name if isinstance(self.what, AggregationNode | JoinNode | OperatorNode) else self.follows
@@ -120,11 +122,11 @@ class SourceNode:
     idle_ms: int | None = milliseconds(IDLE, "idle")
     ahead_ms: int = milliseconds(AHEAD, "ahead")
     format: str = JSON
-    repeated_rows: bool = False  # whether it takes the rows that a capture connector reads again
+    repeated_rows: bool = False  # whether to keep the rows that a capture connector sends again
     key_format: str | None = None
     changes: str | None = None
     renames: tuple[DeclaredRename, ...] = ()
-    key_types: tuple[type, ...] = ()  # of the parts of a key, if they are declared
+    key_types: tuple[type, ...] = ()  # the declared type of each part of the key, if any
 
     @property
     def tolerant(self) -> bool:
@@ -162,7 +164,7 @@ class LateNode:
 class MapNode:
     function: Callable[[Any], Any]
     many: bool
-    is_builtin: bool = False  # its cost is known, so its input need not be split into small batches
+    is_builtin: bool = False  # a built-in function is fast, so its input need not be split into small batches
 
     def __str__(self) -> str:
         return f"{'flat_map' if self.many else 'map'} {function_name(self.function)}"
@@ -180,11 +182,11 @@ class Grouping:
     revise_ms: int = milliseconds(REVISE_FOR, "revise_for")
     revise_bytes: int = REVISE_BYTES
     is_keyed: bool = True  # `Step.is_keyed` of the input
-    early_ms: int | None = None  # the time between results of an open window; 0: after every update
+    early_ms: int | None = None  # the interval between early results of an open window; 0 means every update
     ttl_ms: int | None = None  # without windows: how long a row lives after its last update
-    emits_each: bool = False  # a result for every record, not one for each commit; with windows, `early_ms` is 0
-    has_nulls: bool = False  # null is a group
-    has_initial_row: bool = False  # `group_all` has its row even before the first record
+    emits_each: bool = False  # whether to emit a result per record instead of per commit
+    has_nulls: bool = False  # whether null forms a group, instead of being dropped
+    has_initial_row: bool = False  # whether `group_all` has a result row before the first record
 
     @property
     def shape(self) -> str:
@@ -253,7 +255,7 @@ class StatelessNode:
 
     keeps_key = True
     is_output = False
-    is_filter = False  # the value decides whether a record passes, or to which topic
+    is_filter = False  # whether the step drops or routes records depending on their values
 
     @property
     def calls_functions(self) -> bool:
@@ -287,7 +289,7 @@ class SinkNode:
     tombstones: bool = False  # whether the source's tombstones are written too
     key_format: str | None = None
     key_type: Any = str
-    is_encoded: bool = False  # its values are the bytes that an `EncodeNode` has produced
+    is_encoded: bool = False  # whether an earlier `EncodeNode` has already encoded the values
     new_topic: NewTopic | None = None
 
     def __str__(self) -> str:
@@ -308,10 +310,10 @@ class TableSource:
     is_global: bool = False
     key_format: str | None = None
     changes: str | None = None
-    errors: str = "stop"  # for a record whose key or change event cannot be read
+    errors: str = "stop"  # the policy for a record whose key or change event cannot be read
     snapshot_wait_ms: int = milliseconds(SNAPSHOT_WAIT, "snapshot_wait")
     renames: tuple[DeclaredRename, ...] = ()
-    key_types: tuple[type, ...] = ()  # of the parts of a key, if they are declared
+    key_types: tuple[type, ...] = ()  # the declared type of each part of the key, if any
 
     def has_same_rows(self, other: TableSource) -> bool:
         """Return whether both sources produce the same keys, times and encoded values."""
@@ -344,7 +346,7 @@ class OperatorNode(ABC):
 
     name: str
 
-    takes_row_keys = False  # whether its input keeps the column ROW_KEY
+    takes_row_keys = False  # whether input records keep the column ROW_KEY, which has a row's original key
 
     @property
     @abstractmethod
@@ -352,7 +354,9 @@ class OperatorNode(ABC):
         """A description of everything that the stored state depends on. State of another shape is rejected."""
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
-        """Return whether the operator must know how far the unwindowed table on `input` has read.
+        """Return whether the operator needs progress reports from the table at input number `input`.
+
+        This concerns tables without windows. A lookup needs their reports to know that they have caught up.
 
         `step` is the operator's own step.
         """
@@ -363,7 +367,7 @@ class OperatorNode(ABC):
         return False
 
 
-# An operator passes a function if its fields depend on later steps, which have not been added yet.
+# The fields that an operator needs. If they depend on steps that are added later, this is a function that returns them.
 InputFields = Sequence[str] | Callable[[], Sequence[str] | None] | None
 
 
@@ -381,6 +385,7 @@ class InputNode:
 
     @property
     def awaits_table(self) -> bool:
+        """Whether the receiving operator needs to know how far the table on this input has been read."""
         assert isinstance(self.operator.what, OperatorNode)
         return self.operator.what.awaits_table(self.index, self.operator)
 
@@ -537,7 +542,7 @@ def _skips_failures(step: Step) -> bool:
 
 
 def is_awaited(step: Step) -> bool:
-    """Return whether one of the next operators after `step` must know how far `step` has read."""
+    """Return whether an operator after `step` waits for it to catch up, and so needs its progress reports."""
     return any(
         child.what.awaits_table if isinstance(child.what, InputNode) else is_awaited(child) for child in step.next
     )

@@ -25,7 +25,7 @@ from moldau.streams.dsl.windows import ON_RECORD, ON_UPDATE, DynamicWindow, Sess
 
 @dataclass(frozen=True, eq=False)
 class DynamicWindowNode(OperatorNode):
-    """An aggregation whose windows depend on the records of a group."""
+    """Describes an aggregation with session or sliding windows, whose bounds depend on the records."""
 
     aggregation: AggregationNode
 

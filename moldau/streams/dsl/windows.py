@@ -16,7 +16,8 @@ ON_CLOSE = "close"
 ON_UPDATE = "update"
 ON_RECORD = "record"
 
-_OVERLAP_MAX = 100_000  # windows per record; the ids of panes must fit into 64 bits
+# The maximum number of windows per record. It keeps the ids of panes (the slices of windows) within 64 bits.
+_OVERLAP_MAX = 100_000
 _MILLISECOND = timedelta(milliseconds=1)
 _HOUR_MS = 3_600_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -31,7 +32,7 @@ class Window(ABC):
     Do not create it directly: use `tumbling`, `hopping`, `calendar`, `session` or `sliding`.
 
     Attributes:
-        by_clock: Whether a record belongs to the time at which it is processed, instead of its timestamp.
+        by_clock: Whether records are assigned to windows by processing time instead of by their timestamps.
     """
 
     by_clock: bool = field(default=False, kw_only=True)
@@ -57,6 +58,7 @@ class FixedWindow(Window):
 
     @property
     def default_keep_ms(self) -> int:
+        """How long a closed window can be queried by default: the window's size. For internal use."""
         return self.size_ms
 
     @abstractmethod
@@ -151,7 +153,8 @@ class Calendar(FixedWindow):
     def start(self, timestamp: int) -> int:
         first = self._first_day(timestamp)
         following = self._midnight(self._after(first))
-        # A clock that is set back across midnight shows the earlier date again.
+        # If the clock was set back across midnight, the local date can be the old one although the next window has
+        # begun.
         return following if following <= timestamp else self._midnight(first)
 
     def end(self, start: int) -> int:
@@ -188,10 +191,11 @@ class DynamicWindow(Window):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Session(DynamicWindow):
-    """Windows that last from a group's first record to its last record plus `gap_ms`, which is excluded.
+    """Windows that start at a group's first record and end `gap_ms` after its last. The end is exclusive.
 
-    Do not create it directly: use `session`. If times are finer than milliseconds, `exact_times` can name the `min` and
-    `max` aggregates of those datetimes. They decide whether a gap that rounds to `gap_ms` ends a session.
+    Do not create it directly: use `session`. For times that are more precise than milliseconds, `exact_times` can name
+    two aggregates: the `min` and the `max` of those times. If a gap equals `gap_ms` after rounding, these exact times
+    decide whether the session ends.
     """
 
     gap_ms: int
@@ -203,6 +207,7 @@ class Session(DynamicWindow):
 
     @property
     def default_keep_ms(self) -> int:
+        """How long a closed session can be queried by default: the length of the gap. For internal use."""
         return self.gap_ms
 
     @property
@@ -212,7 +217,7 @@ class Session(DynamicWindow):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Sliding(DynamicWindow):
-    """Windows of `size_ms` milliseconds that follow the records and include both bounds, as in Kafka Streams.
+    """Windows of `size_ms` milliseconds that are aligned to records, as in Kafka Streams. Bounds are inclusive.
 
     Do not create it directly: use `sliding`.
     """
@@ -225,6 +230,7 @@ class Sliding(DynamicWindow):
 
     @property
     def default_keep_ms(self) -> int:
+        """How long a closed window can be queried by default: the window's size. For internal use."""
         return self.size_ms
 
     @property
@@ -255,7 +261,7 @@ def hopping(size: timedelta, every: timedelta) -> Hopping:
 
     Args:
         size: The length of a window.
-        every: The time between the starts of two windows. They start at its multiples since 1970-01-01T00:00Z.
+        every: The time between the starts of consecutive windows. The starts are aligned to 1970-01-01T00:00Z.
 
     Returns:
         A window definition for `Grouped.window`.
@@ -287,7 +293,7 @@ def calendar(unit: str, zone: str | ZoneInfo = "UTC") -> Calendar:
 
     Raises:
         ValueError: The unit or the time zone is unknown.
-        TypeError: The zone is neither a name nor a `ZoneInfo` that has one.
+        TypeError: The zone is neither a name nor a named `ZoneInfo`.
     """
     if unit not in _LONGEST_DAYS:
         raise ValueError(f"a calendar window is a 'day', a 'week' or a 'month', not {unit!r}")
@@ -341,8 +347,9 @@ def session(gap: timedelta, *, timestamp: str = "end") -> Session:
 def sliding(size: timedelta, *, per_record: bool = False) -> Sliding:
     """Define one window for each distinct set of a group's records that are at most `size` apart.
 
-    As in Kafka Streams, one window ends at each record, and another starts a millisecond after it unless it would be
-    empty. A window includes both bounds. For groups with many records, `hopping` is much cheaper.
+    As in Kafka Streams, each record creates up to two windows. One ends at the record. The other starts a millisecond
+    after the record, and exists only if it is not empty. A window includes both bounds. For groups with many records,
+    `hopping` is much cheaper.
 
     Args:
         size: The length of a window.

@@ -18,7 +18,7 @@ import msgspec
 
 _MODEL = "__faust"
 
-_decode = msgspec.json.Decoder(float_hook=Decimal).decode  # numbers keep their digits
+_decode = msgspec.json.Decoder(float_hook=Decimal).decode  # parse fractions as Decimal so that no digits are lost
 _encode = msgspec.json.Encoder(decimal_format="number").encode
 
 

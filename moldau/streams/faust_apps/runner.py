@@ -28,7 +28,7 @@ from moldau.worker.listener import ListenerSecurity, open_listener
 from moldau.worker.tracing import tracer_from_environment
 from moldau.worker.user_code import describe_user_error
 
-# Prefixes of the settings that have a counterpart in Faust, or that every `Connection` has.
+# Prefixes of the accepted client settings. Each either has a Faust equivalent or is always present in a `Connection`.
 _SUPPORTED = ("bootstrap.servers", "client.id", "log_level", "security.", "sasl.", "ssl.", "enable.ssl.", "https.")
 
 
@@ -44,8 +44,8 @@ def use_connection(app: Any, connection: Connection) -> None:
     Raise ConfigError or LoginFailed if the security settings cannot be used.
     """
     servers = [f"kafka://{server.strip().rpartition('://')[2]}" for server in connection.bootstrap.split(",")]
-    # Declaring a topic has already copied the old settings into the transports and the producer. These copies are
-    # updated too, so Faust's warning about them does not apply.
+    # Faust warns if these settings change after a topic was declared, because its transports and producer have copied
+    # them. The warning is suppressed, because those copies are updated here too.
     with warnings.catch_warnings(action="ignore", category=AlreadyConfiguredWarning):
         app.conf.broker = app.conf.broker_consumer = app.conf.broker_producer = servers
         app.transport.url = app.producer_transport.url = app.conf.broker
@@ -81,7 +81,8 @@ def run_faust_app(
     """
     if connection is not None:
         check_settings(connection.settings)
-        connection.check()  # Faust would retry a wrong address or password without saying which
+        # Fail early with a clear error. Faust would keep retrying a wrong address or password without naming the cause.
+        connection.check()
         use_connection(app, connection)
     elif security.login:
         raise ConfigError("--login checks users at the broker: name it with -b, and its login with --command-config")

@@ -1,8 +1,8 @@
 """Defines the nodes of a query plan: the relational operations of a query whose names are resolved.
 
 Expressions are sqlglot trees without subqueries, aggregates or window functions. Each `exp.Column` in them names a
-field. A field's name is a lower-case identifier that is unique in its view, and `Translation.types` has its type.
-Only `Aggregation`, `Lookup` and `Union` hide their input's fields. A field that nothing needs is never computed.
+field. A field's name is a lower-case identifier that is unique in its view, and `Translation.types` has its type. A
+node passes its input's fields on, except for `Aggregation`, `Lookup` and `Union`. Unused fields are never computed.
 """
 
 from __future__ import annotations
@@ -109,8 +109,8 @@ class Filter(Node):
 class Lookup(Node):
     """Provides a subquery's rows for a join, with at most one row for each value of the fields `key`.
 
-    `names` renames the input's fields. If the uniqueness must still be checked against the input's own key, `unproven`
-    holds the subquery, for the error message.
+    `names` renames the input's fields. `unproven` is None if the rows are known to be unique. Otherwise uniqueness is
+    checked when the steps are built, and `unproven` holds the subquery for the error message.
     """
 
     input: Node

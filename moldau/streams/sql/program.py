@@ -37,7 +37,7 @@ class SqlProgram:
     """The tables, views and functions that an app's scripts have declared so far."""
 
     def __init__(self, app: TopicReader) -> None:
-        self._texts: dict[str, list[str]] = {}  # by the names of steps
+        self._texts: dict[str, list[str]] = {}  # maps each step's name to the SQL texts of its query
         self._app = app
         self._scalars = Scalars()
         self._tables: dict[str, Source | NamedQuery] = {}
@@ -80,7 +80,7 @@ class SqlProgram:
                     warnings.warn(message, UnboundedStateWarning, stacklevel=3)
         except SqlError as error:
             raise located(error, text, file, start) from error.__cause__
-        except (TypeError, ValueError) as error:  # raised by the DSL
+        except (TypeError, ValueError) as error:  # the DSL reports invalid arguments with these
             raise located(SqlError(str(error)), text, file, start) from error
         except RecursionError:
             raise located(SqlError("the query is nested too deeply: divide it"), text, file, start) from None
@@ -130,7 +130,8 @@ class SqlProgram:
         if not statement.is_materialized:
             if statement.options:
                 raise SqlError(f"only a materialized view has a topic and options; {_AS_VIEW}")
-            Binder(translation, self._tables).derived_table(query, "", statement.columns)  # finds errors early
+            # Translate the query now only to report its errors early.
+            Binder(translation, self._tables).derived_table(query, "", statement.columns)
             return NamedQuery(query, statement.columns, dict(self._tables))
         checked_name(statement.name, "a view")
         relation, columns = self._translated(query, statement.columns, translation)
@@ -173,13 +174,14 @@ class SqlProgram:
     def _finish(self, translation: Translation) -> None:
         """Record the SQL texts of a translated query, and its first warning about unbounded state.
 
-        Later warnings are dropped, because later steps grow as a consequence of the first.
+        Later warnings are dropped, because they are usually consequences of the first.
         """
         self._texts |= dict.fromkeys(translation.step_names, translation.texts)
         self._warnings += [SqlError(*warning) for warning in translation.warnings[:1]]
 
 
 def imported_function(statement: CreateFunction) -> Callable[..., Any]:
+    """Import the Python function that a CREATE FUNCTION names. Raise SqlError if that fails."""
     try:
         function: Callable[..., Any] = pkgutil.resolve_name(statement.target)
     except Exception as error:

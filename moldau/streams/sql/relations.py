@@ -1,4 +1,4 @@
-"""Defines `Relation`: a DSL stream together with what SQL knows about its rows."""
+"""Defines `Relation`: a DSL stream with facts about its rows, such as their key and time fields."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Changes(IntEnum):
     """What can happen to a row after it was emitted."""
 
     NONE = 0
-    CORRECTIONS = 1  # results of windows, which change only if idleness closed a window too early
+    CORRECTIONS = 1  # window results, which change only if an idle partition let a window close too early
     UPDATES = 2
 
 
@@ -33,7 +33,7 @@ class WindowBound(NamedTuple):
 class Relation:
     """A stream of SQL rows, with the facts about them that decide how later steps are built.
 
-    The values of `stream` are Structs with SQL's fields. Its retractions carry the old values.
+    The values of `stream` are Structs with the query's fields. A retraction carries the old value of its row.
 
     - `key` lists the fields that identify a current row; NULL counts as equal to NULL. It is empty if there is at most
       one row, and None if rows may repeat.

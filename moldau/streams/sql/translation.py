@@ -44,7 +44,10 @@ class Translation:
         self._steps: Counter[str] = Counter()
 
     def build(self, node: Node, needed: Iterable[str]) -> Relation:
-        """Add a node's steps. The result has at least its key, and those `needed` fields that the node provides."""
+        """Add a node's steps, and return its relation.
+
+        The relation has at least its key fields, and each `needed` field that the node can provide.
+        """
         return self._build(node, set(needed).intersection(node.fields), self)
 
     def new_field(self, like: str, kind: DuckDBPyType) -> str:
@@ -60,7 +63,10 @@ class Translation:
         return name
 
     def step_name(self, operation: str) -> str:
-        """Return the name for a stateful step. It does not depend on other views, so they can be edited freely."""
+        """Return a new name for a stateful step.
+
+        Steps are numbered per view, so editing one view does not rename the steps of another.
+        """
         self._steps[operation] += 1
         number = self._steps[operation]
         self.step_names.append(f"{self.view}-{operation}" + (f"-{number}" if number > 1 else ""))

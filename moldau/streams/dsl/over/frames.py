@@ -47,9 +47,9 @@ class Frame:
 class Reach(NamedTuple):
     """How far window functions read from the current row, in one direction.
 
-    A row is within reach if it is within any one of the limits. Peers are rows that are equal in the sort order.
-    `groups` counts the sets of peers beyond the current row's own set. It is -1 if the row's own peers need not be
-    read.
+    There are three limits: a number of `rows`, a number of `groups` of peers, and a `distance` in the sort key. A row
+    is within reach if any limit includes it. Peers are rows that are equal in the sort order. `groups` is 0 if only the
+    current row's peers are read, and -1 if even they are not.
     """
 
     rows: int = 0
@@ -77,11 +77,11 @@ class Bounds(NamedTuple):
     exclude: str | None
 
     def reach(self, direction: int) -> Reach:
-        """Return how far the offsets reach back (-1) or ahead (1). A missing bound does not count."""
+        """Return how far the frame reaches back (-1) or ahead (1). An unbounded end of the frame is ignored."""
         offset = max([0, *(direction * bound for bound in (self.start, self.end) if bound is not None)])
         if self.unit == "rows":
             return Reach(rows=int(offset), groups=0 if self.exclude in ("ties", "group") else -1)
         if self.unit == "groups":
             return Reach(groups=int(offset))
-        # Double a float offset to allow for rounding, which moves the bound by at most the offset itself.
+        # Use twice a float offset as a safety margin. Rounding can move the bound, but never by more than the offset.
         return Reach(groups=0, distance=2 * offset if isinstance(offset, float) else offset)

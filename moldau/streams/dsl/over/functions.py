@@ -35,7 +35,7 @@ class WindowFunction:
     """
 
     kind: str
-    aggregate: Aggregate | None = None  # also holds the argument of `nth_value`
+    aggregate: Aggregate | None = None  # for `nth_value`, this only carries the expression to read
     frame: Frame = _UP_TO_THE_ROW
     n: int = 1
     ignores_nulls: bool = False
@@ -139,7 +139,7 @@ def nth_value(of: str | Expr, n: int, frame: Frame = _UP_TO_THE_ROW, *, ignore_n
     Args:
         of: The field or expression.
         n: The row's place in the frame: 1 is the first, and -1 the last.
-        frame: The rows to choose from. The default is all up to the current one.
+        frame: The rows to choose from. The default is all rows up to and including the current row.
         ignore_nulls: Whether to skip the rows in which the value is null.
 
     Returns:
@@ -159,10 +159,10 @@ def running(aggregate: Aggregate, frame: Frame = _UP_TO_THE_ROW) -> WindowFuncti
     As in SQL, NaN is the largest float. Without values, a count is 0, a list is empty, and other results are null.
 
     Args:
-        aggregate: Any aggregate without `ties`, and `first` and `last` without `n`. These two and `collect` follow the
-            order of the rows. The approximate ones are computed exactly. An exception in an accumulator's `merge`
-            stops the program.
-        frame: The rows to aggregate. The default is all up to the current one.
+        aggregate: The aggregate. `ties` is not supported, and `first` and `last` do not support `n`. `first`, `last`
+            and `collect` use the sort order of the rows. Approximate aggregates are computed exactly. An exception in
+            an accumulator's `merge` stops the program.
+        frame: The rows to aggregate. The default is all rows up to and including the current row.
 
     Returns:
         A column for `Stream.over`.

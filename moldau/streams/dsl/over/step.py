@@ -3,8 +3,8 @@
 The arguments select one of three modes:
 
 - With `window`, a row is emitted when its window closes. The rows of open windows are stored.
-- Ordered by `record_timestamp()`, a row is emitted when the watermark is `grace` past it. The rows that later frames
-  can reach are stored.
+- If rows are ordered by `record_timestamp()`, a row is emitted when the watermark passes its timestamp plus `grace`. A
+  row is stored as long as the frames of later rows can include it.
 - Otherwise a row is emitted at once, and again whenever one of its columns changes.
 
 The first two modes are called timed, and produce a stream. The third produces a table.
@@ -121,7 +121,7 @@ class OverNode(OperatorNode):
         return reduce(Reach.including, reaches)
 
     def _number(self, offset: Offset | None, unit: str) -> float | None:
-        """Convert a frame offset to a number. For a range, the unit is that of the stored sort key."""
+        """Convert a frame offset to a number. A range offset is converted to the sort key's storage unit."""
         if not offset or (unit != "range" and isinstance(offset, int)):
             return offset if offset is None or isinstance(offset, int) else 0
         if not 1 <= len(self.order) <= 1 + self.is_ordered_by_time:
@@ -149,6 +149,7 @@ class OverNode(OperatorNode):
         return any(function.kind == "accumulate" for function in self.functions.values())
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
+        """Return whether a later step waits for this step's input table, so that its progress must be tracked."""
         return not self.is_timed and is_awaited(step)
 
     def __str__(self) -> str:
@@ -165,7 +166,7 @@ class OverNode(OperatorNode):
 def is_cumulative(function: WindowFunction) -> bool:
     """Return whether the function can be computed from a small running state stored with each row.
 
-    The state summarizes all rows up to its own, so the earlier rows need not be read again.
+    A row's state summarizes that row and all earlier rows, so the earlier rows need not be read again.
     """
     frame = function.frame
     return frame.start is None and frame.end is not None and not (function.aggregate and function.aggregate.grows)
@@ -183,7 +184,7 @@ def looks_ahead(function: WindowFunction) -> bool:
 
 
 def allows_limit(function: WindowFunction) -> bool:
-    """Return whether the function can be used with a rank limit, because it reads no later row."""
+    """Return whether the function can be used with a rank limit. That requires that it reads no later row."""
     return function.frame.unit == "rows" and not looks_ahead(function)
 
 
@@ -270,7 +271,8 @@ def _check_time(node: OverNode, source: Step) -> None:
     if node.is_ordered_by_time and node.window is None and any(map(looks_ahead, node.functions.values())):
         raise ValueError("a function that reads later rows is never final: order by a field, or give a window")
     for expr in node.expressions if source.is_updating else ():
-        is_repeated = node.is_timed and _is_timestamp(expr)  # a retraction has the original timestamp
+        # The timestamp is allowed here, because a retraction repeats the original record's timestamp.
+        is_repeated = node.is_timed and _is_timestamp(expr)
         if not is_repeated and any(name.startswith(RECORD_MARK) for name in fields_of(expr)):
             raise ValueError(f"{node.name} has updated input, so {expr!r} must be a field: add it with with_columns()")
 

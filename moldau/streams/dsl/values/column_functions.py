@@ -29,13 +29,14 @@ class ColumnFunctionExpr(OperationExpr):
 
 
 def map_columns(function: Callable[..., Any], *arguments: str | Expr, returns: Any) -> Expr:
-    """Return an expression that calls a function with whole columns, such as one of polars, NumPy or Arrow.
+    """Return an expression that passes whole columns to a function, such as a polars or NumPy function.
 
     Each result must depend only on the arguments in its own row. The function may run in another thread. If it raises,
     it is called again with parts of the batch, until the failing records are found.
 
-    On updated rows, an aggregation, a join or `over` calls it again to retract a row. If its result can change, compute
-    it in `with_columns` first, whose results are stored for retractions.
+    If rows can be updated, an aggregation, a join or `over` calls the function again to retract a row. If the function
+    may then return a different result, use it in an earlier `with_columns` step, which stores its results for
+    retractions.
 
     Args:
         function: Takes a `polars.Series` for each argument. Returns a Series, an array or a list of the same length.

@@ -32,7 +32,7 @@ ARITHMETIC = ("+", "-", "*", "/", "//", "%")
 DATE_PARTS = ("year", "month", "day", "weekday")
 EXACT_FLOAT_MAX = 1 << 53
 
-_PLACES_MAX = 28  # leaves ten digits before the point
+_PLACES_MAX = 28  # the maximum scale of a decimal, which leaves ten digits before the point
 _NUMBERS = ("int", "float")
 _TEXT_RESULTS = {
     "str.starts_with": FieldType.BOOL,
@@ -273,7 +273,9 @@ def _operand_type(name: str, operands: list[Expr], schema: FieldTypes) -> str:
     kind = decimal_type() if kind.family == "decimal" else kind.item if kind.family == "enum" and kind.item else kind
     is_small = all(isinstance(arg, LiteralExpr) and kind is FieldType.INT and _is_small(arg) for arg in known)
     if kind is FieldType.INT and (name == "/" or (is_small and name in ("<", "<=", ">", ">="))):
-        return "float"  # `> 3` does not imply integers; an integer too large for a float fails later
+        # A comparison such as `> 3` does not imply that the field holds integers, so read it as a float. An integer
+        # that is too large for a float then fails at run time.
+        return "float"
     type_name = list_type(kind).value if name == "list.contains" else kind.value
     return type_name if type_name in DECLARABLE else ""
 

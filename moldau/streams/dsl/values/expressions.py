@@ -162,8 +162,8 @@ class Expr:
             type: The new type: `int`, `float`, `str`, `bytes`, `Decimal`, `datetime` or `date`.
 
         Raises:
-            TypeError: Expressions do not support the type. If only the conversion is not supported, such as that of an
-                `int` to `bool`, the step that uses the expression raises the error.
+            TypeError: Expressions do not support the type. An unsupported conversion between supported types, such as
+                `int` to `bool`, raises this error later, when the expression is passed to a step.
         """
         return _call("cast", self, _declared(type))
 
@@ -278,7 +278,7 @@ class TextMethods:
         return _call("str.matches", self._text, _pattern(pattern))
 
     def extract(self, pattern: str, group: int = 1) -> Expr:
-        """Return an expression for a group of a regular expression's first match, which is null without a match.
+        """Return an expression for a capture group of the first regex match, or null if nothing matches.
 
         Args:
             pattern: The regular expression.
@@ -354,19 +354,19 @@ class ListMethods:
         return _call("list.get", self._items, _integer(index, "index"))
 
     def sum(self) -> Expr:
-        """Return an expression for the sum of the items that are not null, which is 0 if there are none."""
+        """Return an expression for the sum of the non-null items, or 0 if there are none."""
         return _call("list.sum", self._items)
 
     def mean(self) -> Expr:
-        """Return an expression for the mean of the items that are not null, which is null if there are none."""
+        """Return an expression for the mean of the non-null items, or null if there are none."""
         return _call("list.mean", self._items)
 
     def min(self) -> Expr:
-        """Return an expression for the smallest item that is not null, which is null if there is none."""
+        """Return an expression for the smallest non-null item, or null if there is none."""
         return _call("list.min", self._items)
 
     def max(self) -> Expr:
-        """Return an expression for the largest item that is not null, which is null if there is none."""
+        """Return an expression for the largest non-null item, or null if there is none."""
         return _call("list.max", self._items)
 
 
@@ -607,8 +607,8 @@ def col(name: str, type: Any = None) -> Expr:
     Args:
         name: The name of the field, or "a.b" for a nested one. A value of a plain type, such as `str`, has the single
             field "value".
-        type: The type of a field that is not declared, such as one of a plain dict. It is needed where the type does
-            not follow from the field's use, as in `sum(col("cents", int))`.
+        type: The type of an undeclared field, such as a field of a plain dict. It is needed where the type cannot be
+            inferred from the field's use, as in `sum(col("cents", int))`.
 
     Raises:
         TypeError: Expressions do not support the type.
@@ -671,7 +671,7 @@ def record_timestamp() -> Expr:
 
 
 def header(name: str, type: Any = str) -> Expr:
-    """Return an expression for the value of the record's last header with a name, which is null if there is none.
+    """Return an expression for the value of the last header with this name, or null if there is none.
 
     Args:
         name: The name of the header.

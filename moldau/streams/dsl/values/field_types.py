@@ -9,8 +9,8 @@
     list                            a list
     nested class                    a dict of its fields
 
-Only the types in the first row can be restored exactly from a column (`is_exact`). A value that merely passes through a
-step must keep its digits and its time zone, so other types must not be taken from a column.
+Only int, float, str, bool and bytes can be restored exactly from a column (`is_exact`). Other types may lose digits or
+a time zone. So a step that merely passes such a value on must take it from the original object, not from a column.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from moldau.streams.dsl.values.value_classes import constructor, fields_of_class
 
 WIDE_INTEGER_HINT = "; a decimal holds up to 38 digits, as in SQL's sum(x::DECIMAL(38, 0))"
 DECIMAL_DIGITS = 38
-DECIMAL_PLACES = 9  # unless a field declares its scale, as for Avro
-TYPE_MARK = "::"  # the column of col("n", int) is "n::int"
+DECIMAL_PLACES = 9  # the scale of a decimal field that does not declare one
+TYPE_MARK = "::"  # separates name and type in a column name: col("n", int) reads "n::int"
 RECORD_MARK = "\1"  # starts the name of a column that is derived from a record's key, timestamp or headers
 
 
@@ -52,7 +52,7 @@ class FieldType:
     item: FieldType | None = None
     fields: tuple[tuple[str, FieldType], ...] = ()
     scale: int = 0
-    is_padded: bool = False  # a Decimal keeps the trailing zeros of its scale
+    is_padded: bool = False  # whether a Decimal is padded with trailing zeros up to its scale
 
     INT: ClassVar[FieldType]
     FLOAT: ClassVar[FieldType]
@@ -124,7 +124,8 @@ def list_type(item: FieldType) -> FieldType:
 _NAMED = [FieldType.INT, FieldType.FLOAT, FieldType.STR, FieldType.BOOL, FieldType.BYTES]
 _NAMED += [FieldType.DATETIME, FieldType.DATE, FieldType.UUID, decimal_type()]
 _SCALARS = {kind.python: kind for kind in _NAMED}
-PRESENCE = "present"  # the column "n::present" is true or null, whatever the type of n
+# A pseudo-type for null checks. The column "n::present" is true if the field n has a value, and otherwise null.
+PRESENCE = "present"
 DECLARABLE = {kind.value: kind for kind in (*_NAMED, *map(list_type, _NAMED))}
 
 
@@ -155,7 +156,7 @@ def field_type(annotation: Any, within: Sequence[Any] = ()) -> FieldType:
 
 
 def _annotated(kind: FieldType, metadata: Sequence[Any]) -> FieldType:
-    """Return `kind`, with the scale that its `Annotated` metadata declare if it is a decimal."""
+    """For a decimal type, apply the scale from its `Annotated` metadata. Return other types unchanged."""
     for entry in metadata if kind.family == "decimal" else ():
         extra = getattr(entry, "extra", None) or {}
         scale = extra.get("scale", getattr(entry, "decimal_places", None))

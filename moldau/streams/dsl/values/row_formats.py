@@ -38,16 +38,19 @@ class RowFormat(Protocol):
     A conversion that fails raises ValueError. The format's `repr` serves as the fingerprint of the class.
     """
 
-    is_plain: bool  # the class's own JSON is also its JSON in a topic
+    is_plain: bool  # whether the class's default JSON encoding is also the one used in topics
     key_columns: Sequence[str]  # the columns that are read from the record key
     attributes: Mapping[str, str]  # the class's attribute names, by column
     columns: Mapping[str, Any]  # SQL types, by column
-    text_column: str | None  # the column that gets the whole value as text, whatever the format
+    text_column: str | None  # if set, this column receives the whole value as text, regardless of the format
     schema: CachedSchema | None  # the registered schema that defines the columns
-    options: tuple[object, ...]  # the part of the fingerprint that does not list the columns
+    options: tuple[object, ...]  # the settings that go into the fingerprint, besides the columns
 
     def key(self, payload: Payload) -> list[Any]:
-        """Return the values of `key_columns`. A key without a format is a `msgspec.Raw`."""
+        """Extract the values of `key_columns` from a record key.
+
+        If no key format is declared, the payload holds an undecoded `msgspec.Raw`.
+        """
 
     def row(self, payload: Payload, key: Sequence[Any] = (), unchanged: Collection[str] = ()) -> Any:
         """Convert a decoded payload to a row. The `unchanged` columns may be null: they are filled in later."""
@@ -61,7 +64,7 @@ class RowFormat(Protocol):
         """
 
     def captured_types(self) -> Mapping[str, mi.Type]:
-        """Return the types to which the columns of a change event are converted for `row`."""
+        """Return the types to which a change event's columns must be converted before `row` is called."""
 
     def to_json(self, row: Any) -> bytes: ...
 

@@ -70,7 +70,7 @@ class ValueType:
 
     @property
     def is_nested(self) -> bool:
-        """Whether a field may hold something mutable, or anything else that a column does not restore exactly."""
+        """Whether any field may be mutable, or have a type that a column cannot restore exactly."""
         return self.schema.is_open or bool(self.union) or not all(kind.is_exact for kind in self.schema.values())
 
     @property
@@ -105,7 +105,7 @@ class ValueType:
         if self.union:
             return [_at(self.union.field_value(value, path[0]), path[1:]) for value in values]
         whole = ".".join(path)
-        if self.schema.is_open and len(path) > 1:  # a key may contain dots
+        if self.schema.is_open and len(path) > 1:  # the dotted name may also be a literal dict key
             return [value[whole] if whole in value else _at(value, path) for value in values]
         if self.is_dict and len(path) == 1:
             return [value.get(whole) for value in values]
@@ -176,7 +176,8 @@ def value_type(kind: Any) -> ValueType:
         return ValueType(kind, FieldSchema({TEXT_FIELD: field_type(kind)}))
     if union := tagged_union(kind):
         schema = FieldSchema({field.name: field_type(field.type) for field in union.fields})
-        # Unlike `A | B`, this has a `__name__`. Stored shapes contain it, and it stays when a class is added.
+        # Use `typing.Union` because, unlike `A | B`, it has a `__name__`. That name is part of the description of
+        # stored state, and does not change when a class is added to the union.
         return ValueType(typing.Union[tuple(union.classes.values())], schema, union)  # noqa: UP007
     fields = fields_of_class(kind) if isinstance(kind, type) else None
     if fields is None:
@@ -196,7 +197,8 @@ def column_name(field: str, value: ValueType) -> str:
 def struct_type(name: str, fields: Sequence[ValueField], **options: Any) -> ValueType:
     """Generate a Struct class with these fields, and return its `ValueType`.
 
-    The fields' defaults appear only in derived schemas, where they make adding a field a compatible change.
+    The fields' defaults are not defaults of the Struct. They appear only in the registry schemas that are derived from
+    it, so that adding a field is a compatible change.
     """
     stated = {shapes.SCHEMA_DEFAULTS: {field.name: field.default for field in fields}}
     names = {field.name: field.encode_name for field in fields}

@@ -52,7 +52,7 @@ class ModelUnion(ABCMeta):
 
 
 class MixedType:
-    """The type of a field to which the classes of a union give different types."""
+    """Marks a field whose type differs between the classes of a union."""
 
 
 def tagged_union(annotation: Any) -> TaggedUnion | None:
@@ -96,7 +96,7 @@ def require_one_type(field: ValueField) -> Any:
 
 
 def _members(annotation: Any) -> list[Any]:
-    """Return the member types of a union, flattened. Any other type is its own only member."""
+    """Return the member types of a union, flattened. For any other type, return a list with just that type."""
     annotation = getattr(annotation, "__value__", annotation)  # unwrap the alias of a `type` statement
     if get_origin(annotation) is Annotated:
         return _members(get_args(annotation)[0])
@@ -112,5 +112,6 @@ def _merged(fields: Sequence[ValueField], class_count: int) -> ValueField:
     first = fields[0]
     if all(field.type == first.type for field in fields):
         return first if len(fields) == class_count else first.optional()
-    kind, *others = {field_type(field.type).python for field in fields}  # without constraints and None
+    # Compare the types again, ignoring constraints and `| None`.
+    kind, *others = {field_type(field.type).python for field in fields}
     return first._replace(type=MixedType if others or kind is Any else kind | None, default=None)

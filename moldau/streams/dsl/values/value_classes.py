@@ -1,6 +1,6 @@
 """Inspects and creates Structs, dataclasses, TypedDicts and pydantic models in a uniform way.
 
-The module never imports pydantic, because a program that defines a model has already imported it.
+The module never imports pydantic. It looks in `sys.modules`, where pydantic must be if a model exists.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def fields_of_class(cls: Any) -> tuple[ValueField, ...] | None:
 
 def _model_field(name: str, info: Any) -> ValueField:
     """Convert pydantic's description of a field to a `ValueField`."""
-    # Only the scale matters. The other metadata are validators, which an existing value has already passed.
+    # Keep only a decimal's scale from the metadata. The rest are validators, which the values have already passed.
     places = [meta.decimal_places for meta in info.metadata if getattr(meta, "decimal_places", None) is not None]
     kind = _runtime_type(info.annotation)
     kind = Annotated[kind, msgspec.Meta(extra={"scale": places[0]})] if places else kind

@@ -1,4 +1,7 @@
-"""Moves the aggregates and window functions of a query's expressions into nodes, and leaves fields in their place."""
+"""Extracts the aggregate and window function calls from a query's expressions.
+
+Each call is computed by a plan node. In the expression, it is replaced by the field that holds its result.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +87,7 @@ def _without_modifiers(node: exp.Expr, options: dict[str, Any]) -> exp.Expr:
 class AggregateCalls:
     """Collects the group keys and aggregate calls of one GROUP BY, and assigns a field to each.
 
-    `prepare` replaces the subqueries in an expression over the aggregation's input.
+    `prepare` is applied to each group key and aggregate call first. It replaces their subqueries with joined fields.
     """
 
     def __init__(self, translation: Translation, prepare: Callable[[exp.Expr], exp.Expr]) -> None:
@@ -101,7 +104,8 @@ class AggregateCalls:
             prepared = bare(self._prepare(value))
             name = prepared.name if isinstance(prepared, exp.Column) else self._new_field(like, prepared)
             self.groups[name] = prepared
-            if fields_in(prepared):  # do not replace a constant with the group's field elsewhere
+            # A constant key is not registered, so that equal constants elsewhere in the query stay constants.
+            if fields_in(prepared):
                 self._fields[identity(value)] = name
 
     def replaced(self, value: exp.Expr, like: str = "") -> exp.Expr:

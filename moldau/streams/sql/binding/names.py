@@ -40,8 +40,8 @@ class Names:
     def resolved(self, value: exp.Expr, grouped: Collection[str] | None = None) -> exp.Expr:
         """Return `value` with its names replaced by fields, and its subqueries by placeholders.
 
-        For HAVING, pass the `grouped` fields. Outside aggregates, an alias then takes precedence over a column that is
-        not grouped.
+        For HAVING, pass the GROUP BY fields as `grouped`. If a name outside an aggregate matches both an alias and an
+        ungrouped column, the alias is then used.
         """
 
         def resolve(part: exp.Expr) -> exp.Expr:
@@ -59,7 +59,7 @@ class Names:
                     return exp.PropertyEQ(this=node.this.copy(), expression=self._column(node, grouped))
                 case exp.Column():
                     return self._column(node, grouped)
-                case exp.Dot(expression=exp.Anonymous() as call):  # a.f(b) is f(a, b)
+                case exp.Dot(expression=exp.Anonymous() as call):  # rewrite the method call a.f(b) as f(a, b)
                     return resolve(
                         placed(exp.Anonymous(this=call.this, expressions=[node.this, *call.expressions]), call)
                     )

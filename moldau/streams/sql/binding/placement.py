@@ -18,7 +18,8 @@ _MIRRORED: dict[type, type] = {exp.GT: exp.LT, exp.GTE: exp.LTE, exp.EQ: exp.EQ}
 def filtered(node: Node, condition: exp.Expr) -> Node:
     """Return `node` filtered by a condition, with the filter pushed down where that saves state.
 
-    Otherwise the condition stays after earlier ones, because they may protect it from rows on which it fails.
+    If pushing down saves no state, the filters keep their order. An earlier filter may remove rows on which this
+    condition would raise an error.
     """
     match node:
         case Filter() | Computation() if _provides(node.input, condition):
@@ -39,7 +40,7 @@ def filtered(node: Node, condition: exp.Expr) -> Node:
 
 
 def _precedes(condition: exp.Expr, node: Node) -> bool:
-    """Return whether `condition` was pushed down only past stateless steps, which saves no state."""
+    """Return whether pushing `condition` down into `node` was useless, because it passed only stateless steps."""
     while isinstance(node, Filter | Computation):
         if isinstance(node, Filter) and node.condition is condition:
             return not isinstance(node.input, Over) or node.input.limit is None
@@ -48,7 +49,7 @@ def _precedes(condition: exp.Expr, node: Node) -> bool:
 
 
 def joined(join: Join, conditions: Sequence[exp.Expr]) -> Join:
-    """Return the join with further conditions.
+    """Return a copy of the join with these conditions added.
 
     A condition that reads only one side becomes a filter on that side, if the join drops that side's unmatched rows.
     """

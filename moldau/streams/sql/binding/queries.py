@@ -24,7 +24,8 @@ _ROW_CLAUSES = ("order", "limit", "offset")
 class NamedQuery:
     """A WITH query or a view, with the `tables` that were visible where it was defined.
 
-    Each use reads the `materialized` rows if it can, and otherwise computes the query again.
+    If `materialized` is set, a use of the view normally reads those existing rows. Otherwise each use computes the
+    query again.
     """
 
     query: exp.Expr
@@ -45,6 +46,7 @@ class Binder:
     needs_versions: bool = False
 
     def with_versions(self) -> Binder:
+        """Return a binder for the right side of an ASOF JOIN, which needs earlier versions of rows."""
         return replace(self, needs_versions=True)
 
     def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery:
@@ -155,9 +157,9 @@ def _aligned(sides: Sequence[BoundQuery], query: exp.SetOperation) -> dict[str, 
 
 
 def _value(node: Node, name: str) -> exp.Expr:
-    """Return a reference to the field `name`, or a plain NULL if the field is a selected NULL.
+    """Return a reference to the field `name`, or an untyped NULL if the field is defined as the constant NULL.
 
-    In a set operation, a plain NULL takes the type of the other sides.
+    In a set operation, an untyped NULL takes its type from the other queries.
     """
     while not isinstance(node, Computation) or name not in node.values:
         if not hasattr(node, "input"):

@@ -36,7 +36,7 @@ def reject_implied_order(node: Node, calls: Iterable[Call]) -> None:
 
 
 def _lost_order(node: Node) -> str:
-    """Return advice for an error if DuckDB would keep the rows of `node` in order, and otherwise ""."""
+    """Return an error text if `node` has a row order in DuckDB that a continuous query loses, or else ""."""
     while isinstance(node, Computation | Filter | TimeWindows | Over):
         if isinstance(node, Over) and isinstance(node.at, exp.Limit | exp.Fetch):
             return _OF_LIMIT

@@ -20,7 +20,8 @@ _NAMES_SHOWN = 30
 class Column(NamedTuple):
     """A column that a query can name, and the field that holds its value.
 
-    A hidden column is not part of `*`. A merged column was replaced by USING, so it must be qualified with its table.
+    A hidden column is not part of `*`. A merged column is one of the two columns that a USING join has combined. It can
+    still be used, but only with its table name.
     """
 
     name: str

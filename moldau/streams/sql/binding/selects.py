@@ -33,7 +33,7 @@ _ZERO_IF_EMPTY = ("count", "approx_count_distinct", "regr_count", "entropy")
 
 
 class SelectBinder:
-    """Translates one SELECT. The constructor resolves FROM and the selected columns; `bound` does the rest."""
+    """Translates one SELECT. The constructor resolves FROM and the select list, and `bound()` the other clauses."""
 
     def __init__(self, binder: QueryBinder, select: exp.Select, outer: Scope | None) -> None:
         reject_other_clauses(select, (*_CLAUSES, "order", "limit", "offset"))
@@ -108,7 +108,7 @@ class SelectBinder:
 
     def _order_by(self) -> list[Ordering]:
         terms = orderings(self._select.args.get("order"))
-        if terms and isinstance(terms[0].value, exp.Var):  # ALL
+        if terms and isinstance(terms[0].value, exp.Var):  # ORDER BY ALL sorts by every selected column
             return [terms[0]._replace(value=item.value) for item in self._items]
         return [term._replace(value=self._term(term.value)) for term in terms]
 
@@ -154,7 +154,8 @@ class SelectBinder:
         if not groups and not calls.calls:
             raise SqlError("this query has neither a group nor an aggregate: add one, or use WHERE", clause or having)
         reject_implied_order(self._rows.node, calls.calls.values())
-        at = clause if clause and clause.expressions else self._select  # GROUP BY ALL has no source position
+        # `at` is the position for error messages. GROUP BY ALL has no position, so the SELECT is used.
+        at = clause if clause and clause.expressions else self._select
         self._rows.node = Aggregation(self._rows.node, calls.groups, calls.calls, at)
         self._rows.filter(conditions)
         self._is_single = not groups

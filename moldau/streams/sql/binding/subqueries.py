@@ -27,7 +27,8 @@ _HAS_MATCH = {"<": "x < high", "<=": "x <= high", ">": "x > low", ">=": "x >= lo
 class SubqueryUse(exp.Expression):
     """A placeholder for a subquery in an expression. `this` is the subquery's number.
 
-    `kind` is EXISTS, VALUE, or the operator that compares `expressions` with ANY row of the subquery.
+    `kind` is EXISTS, VALUE for a scalar subquery, or a comparison operator. With an operator, the placeholder means
+    `expressions OPERATOR ANY (subquery)`.
     """
 
     arg_types = {"this": True, "kind": True, "expressions": False}
@@ -49,7 +50,8 @@ def correlation_keys(
             raise unsupported("this condition of a subquery", condition, advice)
         inner, outer = sides
         kinds = [translation.type_of(value) for value in (inner, filled("coalesce(a, b)", a=inner, b=outer))]
-        if kinds[0] != kinds[1] and "INT" not in str(kinds[1]):  # different values may become equal
+        # Cast before grouping, because distinct values may become equal in the type that the comparison uses.
+        if kinds[0] != kinds[1] and "INT" not in str(kinds[1]):
             inner = cast(inner, kinds[1])
         node, (name,) = as_fields(node, [("key", inner)], translation)
         equalities.append(placed(type(condition)(this=field(name), expression=outer.copy()), condition))
@@ -144,7 +146,8 @@ class Subqueries:
     ) -> list[exp.Expr]:
         """Left-join a subquery that has at most one row per key, and return the fields that hold `values`."""
         node, names = as_fields(node, [("found", value) for value in values], self._translation)
-        # A subquery may be joined twice, and the sides of a join must not share a field.
+        # Give the fields new names, because a subquery may be joined twice and the sides of a join must not share a
+        # field.
         types = self._translation.types
         used = dict.fromkeys([*(key.this.name for key in keys), *names])
         new = {name: self._translation.new_field(name, types[name]) for name in used}
@@ -164,4 +167,5 @@ class Subqueries:
 
 
 def as_condition(value: exp.Expr, translation: Translation) -> exp.Expr:
+    """Return the expression as a boolean, adding a cast if it has another type."""
     return bare(value) if translation.type_of(value).id == "boolean" else filled("CAST(v AS BOOLEAN)", v=value)

@@ -28,7 +28,7 @@ def bare(node: exp.Expr) -> exp.Expr:
 
 
 def operand(node: exp.Expr) -> exp.Expr:
-    """Return a copy of an expression, in parentheses if needed, that is safe as an operand of any operator."""
+    """Return a copy of an expression that is safe to use as an operand. Add parentheses if needed."""
     is_closed = isinstance(node, exp.Column | exp.Literal | exp.Paren | exp.Anonymous)
     return node.copy() if is_closed else exp.Paren(this=node.copy())
 
@@ -64,7 +64,7 @@ def placed(node: exp.Expr, at: exp.Expr) -> exp.Expr:
 
 
 def filled(template: str, /, **values: exp.Expr) -> exp.Expr:
-    """Parse an expression, and replace its columns with `values`."""
+    """Parse a SQL template, and replace each column name in it with the keyword argument of that name."""
     return _unplaced(template).transform(
         lambda node: operand(values[node.name]) if isinstance(node, exp.Column) else node
     )

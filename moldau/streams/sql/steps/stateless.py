@@ -62,7 +62,7 @@ class _ItemRows:
     row: type
 
     __name__ = "unnest"
-    keeps_fields = True  # see `column_origin`
+    keeps_fields = True  # tells `column_origin` that the other fields pass through unchanged
     python_functions = ()  # it calls no user function, so its results need not be stored for retractions
 
     def __call__(self, value: Any) -> list[Any]:

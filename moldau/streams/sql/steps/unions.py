@@ -1,4 +1,7 @@
-"""Builds UNION ALL. If every input has a key, a result's key is the input's number plus that key."""
+"""Builds the steps of UNION ALL.
+
+If every input has a key, a result row's key is the number of its input followed by its original key.
+"""
 
 from __future__ import annotations
 

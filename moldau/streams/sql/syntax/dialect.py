@@ -40,7 +40,8 @@ class VerbatimParser(DuckDBParser):
     FUNCTIONS: ClassVar[Any] = {}
     ARRAY_CONSTRUCTORS: ClassVar[Any] = {}  # otherwise `list(a)[1]` would be parsed as an array literal
     SUPPORTS_MULTI_PART_INTERVAL_ADD = False
-    LAMBDAS: ClassVar[Any] = {TokenType.FARROW: DuckDBParser.LAMBDAS[TokenType.FARROW]}  # `->` extracts JSON
+    # Do not parse `->` as a lambda, because it is the operator that extracts JSON.
+    LAMBDAS: ClassVar[Any] = {TokenType.FARROW: DuckDBParser.LAMBDAS[TokenType.FARROW]}
     FUNCTION_PARSERS: ClassVar[Any] = {name: DuckDBParser.FUNCTION_PARSERS[name] for name in _WITH_KEYWORDS}
     FUNC_TOKENS: ClassVar[Any] = DuckDBParser.FUNC_TOKENS | {TokenType.SESSION, TokenType.APPLY}
 
@@ -50,7 +51,7 @@ class VerbatimParser(DuckDBParser):
         hint = "" if re.search(r"<class|<Token|Unexpected token", message) else f": {message[0].lower()}{message[1:]}"
         error = _ParseErrorAt(f"syntax error at {repr(token.text) if token else 'the end of the statement'}{hint}")
         error.index = token.start if token else self._prev.end + 1
-        error.errors = [{}]  # sqlglot adds its context there
+        error.errors = [{}]  # sqlglot expects an entry here, to which it adds context
         raise error
 
     def _warn_unsupported(self) -> None:
@@ -71,7 +72,10 @@ class VerbatimParser(DuckDBParser):
         return self._started(super()._parse_unary, *args, **options)
 
     def _parse_type(self, *args: Any, **options: Any) -> Any:
-        """Parse like sqlglot, but read a lone `interval` or a type name such as `text[1]` as a column."""
+        """Parse a type as sqlglot does, except for two cases that are columns.
+
+        These are `interval` without a value after it, and a type name with an index, such as `text[1]`.
+        """
         if self._curr.token_type is TokenType.INTERVAL and self._next.token_type not in _INTERVAL_STARTS:
             return self._parse_id_var() if options.get("fallback_to_identifier") else self._parse_column()
         is_indexed = self._curr.token_type in self.TYPE_TOKENS and self._next.token_type is TokenType.L_BRACKET
@@ -132,7 +136,7 @@ class VerbatimParser(DuckDBParser):
         """Parse a MAP constructor. Return None if `map` is the name of a column here."""
         if self._curr.token_type in (TokenType.L_PAREN, TokenType.L_BRACE):
             return super()._parse_map()
-        self._retreat(self._index - 1)  # it is a column
+        self._retreat(self._index - 1)  # step back, so that `map` is parsed as a column
         return None
 
     def _parse_column_ops(self, this: exp.Expr | None) -> exp.Expr | None:
@@ -160,7 +164,7 @@ class VerbatimParser(DuckDBParser):
         return self._parse_bracket(whole.this.pop())
 
     def _parse_function_args(self, alias: bool = False) -> Any:
-        self._match(TokenType.TABLE)  # as in Flink's tumble(TABLE bids, ...)
+        self._match(TokenType.TABLE)  # skip the optional keyword in Flink's tumble(TABLE bids, ...)
         return super()._parse_function_args(alias)
 
 
@@ -178,7 +182,8 @@ class _VerbatimGenerator(DuckDBGenerator):
 
     def datatype_sql(self, expression: exp.DataType) -> str:
         text = super().datatype_sql(expression)
-        return f"FLOAT{text.removeprefix('REAL')}" if text.startswith("REAL(") else text  # only FLOAT has a precision
+        # Sqlglot writes FLOAT(p) as REAL(p), but DuckDB accepts a precision only after FLOAT.
+        return f"FLOAT{text.removeprefix('REAL')}" if text.startswith("REAL(") else text
 
 
 class VerbatimDuckDB(DuckDB):
@@ -186,6 +191,7 @@ class VerbatimDuckDB(DuckDB):
     Generator = _VerbatimGenerator
 
     def to_json_path(self, path: exp.Expr | None) -> exp.Expr | None:
+        """Keep a JSON path as it was written, instead of parsing it."""
         return path
 
 

@@ -11,14 +11,14 @@ _EXCERPT_WIDTH = 100
 
 
 class SqlError(ValueError):
-    """A SQL statement is not valid or not supported. The message shows the place.
+    """A SQL statement is not valid or not supported. The message shows where the problem is.
 
     Args:
-        reason: The cause, and the next step.
-        at: The part of the statement, or its index in the text.
+        reason: What is wrong, and how to fix it.
+        at: The syntax node that has the problem, or its index in the text.
 
     Attributes:
-        reason: The message without the place.
+        reason: The message without the position.
         line: The line, counted from 1, or None if it is not known.
         column: The column, counted from 1, or None if it is not known.
     """
@@ -32,7 +32,7 @@ class SqlError(ValueError):
 
 
 class UnboundedStateWarning(UserWarning):
-    """A continuous query stores more the longer it runs. The message says what it stores, and how to limit that."""
+    """The state of a continuous query grows without bound. The message says why, and how to limit it."""
 
 
 def start_of(node: exp.Expr) -> int | None:

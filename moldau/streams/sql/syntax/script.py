@@ -1,4 +1,4 @@
-"""Divides a script into statements, and reads the declarations that DuckDB does not have."""
+"""Splits a script into statements, and parses the declarations that Moldau adds to DuckDB's SQL."""
 
 from __future__ import annotations
 

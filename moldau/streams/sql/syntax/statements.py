@@ -10,7 +10,10 @@ from sqlglot import exp
 
 
 class Option(NamedTuple):
-    """A value of `WITH (...)` as text. `INTERVAL 5 SECONDS` is "5 SECONDS", `TRUE` is "true" and `NULL` is "none"."""
+    """The value of one option in `WITH (...)`, as text.
+
+    For example, `INTERVAL 5 SECONDS` becomes "5 SECONDS", `TRUE` becomes "true", and `NULL` becomes "none".
+    """
 
     value: str
     start: int

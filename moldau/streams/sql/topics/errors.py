@@ -6,4 +6,4 @@ from moldau.streams.sql.syntax.errors import SqlError
 
 
 class SchemaUnavailable(SqlError):
-    """A table's columns come from the registry, which is unreachable or has no schema for it yet. You can retry."""
+    """A table's schema cannot be read yet: the registry is unreachable, or has no such schema. You can retry."""

@@ -1,4 +1,4 @@
-"""Notices records that have none of a table's columns, and would silently become rows of NULLs."""
+"""Detects records that have none of a table's columns. They would otherwise silently become rows of NULLs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads intervals from text without calling DuckDB, which would take a millisecond for each."""
+"""Parses SQL intervals in Python, because a call to DuckDB would take a millisecond per value."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ from datetime import timedelta
 from fractions import Fraction
 from typing import NamedTuple
 
-_SORT_BIAS = 2 * 10**22  # as in `values.conversions`
+# Added to an interval's length so that the digits sort correctly. It must match the bias in `values.conversions`.
+_SORT_BIAS = 2 * 10**22
 _SECOND = 10**6
 _DAY = 86_400 * _SECOND
 _MONTH_DAYS = 30
 
-# The part of an interval that each unit counts, and its factor.
+# Maps each unit to the field of `Interval` that it adds to, and to its multiplier.
 _UNITS = {
     name: (part, factor)
     for names, part, factor in (
@@ -45,7 +46,7 @@ class Interval(NamedTuple):
         return (self.months * _MONTH_DAYS + self.days) * _DAY + self.micros
 
     def carried(self) -> str:
-        """Return the interval as the DSL stores it: digits that sort by length, a space, and DuckDB's text."""
+        """Return the interval in the DSL's string form: a sortable number, a space, and DuckDB's text."""
         years = int(self.months / 12)
         counts = {"year": years, "month": self.months - 12 * years, "day": self.days}
         parts = [f"{count} {unit}{'s' * (abs(count) != 1)}" for unit, count in counts.items() if count]

@@ -18,7 +18,7 @@ from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import CreateTable, CreateView
 from moldau.streams.sql.topics.intervals import parse_interval
 
-TEXT = "text"  # the format of a table whose only value column is the whole value
+TEXT = "text"  # in this format, the whole record value is read into a single column
 
 Parsers = Mapping[str, Callable[[str], Any]]
 
@@ -62,7 +62,7 @@ def _optional_duration(text: str) -> timedelta | None:
 def _renames(text: str) -> tuple[DeclaredRename, ...]:
     """Parse the `renames` option, which is a JSON array or a Python list of tuples."""
     try:
-        # Errors print the Python form.
+        # The Python form is accepted too, because error messages suggest the renames in that form.
         items = literal_eval(text) if text.startswith("[(") else msgspec.json.decode(text)
         return checked_renames(msgspec.convert(items, list[DeclaredRename]))
     except (msgspec.DecodeError, SyntaxError, RecursionError):

@@ -40,7 +40,7 @@ _TYPES = {
         "FLOAT": "float float32 FloatValue",
         "DOUBLE": "double number float64 DoubleValue",
         "VARCHAR": "string enum StringValue",
-        "DECIMAL(38, 9)": "VariableScaleDecimal Decimal",  # a value with more digits fails
+        "DECIMAL(38, 9)": "VariableScaleDecimal Decimal",  # a value with more digits is rejected when it is read
         "BLOB": "bytes fixed BytesValue",
         "UUID": "uuid Uuid",
         "DATE": "date Date",
@@ -52,7 +52,8 @@ _TYPES = {
     for name in names.split()
 }
 _LOCAL_TIMESTAMPS = tuple(f"io.debezium.time.{unit}Timestamp" for unit in ("", "Micro", "Nano"))
-_PROTOBUF_SCALARS = ("", "int32", "int64", "uint32", "uint64", "double", "float", "bool", "enum", "string")  # cpp_type
+# The type names, indexed by the `cpp_type` of a Protobuf field descriptor.
+_PROTOBUF_SCALARS = ("", "int32", "int64", "uint32", "uint64", "double", "float", "bool", "enum", "string")
 _PROTOBUF_PACKAGES = ("google.protobuf", "google.type", "confluent.type")
 
 
@@ -102,7 +103,10 @@ def schema_type(schema: CachedSchema) -> DuckDBPyType:
 
 
 def _scalar(column: ColumnType, *other_names: object) -> DuckDBPyType:
-    """Return the SQL type for a scalar's logical type name, or else for `other_names`, or else JSON."""
+    """Return the SQL type for a scalar.
+
+    Try its logical type name first, and then `other_names`. If no name is known, return JSON.
+    """
     if column.name == "Decimal" and column.scale is not None and 0 <= column.scale <= DECIMAL_DIGITS:
         return duckdb.decimal_type(DECIMAL_DIGITS, column.scale)
     return DuckDBPyType(next(filter(None, map(_TYPES.get, map(str, (column.name, *other_names)))), "JSON"))

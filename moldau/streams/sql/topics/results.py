@@ -37,7 +37,9 @@ class QueryResult:
         self._attributes = {name: attribute for attribute, name in reversed(passed.items())}
         if relation.key is not None:
             stream = stream.with_key(list(relation.key))
-        elif relation.changes is Changes.CORRECTIONS:  # rows that share a key would seem to replace each other
+        # Remove the record key. It does not identify a row, so readers would wrongly take rows with the same key for
+        # updates.
+        elif relation.changes is Changes.CORRECTIONS:
             stream = stream.with_key(None)
         self.stream: Stream = selected_as(stream, self.rows.value, passed)
         if relation.changes is Changes.UPDATES:

@@ -34,16 +34,18 @@ from moldau.worker.class_fields import ROW_FORMAT
 if TYPE_CHECKING:
     from moldau.serialization.schema_cache import CachedSchema
 
-_BINARY_KEY_BYTES = 4  # Java's int; a key with a schema id is longer
-_UNTYPED_TEXT = ("msgpack", "protobuf")  # in these formats, JSON is written as a string, and no schema marks it
+_BINARY_KEY_BYTES = 4  # the size of the shortest binary key that is detected, a Java int
+# In these formats, a JSON column is written as a plain string, and no schema marks it as JSON.
+_UNTYPED_TEXT = ("msgpack", "protobuf")
 
 
 class SqlRows:
     """Converts the rows of a SQL table or view from and to their topic format; implements `RowFormat`.
 
     `value` describes the generated row class, and `required` lists the NOT NULL columns. `form` and `key_form` are the
-    formats to read; they decide whether a JSON column arrives as a string. `significant` holds the columns that are
-    part of the fingerprint. Stored rows may lack the other columns.
+    formats of the topic's values and keys. They decide whether a JSON column arrives as a string. `significant` holds
+    the columns that are part of the fingerprint, which detects edits to the program. Stored rows may lack the other
+    columns.
     """
 
     def __init__(
@@ -110,7 +112,7 @@ class SqlRows:
             return _canonical((read_fields(self._key_readers, key, types) or {}).values())
         if len(columns) == 1 and (not isinstance(key, dict) or self._has_document_key):
             return _canonical([self._key_readers[columns[0]](key, types)])
-        if isinstance(key, dict):  # a captured column may have been renamed
+        if isinstance(key, dict):  # match by position, because a key column may have been renamed at the source
             parts = [(part, types.of(name)) for name, part in key.items()]
             places = {folded(column): place for place, column in enumerate(columns)}
             if any(places.get(folded(name), place) != place for place, name in enumerate(key)):
@@ -162,7 +164,8 @@ class SqlRows:
         if fields is None:
             raise ValueError("the value is JSON's null, not an object")
         for column, part in zip(self.key_columns, key, strict=False):
-            if (cell := fields[column]) is not None and cell != part and repr(cell) != repr(part):  # repr handles NaN
+            # The reprs are compared too, because NaN is not equal to itself.
+            if (cell := fields[column]) is not None and cell != part and repr(cell) != repr(part):
                 raise ValueError(
                     f"the primary key column {column} is {part!r:.60} in the record key, but {cell!r:.60} in the "
                     "value; check the order of PRIMARY KEY, and key_format"

@@ -38,7 +38,7 @@ def _header_entries(cells: pl.Series) -> list[list[dict[str, str | None]]]:
     ]
 
 
-# The columns that are not in `*`.
+# The metadata columns, each with its type and expression. `SELECT *` does not include them.
 RECORD_COLUMNS: Mapping[str, tuple[DuckDBPyType, Expr]] = {
     KEY: (VARCHAR, record_key(str)),
     TIMESTAMP: (TIMESTAMP_TZ, record_timestamp().cast(datetime)),
@@ -62,7 +62,10 @@ def selected_as(stream: Stream, result: ValueType, values: Mapping[str, str | Ex
 def selected_fields(
     stream: Stream, values: Mapping[str, str | Expr], translation: Translation, declared: str = ""
 ) -> Stream:
-    """Select the fields of a query, without the aliases, defaults and constraints that the input's class may have."""
+    """Add a step that selects a query's fields into a new, plain row class.
+
+    The new class has none of the aliases, defaults and constraints that the input's class may have.
+    """
     values = values or {translation.new_field("row", DuckDBPyType("BOOLEAN")): lit(True)}
     result = row_type("Row", {name: field_type(translation.types[name]).python for name in values})
     return selected_as(stream, result, values, declared)
@@ -72,13 +75,14 @@ def selected_fields(
 class _Conversion:
     """Wraps a function that converts rows, to keep its code out of the program's fingerprint.
 
-    Only the description in `columns` is fingerprinted, so a new release of Moldau needs no rebuild.
+    The fingerprint detects edits that require a state rebuild. It covers only the description in `columns`, so
+    upgrading Moldau does not trigger a rebuild.
     """
 
     columns: str
     convert: InitVar[Callable[[Any], Any]]
 
-    keeps_fields = True  # see `column_origin`
+    keeps_fields = True  # tells `column_origin` that the fields keep their meaning
 
     def __post_init__(self, convert: Callable[[Any], Any]) -> None:
         self._convert = convert

@@ -27,7 +27,8 @@ from moldau.streams.sql.topics.value_writers import Target
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import sql_type
 
-_CARRIED = (FieldType.DATETIME, FieldType.DATE, FieldType.UUID)  # SQL uses these and the exact types unconverted
+# SQL steps can use these types without conversion, in addition to the types with `is_exact`.
+_CARRIED = (FieldType.DATETIME, FieldType.DATE, FieldType.UUID)
 
 
 class StreamSource:
@@ -124,7 +125,7 @@ def _group_columns(step: Step) -> list[str]:
 
 
 def _time_offsets(step: Step) -> dict[str, int]:
-    """Return the known event-time fields of a step, each with the milliseconds from it to the timestamp."""
+    """Map each known event-time field of a step to (record timestamp - field value) in milliseconds."""
     what, schema = step.what, step.value.schema
     if isinstance(what, SourceNode) and isinstance(what.timestamp, str):
         return {what.timestamp: 0} if schema.get(what.timestamp) in (FieldType.INT, FieldType.DATETIME) else {}

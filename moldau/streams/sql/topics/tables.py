@@ -86,7 +86,9 @@ class DeclaredTable:
             self.time_column = self._time_column(*statement.options["timestamp"])
         required = [declaration.name for declaration in declarations if declaration.is_required]
         form = self._take_format()
-        has_decoded_json = "changes" in self.options or not statement.columns  # the registry calls a string TEXT
+        # In these two cases, a JSON column never arrives as an unmarked string. If the columns come from the registry,
+        # a string field becomes a TEXT column.
+        has_decoded_json = "changes" in self.options or not statement.columns
         self.rows = SqlRows(
             "Row",
             self.columns,
@@ -97,12 +99,14 @@ class DeclaredTable:
             key_form=self.options.get("key_format", JSON),
             schema=schema,
         )
-        # A new column that no query reads needs no rebuild. For stored rows, `FieldEdits` tracks declared columns.
+        # Start the fingerprint with only the key and time columns, so that adding an unused column needs no rebuild. A
+        # keyed table with declared columns keeps them all, and `FieldEdits` handles changes to them.
         if schema is not None or not self.primary_key:
             self.rows.significant = {*self.primary_key, *filter(None, [self.time_column])}
 
     @property
     def is_read(self) -> bool:
+        """Whether any query reads this table."""
         return bool(self._streams)
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
@@ -146,13 +150,14 @@ class DeclaredTable:
         """Return the row attribute of a declared column, or the expression for a metadata column."""
         if column in self.columns:
             return self.rows.attributes[column]
-        # A keyed table's rows keep their records' times.
+        # In a stream, the time column replaces the record timestamp, so read the original from the source. A keyed
+        # table's rows keep their original timestamps.
         if column == TIMESTAMP and self.time_column and not self.primary_key:
             return SOURCE_TIMESTAMP.cast(datetime)
         return RECORD_COLUMNS[column][1]
 
     def _take_format(self) -> str:
-        """Return the table's format. Remove "text" from `options`, because `rows` handles it, not the DSL."""
+        """Return the table's format. If it is "text", remove it from `options`, because the DSL does not know it."""
         if (form := str(self.options.get("format", JSON))) == TEXT:
             if len(self._statement.columns) != len(self.primary_key) + 1 or "changes" in self.options:
                 reason = "format = 'text' needs one column besides the primary key, as in (line TEXT), and no changes"
@@ -204,6 +209,7 @@ class DeclaredTable:
 
 
 def _column_type(declaration: ColumnDeclaration, scalars: Scalars) -> DuckDBPyType:
+    """Parse a declared column's SQL type. Raise SqlError if it is unknown or not supported."""
     try:
         kind = scalars.connection.sqltype(declaration.type)
         field_type(kind)

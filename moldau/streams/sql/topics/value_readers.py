@@ -1,7 +1,7 @@
 """Converts decoded values of any format to the DSL's representation of their SQL types.
 
-FLOAT and DOUBLE round, and TIMESTAMP and TIMESTAMPTZ drop nanoseconds, as in DuckDB. A reader raises ValueError for any
-other value that its type cannot hold.
+As in DuckDB, FLOAT and DOUBLE values are rounded, and TIMESTAMP and TIMESTAMPTZ values lose their nanoseconds. In all
+other cases, a reader raises ValueError if the type cannot hold a value exactly.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from moldau.streams.sql.values.types import (
     precision_and_scale,
 )
 
-ValueReader = Callable[[Any, ColumnType], Any]  # also takes what the record's schema says about the value
+ValueReader = Callable[[Any, ColumnType], Any]  # takes a value, and its type according to the record's schema
 
 INT64 = range(-(1 << 63), 1 << 63)
 
@@ -47,7 +47,7 @@ _UNIT_MICROS = {"timestamp_s": 10**6, "timestamp_ms": 1000}
 _NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")
 _EPOCH_TEXT = re.compile(r"-?\d+")
 _FLOAT32 = struct.Struct("<f")
-_BOOLEANS = {True: True, False: False, "true": True, "false": False}  # 1 and 0 equal the first two
+_BOOLEANS = {True: True, False: False, "true": True, "false": False}  # 1 and 0 also match, as True and False
 _ASCII_LOWER = {code: code + 32 for code in range(ord("A"), ord("Z") + 1)}
 
 
@@ -248,6 +248,7 @@ def _timestamp(zone: tzinfo, unit_micros: int, value: Any) -> datetime:
 
 
 def _exact_timestamp(value: Any) -> datetime:
+    """Convert a value to a UTC datetime. Raise ValueError if it is more precise than microseconds."""
     _check_nanoseconds(value)
     return _timestamp(UTC, 1, value)
 

@@ -32,10 +32,12 @@ from moldau.streams.sql.values.types import (
     precision_and_scale,
 )
 
-_ESCAPED = re.compile(r'["\\\x00-\x1f]')  # msgspec allows none of these in an encoded name
+_ESCAPED = re.compile(r'["\\\x00-\x1f]')  # the characters that msgspec rejects in a field's encoded name
 
 
 class Target(Enum):
+    """The kind of output for which values are converted."""
+
     JSON = 0
     TYPED = 1  # MessagePack, Avro and JSON Schema
     PROTOBUF = 2

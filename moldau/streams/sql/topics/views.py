@@ -33,11 +33,11 @@ KEEP = timedelta(minutes=10)
 
 
 class WrittenTopics:
-    """Checks that each view has a topic of its own. Methods raise SqlError."""
+    """Tracks the topics that views write to, and raises SqlError if another use of a topic conflicts."""
 
     def __init__(self) -> None:
-        self.appended: list[str] = []  # the topics of the views that do not update
-        self._views: dict[str, str] = {}  # by topic
+        self.appended: list[str] = []  # the topics of append-only views
+        self._views: dict[str, str] = {}  # maps each topic to the name of the view that writes it
         self._tables: list[DeclaredTable] = []
 
     def add_table(self, table: DeclaredTable) -> None:
@@ -67,8 +67,8 @@ class WrittenTopics:
     def _check_tables(self) -> None:
         """Raise SqlError if a table reads a view's topic and would keep outdated rows after a rebuild.
 
-        A rebuild reaches the topic's readers only as corrections. These need an updating view and a table with a
-        primary key.
+        A rebuild recomputes a view, and then writes updates and tombstones for the rows that have changed. A table that
+        reads the topic can apply them only if the view is an updating view and the table has a primary key.
         """
         for table in self._tables:
             topic = table.options["topic"]
@@ -116,8 +116,8 @@ def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, 
 def _keep_for_queries(name: str, relation: Relation, result: QueryResult, keep: timedelta) -> None:
     """Add a step that keeps a view's recent rows for queries.
 
-    A field at a fixed distance before the timestamp is taken as the start of a tumbling or hopping window. That
-    distance gives the window's size.
+    For results of tumbling or hopping windows, the step needs the window size. A result's timestamp is the last
+    millisecond of its window, so the size is the distance from the window's start field to the timestamp, plus one.
     """
     start_offset_ms = max(relation.times.values(), default=0) if relation.changes is Changes.CORRECTIONS else 0
     window_ms = start_offset_ms + 1 if start_offset_ms > 0 else None

@@ -15,7 +15,8 @@ _CONFIG: dict[str, str | bool | int | float | list[str]] = {
     "python_enable_replacements": False,
 }
 
-# Listed here because DuckDB's catalog does not distinguish them from functions that depend only on the time zone.
+# The functions that read the clock. They are listed by hand, because DuckDB's catalog does not distinguish them from
+# functions that depend only on the time zone.
 CLOCK_FUNCTIONS = frozenset(
     {"ago", "now", "today", "transaction_timestamp", "get_current_time", "get_current_timestamp", "proctime"}
     | {"current_date", "current_time", "current_timestamp", "current_localtime", "current_localtimestamp"}
@@ -30,7 +31,7 @@ ROW_GENERATORS = frozenset({"unnest", "unlist", "generate_subscripts", "regexp_s
 
 
 def connect() -> duckdb.DuckDBPyConnection:
-    """Open a database that reaches no files or networks, and does not depend on the host's locale."""
+    """Open a DuckDB database that has no file or network access, and ignores the host's locale."""
     connection = duckdb.connect(config=_CONFIG)
     connection.execute("SET GLOBAL TimeZone = 'UTC'; SET GLOBAL Calendar = 'gregorian'")
     return connection

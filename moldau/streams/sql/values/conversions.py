@@ -44,7 +44,7 @@ def restored(value: str, kind: DuckDBPyType) -> str:
     if kind.id == "null":
         return "NULL"
     if kind.id in LOCAL_TIMESTAMPS:
-        value = f"make_timestamp(epoch_us({value}))"  # a cast would use the time zone
+        value = f"make_timestamp(epoch_us({value}))"  # a cast would shift the value by the session's time zone
     elif kind.id in ("enum", "interval"):
         value = f"substr({value}, strpos({value}, ' ') + 1)"
     return _assembled(_with_members(value, kind, restored), kind)

@@ -20,7 +20,8 @@ from moldau.streams.sql.values.catalog import reason_of
 from moldau.streams.sql.values.conversions import arrow_type, carried, carried_column, quoted, restored, to_arrow
 from moldau.streams.sql.values.types import field_type
 
-_EXPLAINED_FAILURES = 16  # the most per batch, because getting DuckDB's reason takes one query per row
+# DuckDB's error message is fetched for at most this many rows per batch, because each row needs its own query.
+_EXPLAINED_FAILURES = 16
 _NOT_CARRIED = "INT64 when casting from source column _result"
 _NEVER_FAIL = (
     *(exp.Column, exp.Identifier, exp.Literal, exp.Null, exp.Boolean, exp.Paren),
@@ -34,7 +35,10 @@ def may_fail(value: exp.Expr) -> bool:
 
 
 def short_circuited(value: exp.Expr) -> exp.Expr:
-    """Return a copy in which AND and OR skip an operand once the result is known. DuckDB does so only in WHERE."""
+    """Return a copy of an expression in which AND and OR short-circuit.
+
+    DuckDB itself skips the remaining operands only in WHERE.
+    """
     root = exp.Paren(this=value.copy())
     for chain in reversed([node for node in root.find_all(exp.And, exp.Or) if not node.same_parent]):
         operands = list(chain.flatten(unnest=False))
@@ -49,7 +53,7 @@ def short_circuited(value: exp.Expr) -> exp.Expr:
 def _without_error_calls(value: exp.Expr) -> exp.Expr:
     """Replace each `error(text)` call with a failing cast, because DuckDB's TRY rejects `error`.
 
-    The cast to the type of NULL has the same result type, and fails for the same rows.
+    `CAST(text AS "NULL")` has the same result type as `error(text)`, and fails for the same rows.
     """
     for call in reversed(list(value.find_all(exp.Anonymous))):
         if call.name.lower() == "error":
@@ -82,7 +86,7 @@ class DuckDbFunction:
     value: InitVar[exp.Expr]
     parameters: InitVar[Mapping[str, DuckDBPyType]]
     result: InitVar[DuckDBPyType]
-    sql: str  # fingerprints would ignore a field named `text`
+    sql: str  # not named `text`, because fingerprints ignore fields with that name
     signature: Sequence[str]
     time_zone: str
     python_functions: Sequence[Callable[..., Any]]
@@ -136,7 +140,7 @@ class DuckDbFunction:
     def _cursor(self) -> duckdb.DuckDBPyConnection:
         cursor = self._connection.cursor()
         cursor.execute("SET SESSION TimeZone = ?", [self.time_zone])
-        cursor.execute("PRAGMA disable_optimizer")  # it would run again for each batch
+        cursor.execute("PRAGMA disable_optimizer")  # saves time, because the optimizer would run for each batch
         return cursor.register("batch", self._input)
 
     def _run(self, query: str, columns: Sequence[pl.Series]) -> Any:

@@ -2,9 +2,9 @@
 
 An expression is translated as a whole or not at all, and only if the result is exactly what DuckDB would give.
 
-Float arithmetic is limited to multiplication, because polars divides by a constant using its reciprocal, and gives `0 -
-x` the wrong sign of zero. Integer `+`, `-` and `*` are limited to BIGINT, the only type that overflows at the same
-values as the DSL's integers.
+For floats, only multiplication is translated. Other operations can differ: polars divides by a constant by multiplying
+with its reciprocal, and a subtraction from zero can give a zero with the wrong sign. Integer `+`, `-` and `*` are
+translated only for BIGINT, the only type that overflows at the same values as the DSL's integers.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ _ARITHMETIC: Operators = {exp.Add: operator.add, exp.Sub: operator.sub, exp.Mul:
 _TIMESTAMPS = ("timestamp", TIMESTAMPTZ)
 _SIMPLE = (*SIGNED_INTEGERS, *_TIMESTAMPS, "boolean", "double", "float", "decimal", "varchar", "date", "uuid")
 _UP_TO_BIGINT = SIGNED_INTEGERS[:-1]
-_CAPPED_PRECISIONS = (18, 38)  # a decimal result with any other precision cannot overflow
+_CAPPED_PRECISIONS = (18, 38)  # DuckDB caps a decimal result at these precisions, so only such a result can overflow.
 _SCALE_MAX = 18
 _SHIFT_MAX = timedelta(days=36_500)
 
-# DuckDB is faster for larger expressions: each branch doubles what polars evaluates to guard the later ones.
+# Larger expressions are left to DuckDB, which is faster for them. In polars, each branch doubles the work.
 _BRANCHES_MAX = 4
 _NODES_MAX = 100
 
@@ -71,7 +71,9 @@ def native(value: exp.Expr, types: Mapping[str, DuckDBPyType], scalars: Constant
         return None
     try:
         return _Translator(types, scalars).translated(value)
-    except (_NotNative, SqlError):  # a constant may have no DSL type, or fail in a branch that is never taken
+    # SqlError comes from a constant that has no DSL type or fails to evaluate. DuckDB may still manage, for example if
+    # that constant is in a branch that is never taken.
+    except (_NotNative, SqlError):
         return None
 
 
@@ -165,7 +167,8 @@ class _Translator:
                 if len(constants) == len(items) and self._type(value.this).id in (*SIGNED_INTEGERS, "varchar"):
                     return tested.is_in(constants)
                 return reduce(operator.or_, [tested == item for item in items])
-            case exp.EQ(this=exp.Mod() as remainder, expression=exp.Literal(this="0")):  # its sign does not matter
+            # In `x % n = 0`, the remainder's sign does not matter, so a negative x needs no correction.
+            case exp.EQ(this=exp.Mod() as remainder, expression=exp.Literal(this="0")):
                 dividend, divisor = self._division_operands(remainder)
                 return dividend % divisor == 0
         _require(type(value) in _COMPARISONS)
@@ -189,7 +192,8 @@ class _Translator:
         apply, left, right = _ARITHMETIC[type(value)], value.this, value.expression
         if kind.id in _TIMESTAMPS:
             _require(not fields_in(right) and self._type(right).id == "interval")
-            _require(kind.id == "timestamp" or self._scalars.time_zone == "UTC")  # elsewhere, days vary in length
+            # Outside UTC, days vary in length, so a fixed shift would be wrong.
+            _require(kind.id == "timestamp" or self._scalars.time_zone == "UTC")
             shift = self._scalars.constant(right)
             _require(shift is not None and abs(shift) < _SHIFT_MAX)
             return apply(self._as(left, kind), shift)

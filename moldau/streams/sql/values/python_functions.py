@@ -56,7 +56,8 @@ def register_function(connection: duckdb.DuckDBPyConnection, name: str, function
         connection.create_function(
             name.lower(),
             call,
-            [HUGEINT if kind is FieldType.INT else sql_type(kind) for kind in kinds],  # HUGEINT also accepts sums
+            # Integer parameters are declared as HUGEINT, so that they also accept the result of sum().
+            [HUGEINT if kind is FieldType.INT else sql_type(kind) for kind in kinds],
             sql_type(result),
             type=PythonUDFType.ARROW,
             null_handling=FunctionNullHandling.SPECIAL,
@@ -66,7 +67,10 @@ def register_function(connection: duckdb.DuckDBPyConnection, name: str, function
 
 
 def parameter_types(name: str, function: Callable[..., Any]) -> list[str]:
-    """Describe the type of each parameter for the fingerprint, which otherwise omits annotations."""
+    """Return a description of each parameter's type.
+
+    It is added to the function's fingerprint, which would otherwise miss a changed annotation.
+    """
     hints = _annotations(name, function)[0].values()
     return [f"{field_type(hint).value}{'' if without_none(hint) == hint else ' or null'}" for hint in hints]
 

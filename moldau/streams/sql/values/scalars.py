@@ -28,7 +28,7 @@ from moldau.streams.sql.values.types import INTEGERS, field_type, members, type_
 Types = Mapping[str, DuckDBPyType]
 
 _CLOCK_KEYWORDS = (exp.CurrentDate, exp.CurrentTime, exp.CurrentTimestamp, exp.Localtime, exp.Localtimestamp)
-_REASON_LINES_MAX = 10  # DuckDB lists every overload of an operator
+_REASON_LINES_MAX = 10  # Longer errors are cut to their first line, because DuckDB lists every overload of an operator.
 
 
 class Scalars:
@@ -119,7 +119,9 @@ class Scalars:
         """
         for comparison in value.find_all(exp.EQ, exp.NEQ, exp.LT, exp.LTE, exp.GT, exp.GTE, exp.Between):
             tested, *others = comparison.iter_expressions()
-            if comparison.find_ancestor(exp.Lambda, exp.Comprehension, exp.Anonymous):  # variables, or TRY
+            # Skip comparisons inside lambdas, comprehensions and function calls. They may use local variables of
+            # unknown type, or be inside TRY(), where a failure is allowed.
+            if comparison.find_ancestor(exp.Lambda, exp.Comprehension, exp.Anonymous):
                 continue
             for string in (other for other in others if other.is_string):
                 if (kind := self.type_of(tested, types)).id not in ("varchar", "enum", "null"):
@@ -135,7 +137,8 @@ class Scalars:
         signature += [hint for name in called for hint in parameter_types(name, self._functions[name])]
         functions = [self._functions[name] for name in called]
         function = DuckDbFunction(self.connection, value, parameters, kind, text, signature, self.time_zone, functions)
-        text += "" if self.time_zone == "UTC" else f" in {self.time_zone}"  # stored state is checked against this text
+        # Stored state is checked against this text, so including the time zone detects a change of the zone.
+        text += "" if self.time_zone == "UTC" else f" in {self.time_zone}"
         return ColumnFunctionExpr("sql", tuple(map(col, parameters)), function, carrier, text, function.find_failures)
 
     def literal(self, value: exp.Expr, kind: DuckDBPyType) -> LiteralExpr:
@@ -163,7 +166,10 @@ class Scalars:
         return None if micros is None else timedelta(microseconds=micros)
 
     def _evaluated(self, value: exp.Expr, result: str) -> Any:
-        """Evaluate the SQL text `result`, in which `_value` is the constant `value`. Return an Arrow array."""
+        """Evaluate the constant `value`, apply the SQL expression `result` to it, and return an Arrow array.
+
+        `result` refers to the constant as `_value`.
+        """
         try:
             return self.connection.sql(f"SELECT {result} FROM (SELECT ({sql_of(value)}) AS _value)").to_arrow_table()[0]
         except (duckdb.Error, OSError) as error:
@@ -185,7 +191,10 @@ class Scalars:
         return _applied("CASE WHEN value IS NOT NULL THEN hex(create_sort_key(value, 'ASC NULLS LAST')) END", key)
 
     def applied(self, sql: str, argument: Expr, kind: DuckDBPyType) -> Expr:
-        """Apply SQL text to a DSL expression. The text refers to `argument`, of the type `kind`, as `value`."""
+        """Apply a SQL expression to the DSL expression `argument`, whose SQL type is `kind`.
+
+        `sql` refers to the argument by the name `value`.
+        """
         call = self._call(parse(sql), {"value": kind})
         return replace(call, of=(argument,), text=f"{argument!r}.sql({call.text!r})")
 
@@ -242,7 +251,7 @@ def _readable(value: exp.Expr) -> str:
 def _check_functions(value: exp.Expr) -> None:
     """Raise SqlError if an expression calls a function that is not deterministic or not scalar.
 
-    A retraction or a replay computes the expression again, and must get the same single value.
+    A retraction or a replay evaluates the expression again, and must get the same result.
     """
     for call in value.find_all(exp.Anonymous, *_CLOCK_KEYWORDS):
         name = call.name.lower() if isinstance(call, exp.Anonymous) else sql_of(call).lower()
@@ -264,7 +273,8 @@ def _check_functions(value: exp.Expr) -> None:
 def _without_arrows(value: exp.Expr) -> exp.Paren:
     """Return a copy of an expression with each `->` replaced by a call of `json_extract`.
 
-    Inside a function's argument, DuckDB first reads `->` as a lambda, and then fails to find its column in GROUP BY.
+    This works around DuckDB. Inside a function's argument, it mistakes `->` for a lambda. The query that determines the
+    expression's type would then fail with an error about GROUP BY.
     """
     whole = exp.Paren(this=value.copy())
     for arrow in list(whole.find_all(exp.JSONExtract)):

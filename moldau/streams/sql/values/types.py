@@ -32,7 +32,7 @@ from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS, FieldType, dec
 from moldau.streams.dsl.values.value_classes import fields_of_class
 from moldau.streams.sql.syntax.errors import SqlError
 
-SIGNED_INTEGERS = ("tinyint", "smallint", "integer", "bigint", "hugeint")  # by width
+SIGNED_INTEGERS = ("tinyint", "smallint", "integer", "bigint", "hugeint")  # from narrowest to widest
 INTEGERS = (*SIGNED_INTEGERS, *(f"u{name}" for name in SIGNED_INTEGERS), "bignum")
 LOCAL_TIMESTAMPS = ("timestamp", "timestamp_s", "timestamp_ms", "timestamp_ns")
 TIMESTAMPTZ = "timestamp with time zone"
@@ -49,7 +49,7 @@ _SQL_TYPES = {
     FieldType.DATE: sqltypes.DATE,
     FieldType.UUID: sqltypes.UUID,
 }
-# As JSON, these would be compared as text.
+# SQL types for annotations that have no DSL type. Without an entry, they would become JSON and be compared as text.
 _OTHER_TYPES: dict[frozenset[Any], str] = {frozenset({int, float}): "DOUBLE", frozenset({timedelta}): "INTERVAL"}
 _FIELD_TYPES: dict[str, FieldType] = {
     **{kind.id: carrier for carrier, kind in _SQL_TYPES.items()},

@@ -111,7 +111,11 @@ def _at_extreme(call: AggregateCall, *, is_highest: bool, keeps_nulls: bool = Fa
 
 
 def _in_order(call: AggregateCall, *, is_last: bool, keeps_nulls: bool = True) -> exp.Expr:
-    """Translate `first`, `last` or `any_value`. Rows are ordered by ORDER BY, event time, or else value."""
+    """Translate `first`, `last` or `any_value`.
+
+    Rows are ordered by the call's ORDER BY. Without one, they are ordered by event time if they have it, and otherwise
+    by value.
+    """
 
     def picked(value: exp.Expr) -> exp.Expr:
         if call.has_event_time and not call.order:
@@ -121,7 +125,8 @@ def _in_order(call: AggregateCall, *, is_last: bool, keeps_nulls: bool = True) -
 
     if not keeps_nulls:
         return picked(call.value)
-    # Track nulls in a second column. Wrapping each value in a list would need a Python object per record.
+    # The DSL's aggregates skip nulls, so a second aggregate records whether the chosen row's value was null. Wrapping
+    # each value in a list would work too, but would need a Python object per record.
     return formula("CASE WHEN y THEN x END", x=picked(call.value), y=picked(formula("x IS NOT NULL", x=call.value)))
 
 
@@ -145,7 +150,8 @@ def _quantile(call: AggregateCall) -> exp.Expr:
     """Translate `median`, `quantile_cont` or `approx_quantile`, for one fraction or a list of them."""
     argument = call.constant(1) if len(call.arguments) > 1 else 0.5
     fractions = argument if isinstance(argument, list) else [argument]
-    types = NUMBERS if call.function == "approx_quantile" else NUMBERS - {"decimal", "float"}  # DuckDB rounds those
+    # Exact quantiles of DECIMAL and FLOAT are left to DuckDB, so that they are rounded in its way.
+    types = NUMBERS if call.function == "approx_quantile" else NUMBERS - {"decimal", "float"}
     are_plain = bool(fractions) and all(isinstance(part, int | float | Decimal) and part >= 0 for part in fractions)
     if call.is_distinct or call.type_id not in types or not are_plain:
         return _from_list(call)

@@ -1,4 +1,4 @@
-"""Builds a GROUP BY: its inputs, one DSL aggregation, and the expressions that finish its results."""
+"""Builds the steps of a GROUP BY: it computes the inputs, aggregates them, and derives the result columns."""
 
 from __future__ import annotations
 
@@ -60,7 +60,9 @@ def _groups(groups: Mapping[str, exp.Expr], columns: AggregateColumns) -> tuple[
         if (key := columns.equality_key(value)) is value:
             column = columns.column_for(*fields_of(columns.input(key)))
             results[name] = field(column)
-        else:  # '30 days' equals '1 month', but the result must be a value that occurs
+        # Different values can be equal, such as '30 days' and '1 month'. Group by their normalized form, but use `min`
+        # to show a value that really occurs in the input.
+        else:
             column = columns.translation.new_field(name, columns.translation.types[name])
             results[name] = translate_call(name, Call("min", [value], value), columns)
         by[column] = columns.input(key)
@@ -93,7 +95,8 @@ def _aggregated(
     grouped = stream.group_by(**by).with_nulls() if by else stream.group_all(initial_row=window is None)
     if window is not None:
         grace, time = (timedelta(0), "processing") if window.by_clock else (source.grace, "event")
-        keep = None if isinstance(window.window, Session) else timedelta(0)  # queries read the view's own copy
+        # Closed windows need not be kept here, because queries read a separate copy that the view stores.
+        keep = None if isinstance(window.window, Session) else timedelta(0)
         grouped = grouped.window(window.window, grace, keep, time=time)
     aggregates = dict(sorted(columns.aggregates.items())) or {translation.new_field("rows", BIGINT): dsl.count()}
     return grouped.aggregate(translation.step_name("groups"), **aggregates)

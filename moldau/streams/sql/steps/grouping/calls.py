@@ -48,7 +48,7 @@ class AggregateCall:
         return self.type_of(self.value).id
 
     def part(self, function: exp.Expr) -> AggregateCall:
-        """Return the call of another aggregate with the same FILTER, DISTINCT and ORDER BY."""
+        """Return a call of the aggregate `function` that has this call's FILTER, DISTINCT and ORDER BY."""
         name = self._columns.translation.new_field(f"{self._name}_{function.name}", self.type_of(function))
         call = self._call._replace(name=function.name, arguments=function.expressions)
         return AggregateCall(name, call, self._columns)
@@ -111,7 +111,7 @@ class AggregateCall:
         """Return the list of the first argument's values, after DISTINCT and ORDER BY."""
         value = self._columns.equality_key(self.value) if self.is_distinct else self.value
         if self.is_distinct and self.type_id in FLOATS:
-            value = formula("x + 0", x=value)  # -0.0 equals 0.0
+            value = formula("x + 0", x=value)  # turns -0.0 into 0.0, so that DISTINCT treats them as equal
         if with_nulls:
             value = boxed(value)
         by = self.sort_key(self.order) if self.order else None

@@ -23,7 +23,7 @@ def formula(text: str, **operands: exp.Expr) -> exp.Expr:
 
     def filled(node: exp.Expr) -> exp.Expr:
         if not isinstance(node, exp.Column):
-            node.meta.pop("start", None)  # the position does not refer to the user's text
+            node.meta.pop("start", None)  # this position refers to the template, not to the user's SQL
             return node
         operand = operands[node.name].copy()
         return operand if isinstance(operand, exp.Column) else exp.Paren(this=operand)
@@ -51,13 +51,15 @@ class AggregateColumns:
         if text not in self._inputs_by_text:
             name = value.name
             if not isinstance(value, exp.Column):
-                # The name is part of the state's shape, so an edited expression does not continue the old totals.
+                # The name includes a checksum of the expression. Stored state is checked against these names, so the
+                # old totals are not reused after the expression is edited.
                 like = f"{text[:_READABLE_LENGTH]}_{crc32(text.encode()):08x}"
                 name = self.translation.new_field(like, self.translation.type_of(value))
             self._inputs_by_text[text], self.inputs[name] = name, value
         return col(self._inputs_by_text[text])
 
     def equality_key(self, value: exp.Expr) -> exp.Expr:
+        """Return a normalized form of `value`, in which values that SQL treats as equal are identical."""
         return self.translation.scalars.equality_key(value, self.translation.types)
 
     def add(self, aggregate: Aggregate, kind: DuckDBPyType) -> exp.Column:
@@ -72,5 +74,5 @@ class AggregateColumns:
         return field(self._aggregates_by_text[text])
 
     def column_for(self, name: str) -> str:
-        """Return the name for a group field in the DSL's results, avoiding the names that the DSL adds."""
+        """Return the result name for a group field. Rename it if it clashes with a DSL field such as `window_start`."""
         return self.translation.new_field(name, self.translation.types[name]) if name in _ADDED_BY_DSL else name

@@ -1,9 +1,11 @@
-"""Builds the input of a GROUP BY, and finds the DSL window that closes its groups.
+"""Builds the input of a GROUP BY, and chooses the DSL window that decides when its groups are complete.
 
-Usually the DSL window is the query's own window, and the bounds are computed once for each result. This does not work
-if single rows need their bounds, or if the window's time differs from the rows' timestamp. The bounds are then ordinary
-group keys, and the DSL window is made wide enough to cover the timestamps of each group. Results from other,
-overlapping DSL windows are discarded.
+Usually the DSL window is the same as the query's window, and the bounds are computed once for each result.
+
+That does not work if individual rows need their bounds, or if the query's time column differs from the record
+timestamp. The bounds then become ordinary group keys, and the DSL window is made wide enough to cover all timestamps of
+a group. Such windows overlap, so a group can appear in several. Only the result of the window that covers the whole
+group is kept.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ RowStep = Computation | Filter
 
 @dataclass(frozen=True)
 class GroupWindow:
-    """The DSL window that closes the groups of a GROUP BY, and its relation to the query's fields.
+    """The DSL window of a GROUP BY, and its relation to the query's fields.
 
     - `groups` holds the keys by which the DSL must still group.
     - `starts` and `ends` map fields to their offset in milliseconds from the start or end of the DSL window.
@@ -52,7 +54,7 @@ def with_steps(node: Node, steps: Sequence[RowStep]) -> Node:
 
 
 def grouped_input(node: Aggregation, read: set[str], translation: Translation) -> tuple[Relation, GroupWindow | None]:
-    """Build the input of a GROUP BY. Return it with the window that closes the groups, or with None.
+    """Build the input of a GROUP BY. Return it with the DSL window for the aggregation, which may be None.
 
     `read` holds the fields that the aggregate functions read.
     """
@@ -122,8 +124,8 @@ def _windowed_input(
 ) -> tuple[Relation, GroupWindow | None]:
     """Build the input of a GROUP BY over `tumble`, `hop` or `session`, and choose its DSL window.
 
-    The query's window is used directly if possible. Otherwise each row gets its bounds, and the DSL window only closes
-    the groups. The window is None if the query's time is unrelated to event time.
+    The query's window is used directly if possible. Otherwise each row gets its bounds as fields, and the DSL window
+    only decides when a group is complete. The window is None if the query's time is unrelated to event time.
     """
     window, needed = window_of(source, translation), read | fields_in(*node.groups.values())
     relation = translation.build(source.input, _fields_before(steps, needed) | fields_in(source.time))

@@ -31,7 +31,7 @@ class _BuiltSource:
 
 
 def as_node(relation: Relation) -> Node:
-    """Return a node for steps that exist already, so that other nodes can be built on them."""
+    """Wrap an already built relation in a plan node, so that it can be the input of other nodes."""
     return Scan(_BuiltSource(relation), {name: name for name in relation.fields})
 
 
@@ -64,9 +64,9 @@ def slide_ms(window: Tumbling | Hopping) -> int:
 
 
 def timestamp_delay_ms(node: TimeWindows, window: Tumbling | Hopping | Session, relation: Relation) -> int | None:
-    """Return the milliseconds from a window's time column to the record timestamp, or None if unrelated.
+    """Return how many ms the record timestamp is after the window's time column, or None if unknown.
 
-    A difference that never crosses a window's bound counts as 0.
+    The result is 0 if the two times can differ but always fall into the same window.
     """
     if node.time is None:
         return 0

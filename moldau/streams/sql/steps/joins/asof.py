@@ -49,7 +49,7 @@ _AS_STREAM = "or declare the table without PRIMARY KEY, so that each record is a
 class _Match(NamedTuple):
     """The conditions of an ASOF JOIN: its equalities, and the one inequality in `order`.
 
-    `guard` combines the conditions that read only the left side. A left row that fails it has no partner.
+    `guard` combines the conditions that read only the left side. A left row that fails them matches no right row.
     """
 
     equalities: list[Comparison]
@@ -133,7 +133,8 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
     if scan is None and right.changes is Changes.UPDATES and offset is not None:
         if _is_python_table(right):
             raise SqlError(_PYTHON_TABLE, node.at)
-        translation.warnings.insert(0, (_ONLY_CURRENT_ROWS, node.at))  # only a view's first warning is shown
+        # Insert at the front, because only a view's first warning is shown.
+        translation.warnings.insert(0, (_ONLY_CURRENT_ROWS, node.at))
     elif left.grows or right.grows:
         translation.warn_of_growth(_GROWTH, node.at)
     return Relation(stream, Changes.UPDATES, left.key, grows=left.grows)
@@ -176,17 +177,18 @@ def _looks_back(order: Comparison, translation: Translation) -> bool:
 
 
 def has_versions(node: Node) -> bool:
-    """Return whether the node reads a keyed table through nothing but filters and computations."""
+    """Return whether the node is a scan of a keyed table, followed only by filters and computations."""
     return _keyed_scan(node) is not None
 
 
 def _keyed_scan(node: Node) -> _KeyedScan | None:
-    """Describe the keyed table that `node` reads through only filters and computations, or return None."""
+    """Describe `node` if it is a keyed table followed only by filters and computations. Otherwise return None."""
     if isinstance(node, Scan) and isinstance(node.source, DeclaredTable) and node.source.primary_key:
         return _KeyedScan(node.source, node.columns)
     if not isinstance(node, Computation | Filter) or (scan := _keyed_scan(node.input)) is None:
         return None
-    if isinstance(node, Filter):  # a condition on the key keeps all versions of a row, or none
+    # A filter on the key is harmless, because it keeps either all versions of a row or none.
+    if isinstance(node, Filter):
         is_on_key = all(scan.columns.get(name) in scan.table.primary_key for name in fields_in(node.condition))
         return scan if is_on_key else scan._replace(filter=node.condition)
     aliases = {name: column for name, value in node.values.items() if (column := scan.column(value.unnest()))}
@@ -234,7 +236,7 @@ def _look_up(
             f"value of that column's type: move other conditions to WHERE, {_AS_STREAM}",
             node.at,
         )
-    # A window's start is earlier than its timestamp.
+    # The lookup time can be earlier than the record's timestamp, as a window's start is. Keep that much more history.
     lag = timedelta(milliseconds=max(0, left.times[uncast(order.left).name]))
     stream = left.stream.join(
         right.stream,
@@ -254,7 +256,8 @@ def _lookup_time(order: Comparison, scan: _KeyedScan, translation: Translation) 
     time, is_epoch = translation.compiled(left), field_type(translation.type_of(left)) is FieldType.INT
     if order.operator == ">":
         time -= 1 if is_epoch else timedelta(microseconds=1)
-    has_whole_ms = scan.column(uncast(order.right)) in scan.table.hidden_columns  # `_timestamp`
+    # The hidden column `_timestamp` has only millisecond precision.
+    has_whole_ms = scan.column(uncast(order.right)) in scan.table.hidden_columns
     return time.cast(int) if has_whole_ms else time
 
 

@@ -63,7 +63,7 @@ def comparison_of(condition: exp.Expr, node: Join, translation: Translation) -> 
         left, operator, right = right, operator.translate(_MIRRORED), left
     if not (reads_only(left, node.left.fields) and reads_only(right, node.right.fields)):
         return None
-    translation.type_of(condition)  # raises if they cannot be compared
+    translation.type_of(condition)  # raises SqlError if the two types cannot be compared
     kinds = translation.type_of(left), translation.type_of(right)
     if str(kinds[0]) == str(kinds[1]) or all(kind.id in INTEGERS for kind in kinds):
         return Comparison(left, operator, right, condition)
@@ -94,7 +94,8 @@ def _common_type(left: exp.Expr, right: exp.Expr, translation: Translation) -> D
         common = translation.type_of(filled("coalesce(a, b)", a=left, b=right))
     except SqlError:
         return None
-    # Beyond 38 digits, coalesce gives up decimal places, which a comparison keeps.
+    # If the common type needs more than 38 digits, coalesce drops decimal places. A comparison does not, so that type
+    # cannot be used.
     is_rounded = common.id == "decimal" and any(field_type(kind).scale > field_type(common).scale for kind in kinds)
     return None if is_rounded or "tuple" in type_ids(common) else common  # sqlglot cannot cast to a tuple
 

@@ -36,7 +36,8 @@ def build_join(node: Join, needed: set[str], translation: Translation) -> Relati
 
     The DSL join depends on whether the conditions bound the event times, and on whether the inputs can be updated.
     """
-    if node.is_asof and node.kind not in LEFT_ONLY:  # a semi or anti join only asks whether any row matches
+    # ASOF makes no difference to a semi or anti join, which only tests whether any row matches.
+    if node.is_asof and node.kind not in LEFT_ONLY:
         return build_asof_join(node, needed, translation)
     equalities, others = split_conditions(node, translation)
     left, right = (translation.build(side, needed | fields_in(*node.conditions)) for side in (node.left, node.right))
@@ -48,7 +49,8 @@ def build_join(node: Join, needed: set[str], translation: Translation) -> Relati
     options = {"on": on, "right_on": right_on, "how": node.kind, "name": translation.step_name("join"), **bound}
     where = all_of(others, translation)
     if bound or (node.kind == "inner" and left.changes == right.changes == Changes.NONE):
-        # A filter after an inner join can be edited without a rebuild.
+        # For an inner join, apply the other conditions in a separate filter, so that editing them needs no state
+        # rebuild.
         options["where"] = None if node.kind == "inner" else where
         if bound:
             joined = _join_in_time(node, needed, left, right, options)
@@ -83,8 +85,9 @@ def _bound(
 def _join_in_time(node: Join, needed: set[str], left: Relation, right: Relation, options: dict[str, Any]) -> Relation:
     """Add a join of two streams with a time bound, and return its relation.
 
-    If later steps use the time fields of a side that is present in every result, the results get that side's timestamp.
-    The left side is preferred. Otherwise the results get the later timestamp.
+    The results take their timestamp from one side if later steps use that side's time fields and the join never leaves
+    that side null. If both sides qualify, the left side is used. If neither does, a result gets the later of the two
+    timestamps.
     """
     names = {"inner": ["left", "right"], "right": ["right"], "outer": []}.get(node.kind, ["left"])
     sides = {name: left if name == "left" else right for name in names}
@@ -104,7 +107,7 @@ def _result_key(
     """Return the fields that identify a row of a join's result, or None if rows may repeat."""
     if node.kind in LEFT_ONLY:
         return left.key
-    # In a full join, an unmatched row of each side may have NULL in all key fields.
+    # A full join has no key: an unmatched left row and an unmatched right row can both be NULL in all key fields.
     if node.kind == "outer" or left.key is None or right.key is None:
         return None
     if node.kind != "right" and _is_unique(right, [equality.right for equality in equalities]):
@@ -115,7 +118,10 @@ def _result_key(
 
 
 def _is_unique(side: Relation, values: Sequence[exp.Expr]) -> bool:
-    """Return whether `values` identify at most one row of `side`. One window bound implies the other."""
+    """Return whether `values` identify at most one row of `side`.
+
+    If they include a window's start or end, both bounds count as included.
+    """
     names = {value.name for value in values if isinstance(value, exp.Column)}
     sizes = {bound.size_ms for name, bound in side.windows.items() if name in names}
     names.update(name for name, bound in side.windows.items() if bound.size_ms in sizes)

@@ -1,6 +1,7 @@
-"""Derives from a join's conditions how far apart the timestamps of a pair can be.
+"""Derives from a join's conditions how far apart the timestamps of two matching records can be.
 
-A bound may be wider than the conditions, which are still evaluated for each pair. It is never narrower.
+The derived bound may be wider than necessary, but is never too narrow. A wide bound is harmless, because the conditions
+are still evaluated for each pair.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from moldau.streams.sql.values.types import INTEGERS, LOCAL_TIMESTAMPS, TIMESTAM
 
 _HOUR_MS = 3_600_000
 _DAY_MS = 24 * _HOUR_MS
-_MONTH_SLACK_MS = 3 * _DAY_MS  # a month counts as 30 days
+_MONTH_SLACK_MS = 3 * _DAY_MS  # the margin for each month, because a month is approximated as 30 days
 _CLOCK_CHANGE_MS = 3 * _HOUR_MS
 _REACH_MAX_MS = 1000 * 365 * _DAY_MS  # a wider bound counts as no bound
 
@@ -117,17 +118,17 @@ def _constant(value: exp.Expr, translation: Translation) -> _Sum | None:
     if micros is None:
         return None
     slack_ms = abs(12 * years + months) * _MONTH_SLACK_MS
-    # Outside UTC, a clock change alters the length of a day. This also affects the difference of two times that are
-    # about a day apart.
+    # Outside UTC, daylight saving time can change the length of a day. Add a margin to any interval of about a day or
+    # more.
     if scalars.time_zone != "UTC" and (days or abs(micros) // 1000 > _DAY_MS - _CLOCK_CHANGE_MS):
         slack_ms += _CLOCK_CHANGE_MS
     return _Sum((), Fraction(micros, 1000), slack_ms)
 
 
 def _leads(sums: Sequence[_Sum], later: Relation, earlier: Relation, translation: Translation) -> Iterator[int]:
-    """Yield upper limits, in milliseconds, for how far the timestamp of `later` exceeds that of `earlier`.
+    """Yield upper limits in ms for (timestamp of a `later` record - timestamp of its `earlier` match).
 
-    Each of `sums` is known to be at most 0.
+    Each of `sums` stands for a join condition of the form `sum <= 0`.
     """
     for total in sums:
         if sorted(sign for _, sign in total.terms) != [-1, 1]:
@@ -139,7 +140,7 @@ def _leads(sums: Sequence[_Sum], later: Relation, earlier: Relation, translation
 
 
 def _offsets(relation: Relation, name: str) -> range | None:
-    """Return the range of the record's timestamp minus the field `name`, or None if they are unrelated."""
+    """Return the possible values of (record timestamp - field `name`) in ms, or None if they are unknown."""
     if name in relation.times:
         return range(relation.times[name], relation.times[name] + 1)
     if bound := relation.windows.get(name):

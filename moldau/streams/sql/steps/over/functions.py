@@ -1,6 +1,7 @@
 """Translates each window function to an expression over the columns of `Stream.over`.
 
-An aggregate is translated as for GROUP BY, and each of its DSL aggregates then runs over the frame.
+An aggregate is translated in the same way as for GROUP BY. Each resulting DSL aggregate is then computed over the
+window frame.
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ class WindowColumns(AggregateColumns):
     """
 
     def __init__(self, translation: Translation, order: Sequence[Ordering]) -> None:
-        super().__init__(translation, has_event_time=True)  # `first` and `last` follow the frame's order
+        # `has_event_time` selects the DSL's own `first` and `last`, which here follow the order of the frame.
+        super().__init__(translation, has_event_time=True)
         self.functions: dict[str, dsl.WindowFunction] = {}
         self.frame = WHOLE
         self._order = order
@@ -53,13 +55,17 @@ class WindowColumns(AggregateColumns):
         return self.add_function(name, dsl.running(aggregate, self.frame), kind)
 
     def add_function(self, name: str, function: dsl.WindowFunction, kind: DuckDBPyType = BIGINT) -> exp.Column:
-        """Add a window function and return its field. The field is `name` if that is unused and has this type."""
+        """Add a window function, and return the field for its result.
+
+        The field is `name`, unless that field is already in use or has another type. Then a new field is created.
+        """
         if name in self.functions or self.translation.types[name] != kind:
             name = self.translation.new_field(f"{name}_{function.kind}", kind)
         self.functions[name] = function
         return field(name)
 
     def add_count(self, name: str, frame: Frame) -> exp.Column:
+        """Add a function that counts the rows in `frame`, and return its field."""
         return self.add_function(name, dsl.running(count(), frame))
 
 

@@ -82,7 +82,8 @@ def _partition(node: Over, columns: WindowColumns) -> list[str]:
 def _window(partition: Sequence[str], source: Relation) -> Tumbling | None:
     """Return a tumbling window that contains all rows of each SQL partition, or None if there is none.
 
-    Window results that are partitioned by their exact time get a window of one millisecond.
+    If the rows are window results and PARTITION BY has one of their time fields, all rows of a partition have the same
+    timestamp. The window is then one millisecond long.
     """
     sizes_ms = [source.windows[name].size_ms for name in partition if name in source.windows]
     sizes_ms = sizes_ms or [1 for name in partition if name in source.times and source.changes is Changes.CORRECTIONS]
@@ -93,7 +94,8 @@ def _follows_time(node: Over, functions: Collection[WindowFunction], source: Rel
     """Return whether the window functions can be computed in event-time order, as the watermark advances."""
     if not node.order or any(map(looks_ahead, functions)):
         return False
-    # A limit bounds the state by itself, so records are dropped as late only if their table has a grace period.
+    # Event-time order bounds the state, but drops late records. A rank limit already bounds the state. So with a limit,
+    # use event-time order only if the input is append-only and declares a grace period.
     if node.limit is not None and not (source.grace and source.changes is Changes.NONE):
         return False
     value, is_descending, _ = node.order[0]
