@@ -263,7 +263,7 @@ class Database:
             if timeout_s is not None and time.monotonic() - started_s > timeout_s:
                 run.stop_reason = (
                     f"the query has reached its time limit of {timeout_s:g} s; "
-                    "_timestamp > TIME reduces what it reads, except with latest() and keyed tables"
+                    "a condition _timestamp > TIME makes it read less, except with latest() and keyed tables"
                 )
             if run.stop_reason:
                 self.duckdb.interrupt()

@@ -81,11 +81,13 @@ class QueryRun(ScanReport):
         if name not in topics:
             topics |= take_snapshots(self._with_live_servers_first, name, self.snapshots.is_missing, self.limits, self)
         if topics[name].taken_s > min(snapshot.taken_s for snapshot in topics.values()):
-            self.warn(f"{name} ends later than the other topics, because it is new or its name is computed")
+            self.warn(
+                f"{name} is read up to a later time than the other topics, because it is new or its name is computed"
+            )
         if topics[name].may_be_torn:
             self.warn(
                 f"{name}: the query may see only a part of the newest transactions, "
-                "because another one stays open or commits never pause"
+                "because a transaction stayed open too long or commits were always in progress"
             )
         return topics[name]
 

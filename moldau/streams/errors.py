@@ -63,7 +63,7 @@ class MissingSourceTopic(MoldauError):
     def __init__(self, topic: str, *, may_be_share: bool = False) -> None:
         share = ". If another tenant shared it, ask the cluster's operator to share it again instead"
         advice = f"unless a connector or producer is about to write to it, create it with `moldau topic create {topic}`"
-        advice += f", or with `moldau eventstore create {topic}` if it is an event store's"
+        advice += f", or with `moldau eventstore create {topic}` for an event store"
         super().__init__(f"topic {topic} does not exist; {advice}{share if may_be_share else ''}")
 
 
@@ -113,7 +113,7 @@ class RepartitionedRecordsLost(MoldauError):
         super().__init__(
             f"offsets {offset} to {log_start - 1} of {topic}-{partition} were deleted before the program processed "
             "them, so its results would be incomplete. That topic needs unlimited retention.ms and retention.bytes, "
-            "or enough for the longest stop of the program; a tenant's topic.max.retention.ms or "
+            "or enough to cover the program's longest downtime; a tenant's topic.max.retention.ms or "
             "topic.max.retention.bytes limits them. Start from the beginning with `moldau streams reset PACKAGE:APP`"
         )
 

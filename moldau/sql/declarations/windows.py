@@ -102,7 +102,9 @@ def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
     """
     select = table.parent_select
     if select is None or select.args.get("joins") or table.args.get("joins") or table.alias_column_names:
-        raise SqlError("session() must be alone in FROM: join and rename in its first argument, (SELECT ...)", table)
+        raise SqlError(
+            "session() must be alone in FROM: to join or rename, pass a subquery as its first argument", table
+        )
     # `later` collects the names that have a value only after the sessions are formed.
     later, aliases = set(_BOUNDS), []
     for item in select.expressions:
@@ -117,7 +119,7 @@ def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
         if not _columns(key) & later:
             keys.append(sql_of(key))
         elif _columns(key) - later:
-            raise SqlError("this key mixes a session's bound with other columns: group by each of them", key)
+            raise SqlError("this key mixes a session's bound with other columns: group by them separately", key)
     where = select.args.get("where")
     early = [condition for condition in conjuncts(where.this) if not _columns(condition) & later] if where else []
     conditions = " AND ".join(["true", *(f"({sql_of(condition)})" for condition in early)])

@@ -66,7 +66,7 @@ class FieldUsage:
         """Yield a warning if the query uses a field's own name, but the field's column had to be renamed."""
         for field, name in sql_names.items():
             if field and field != name and self.names(field) and not self.names(name):
-                yield f"the field {prefix}{field} is in the column {prefix}{name}, because its name is taken"
+                yield f"the field {prefix}{field} is in the column {prefix}{name}, because another column has its name"
 
     def may_mistake_for_row(self, table: str) -> bool:
         """Return whether a query with LIMIT uses the table's name as a column.

@@ -91,7 +91,7 @@ class CapturedDeletes:
             if are_older.any():
                 batch.reader.run.warn(
                     f"{batch.reader.log.name}: rows from before the last snapshot are kept, "
-                    "because a transform routes its records or drops its deletes"
+                    "because a connector's transform reroutes records or drops delete events"
                 )
         return np.zeros(len(batch), np.bool_)
 

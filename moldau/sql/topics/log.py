@@ -125,7 +125,9 @@ class TopicLog:
                     raise
                 raise OffsetsUnknown(f"{error}; WHERE _partition <> {partition} reads the other partitions") from error
             if self.ranges.setdefault(partition, range(start, end)):
-                self._report.warn(f"{self.name}: partition {partition} was offline at the start, so it ends later")
+                self._report.warn(
+                    f"{self.name}: partition {partition} was offline at the start, so it is read up to a later time"
+                )
 
     def _warn_of_open_transactions(self, ranges: Mapping[int, range]) -> None:
         """Warn if a transaction that hid records at the start of the query is still open."""
@@ -134,7 +136,7 @@ class TopicLog:
         if blocked := [partition for partition, end in ends.items() if end <= self.ranges[partition].stop]:
             self._report.warn(
                 f"{self.name}: the records after the start of an open transaction are not read, "
-                f"from offset {ends[blocked[0]]} of partition {blocked[0]}; run the query again when it has ended"
+                f"from offset {ends[blocked[0]]} of partition {blocked[0]}; run the query again after that transaction"
             )
 
     def _narrowed(self, condition: RecordFilter) -> dict[int, range]:

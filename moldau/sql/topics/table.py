@@ -62,7 +62,9 @@ class TopicReader:
             prefixes = tuple(map(str.encode, STORE_PREFIXES))
             are_own = [key is not None and key.startswith(prefixes) for key in records.keys.to_list()]
             if any(are_own):
-                self.run.warn(f"{self.log.name}: the event store's own records are left out, because it is masked")
+                self.run.warn(
+                    f"{self.log.name}: the event store's own records are left out, because the topic is masked"
+                )
                 records = selected(records, ~np.array(are_own))
         if len(records):
             yield TopicBatch(self, partition, records)
@@ -175,7 +177,7 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
     def batches(scan: Scan) -> Iterator[TopicBatch]:
         for batch in reader.batches(scan):
             if batch.may_have_header(*_CORRECTION_HEADERS):
-                advice = "give its view WITH (updating = true) and a new topic, and read that with latest()"
+                advice = "declare the view WITH (updating = true) and a new topic, and read that topic with latest()"
                 # Keys need not be unique: several rows of a join can inherit the same key from an input.
                 if not batch.records.keys.null_count():
                     advice = f"latest('{topic}') applies them by key. If several rows share a key, {advice}"
@@ -184,7 +186,11 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
                 run.warn(
                     f"{topic}: replaced and deleted rows of a compacted topic are included in the result; "
                     f"write latest('{topic}') for the current rows, or topic('{topic}') for all records"
-                    + ("" if is_compacted else ". Its keys repeat, and you may not read its cleanup.policy")
+                    + (
+                        ""
+                        if is_compacted
+                        else ". The topic seems compacted because its keys repeat; you may not read its cleanup.policy"
+                    )
                 )
             yield batch
 

@@ -85,7 +85,7 @@ def add_async_step(
 ) -> Step:
     """Check the options, add a step that calls an async function after `step`, and return the new step."""
     if kind != "flat_map" and inspect.isasyncgenfunction(function):
-        raise TypeError(f"the function of {kind} must return its result; flat_map takes one that yields")
+        raise TypeError(f"the function of {kind} must return its result; use flat_map for a generator")
     concurrency, retries = options.get("concurrency", CONCURRENCY), options.get("retries", 0)
     for what, number, least in (("concurrency", concurrency, 1), ("retries", retries, 0)):
         if type(number) is not int or number < least:

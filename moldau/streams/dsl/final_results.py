@@ -39,7 +39,7 @@ def final_results(step: Step, reader: str, register: Callable[[str], None], inde
         return step
     if not step.becomes_final:
         raise ValueError(
-            f"{reader} cannot take a record back, and the results of {step.label} can be updated at any time: "
+            f"{reader} cannot handle retractions, but the results of {step.label} can be updated at any time: "
             "give that step a window, or write its results into a topic and read that as a stream"
         )
     name = f"{reader}-final" + (f"-{index + 1}" if index else "")

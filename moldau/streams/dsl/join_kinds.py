@@ -69,8 +69,8 @@ def _by_key(step: Step, register: Register) -> Step:
         return step
     if step.follows_table and not step.is_rekeyed:
         raise ValueError(
-            f"the items of a row of {step.label} share its key, so they cannot be joined as a table: give each its own "
-            "with with_key(...), or call as_table(NAME) if a row has at most one item"
+            f"all items from one row of {step.label} have the same key, so they cannot be joined as a table: "
+            "set unique keys using with_key(...), or call as_table(NAME) if a row has at most one item"
         )
     return add_keyed_rows(step, "", register)
 

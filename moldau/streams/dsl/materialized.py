@@ -94,5 +94,7 @@ def add_recent_results(
 def _all_columns(value: ValueType, call: str) -> Sequence[str]:
     """Return the names of all fields. Raise TypeError unless every field can be read as a column."""
     if value.schema.is_open or value.union or not all(kind.has_column for kind in value.schema.values()):
-        raise TypeError(f"{call} needs values of one class, whose fields expressions can use: select() them first")
+        raise TypeError(
+            f"{call} needs values of one class with field types that expressions support: use select() first"
+        )
     return list(value.schema)

@@ -176,7 +176,7 @@ def exact_versions(step: Step, name: str, register: Callable[[str], None], histo
     Raise ValueError unless `step` is a topic's table, possibly filtered or mapped.
     """
     if topic_table(step) is None:
-        raise ValueError("as_of needs a topic's table, which may be filtered or mapped: write this one to a topic")
+        raise ValueError("as_of needs a topic's table, which may be filtered or mapped: write this table to a topic")
     return _Builder(name, register, history, is_exact=True).versions(step, Backdating.NONE)
 
 

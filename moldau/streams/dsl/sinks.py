@@ -88,7 +88,7 @@ def add_sink(
     if checked_format(form, step.value) in REGISTRY_FORMATS and step.value.schema.is_open:
         raise TypeError(f"no {form} schema can be derived for a plain dict: declare its fields, or select() them")
     if options.tombstones and not (isinstance(topic, str) and step.has_source_keys):
-        raise ValueError("tombstones=True needs one topic, and only stateless steps that keep the key before it")
+        raise ValueError("tombstones=True needs one topic, and all earlier steps must be stateless and keep the key")
     check_key_format(key_format, key_type)
     check_key_order(step, key_type)
     is_encoded = step.follows_table and step.is_rekeyed
@@ -96,7 +96,7 @@ def add_sink(
     output: SinkNode | RouteNode
     if isinstance(topic, str):
         if topics:
-            raise ValueError("topics= lists the topics that a function or an expression may choose")
+            raise ValueError("topics= applies only if a function or an expression chooses the topic")
         output = replace(options, topic=checked_name(topic, "a topic"))
     else:
         _check_route(options, topics)
@@ -134,10 +134,10 @@ def _check_route(options: SinkNode, topics: Sequence[str]) -> None:
     if isinstance(topics, str):
         raise TypeError(f"topics must be a list of names, not {topics!r}")
     if options.new_topic is not None and not topics:
-        raise ValueError("create=True needs topics=[...], because they are created at the start")
+        raise ValueError("create=True needs topics=[...], because topics are created at the start")
     for name, form in ("format", options.format), ("key_format", options.key_format):
         if form in REGISTRY_FORMATS and not topics:
-            raise ValueError(f"{name}={form!r} needs topics=[...], because their schemas are registered at the start")
+            raise ValueError(f"{name}={form!r} needs topics=[...], because schemas are registered at the start")
 
 
 def _add_output_keys(source: Step, encode: EncodeNode, register: Callable[[str], None]) -> Step:

@@ -90,7 +90,7 @@ class JoinOptions:
         """Raise ValueError if `history` or `as_of` was given. They apply only to lookups in a stored table."""
         if self.history != (None, None):
             raise ValueError(
-                "in join, history is for a stream and a computed table; for a topic's table, set it in app.table(...)"
+                "history= applies only when a stream joins a computed table; for a topic's table, set it in app.table()"
             )
         if self.as_of is not None:
             raise ValueError("as_of is for a stream that looks up a table")

@@ -228,7 +228,7 @@ def _checked(
         raise ValueError(f"how must be 'inner' or 'left' in a join with a table, not {options.how!r}")
     if stream.is_updating and not stream.has_event_time:
         raise ValueError(
-            f"{TIMELESS} cannot be joined as of a time, because they have no event time: "
+            f"{TIMELESS} cannot look up a table, because they have no event time: "
             "join a table itself with an app.table(...), or write the results into a topic first"
         )
     by, _ = join_key(options.on, stream.value, kinds)

@@ -83,7 +83,7 @@ def with_options(source: Step, group: Grouping, ttl: timedelta | None = None, em
     if group.window is not None:
         raise ValueError("ttl is for tables without windows; window(keep=) says how long a window is kept")
     if source.is_updating and not source.becomes_final:
-        raise ValueError("an aggregation of updated results cannot have a ttl: set it on the table that they come from")
+        raise ValueError("an aggregation of updated results cannot have a ttl: set the ttl on the input table")
     return replace(group, ttl_ms=milliseconds(ttl, "ttl", least=1))
 
 

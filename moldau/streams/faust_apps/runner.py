@@ -35,7 +35,9 @@ _SUPPORTED = ("bootstrap.servers", "client.id", "log_level", "security.", "sasl.
 def check_settings(settings: Mapping[str, str]) -> None:
     """Raise ConfigError for a client setting that would have no effect on a Faust app."""
     if unsupported := [key for key in settings if not key.startswith(_SUPPORTED)]:
-        raise ConfigError(f"{', '.join(unsupported)}: a Faust app takes only security settings; set it in faust.App")
+        raise ConfigError(
+            f"{', '.join(unsupported)}: a Faust app takes only security settings; set others in faust.App"
+        )
 
 
 def use_connection(app: Any, connection: Connection) -> None:
@@ -85,7 +87,9 @@ def run_faust_app(
         connection.check()
         use_connection(app, connection)
     elif security.login:
-        raise ConfigError("--login checks users at the broker: name it with -b, and its login with --command-config")
+        raise ConfigError(
+            "--login checks users at the broker: give its address with -b, and credentials with --command-config"
+        )
     status = FaustStatus(app)
 
     class ReportingWorker(faust.Worker):  # type: ignore[misc]

@@ -83,7 +83,7 @@ class SqlProgram:
         except (TypeError, ValueError) as error:  # the DSL reports invalid arguments with these
             raise located(SqlError(str(error)), text, file, start) from error
         except RecursionError:
-            raise located(SqlError("the query is nested too deeply: divide it"), text, file, start) from None
+            raise located(SqlError("the query is nested too deeply: split it into views"), text, file, start) from None
         return result
 
     def complete(self, plan: ExecutionPlan) -> None:

@@ -68,7 +68,7 @@ def test_a_block_covers_the_topics_of_its_later_queries(topics, database) -> Non
 
 def test_a_computed_name_has_a_warning(topics, database) -> None:
     result = database.query(COUNTS.format(topics.new(), f"topic('t' || '{topics.new()[1:]}')"))
-    assert "ends later" in result.warnings[0]
+    assert "is read up to a later time" in result.warnings[0]
 
 
 def test_an_open_transaction_does_not_hide_half_of_a_committed_one(topics, database, monkeypatch) -> None:

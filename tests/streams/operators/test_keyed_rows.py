@@ -160,7 +160,7 @@ def test_records_without_a_key_of_their_own_are_no_table():
     app = App("test")
     with pytest.raises(ValueError, match="needs the rows of a table"):
         app.stream("visits", value=User).as_table("visits")
-    with pytest.raises(ValueError, match="share its key"):
+    with pytest.raises(ValueError, match="have the same key"):
         app.table("users", value=User).flat_map(lambda user: [user], value=User).join(app.table("desks", value=Desk))
 
 

@@ -292,7 +292,7 @@ def test_state_without_a_field_that_is_now_read_is_rejected():
         ({"ttl": None, "how": "full"}, "how must be"),
         ({"ttl": None, "right_on": "name"}, r"the left is \(int\) and the right \(str\)"),
         ({"ttl": None, "right_on": "nothing"}, "there is no field 'nothing'"),
-        ({"ttl": None, "history": ms(1)}, "history is for a stream and a computed table"),
+        ({"ttl": None, "history": ms(1)}, "history= applies only when a stream joins a computed table"),
         ({"ttl": None, "prefix": ""}, "set prefix="),
     ],
 )

@@ -256,7 +256,7 @@ def test_mistakes_are_found_when_the_program_is_built():
         events.merge(texts)
     with pytest.raises(ValueError, match="no field 'id'"):
         events.deduplicate("id", within=timedelta(seconds=1))
-    with pytest.raises(ValueError, match="cannot take a record back"):
+    with pytest.raises(ValueError, match="cannot handle retractions"):
         events.group_by("user").aggregate("n", n=count_rows()).deduplicate(within=timedelta(seconds=1))
     events.merge(events)
     events.merge(events)

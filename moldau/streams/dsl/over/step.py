@@ -274,7 +274,7 @@ def _check_time(node: OverNode, source: Step) -> None:
         # The timestamp is allowed here, because a retraction repeats the original record's timestamp.
         is_repeated = node.is_timed and _is_timestamp(expr)
         if not is_repeated and any(name.startswith(RECORD_MARK) for name in fields_of(expr)):
-            raise ValueError(f"{node.name} has updated input, so {expr!r} must be a field: add it with with_columns()")
+            raise ValueError(f"{node.name} has updated input, so {expr!r} must be a field: add it using with_columns()")
 
 
 def _is_timestamp(expr: Expr) -> bool:

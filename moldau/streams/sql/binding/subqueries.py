@@ -160,7 +160,7 @@ class Subqueries:
         """Join a subquery to the rows. Raise SqlError if a condition uses a column that neither side has."""
         for condition in conditions:
             if not fields_in(condition) <= {*self.node.fields, *right.fields}:
-                reason = "a subquery can use only columns of the query directly around it, after its GROUP BY"
+                reason = "a subquery can use only columns of the query directly around it that survive any GROUP BY"
                 raise SqlError(reason, condition)
         checked = [as_condition(condition, self._translation) for condition in conditions]
         self.node = joined(Join(self.node, right, kind, [], at), checked)

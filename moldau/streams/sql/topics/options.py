@@ -44,14 +44,14 @@ def _flag(text: str) -> bool:
 
 def _count(text: str, least: int = 0) -> int:
     if not text.isdecimal() or not least <= int(text) < 1 << 31:
-        raise ValueError(f"use a whole number from {least}")
+        raise ValueError(f"use a whole number of at least {least}")
     return int(text)
 
 
 def _duration(text: str) -> timedelta:
     interval = parse_interval("0 s" if text == "0" else text)
     if interval.months or interval.length_micros < 0 or interval.micros % 1000:
-        raise ValueError("use a duration from 0 in whole milliseconds, without months or years")
+        raise ValueError("use a non-negative duration in whole milliseconds, without months or years")
     return timedelta(days=interval.days, microseconds=interval.micros)
 
 

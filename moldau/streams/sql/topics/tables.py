@@ -160,7 +160,9 @@ class DeclaredTable:
         """Return the table's format. If it is "text", remove it from `options`, because the DSL does not know it."""
         if (form := str(self.options.get("format", JSON))) == TEXT:
             if len(self._statement.columns) != len(self.primary_key) + 1 or "changes" in self.options:
-                reason = "format = 'text' needs one column besides the primary key, as in (line TEXT), and no changes"
+                reason = (
+                    "format = 'text' needs one column besides the primary key, as in (line TEXT), and no option changes"
+                )
                 raise SqlError(reason, self._statement.options["format"].start)
             del self.options["format"]
         return form

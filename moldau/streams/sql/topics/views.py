@@ -56,7 +56,7 @@ class WrittenTopics:
         if view := self._views.get(topic):
             raise SqlError(f"the view {view} writes to {topic} too: choose another topic, or use UNION ALL")
         if any(table.options.get("dead_letters") == topic for table in self._tables):
-            raise SqlError(f"{topic} gets a table's dead letters: choose another topic")
+            raise SqlError(f"{topic} is a table's dead letter topic: choose another topic")
         if any(table.is_read and table.options["topic"] == topic for table in self._tables):
             raise SqlError(f"this query or an earlier one reads {topic}, so rows could loop: choose another topic")
         self._views[topic] = statement.name

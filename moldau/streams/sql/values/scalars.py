@@ -162,7 +162,9 @@ class Scalars:
         parts = self._evaluated(value, "[year(_value), month(_value), epoch_us(_value)]")
         years, months, micros = parts[0].as_py()
         if years or months:
-            raise SqlError("months have no fixed length: give it in days, or GROUP BY date_trunc('month', TIME)", value)
+            raise SqlError(
+                "months have no fixed length: give the interval in days, or GROUP BY date_trunc('month', TIME)", value
+            )
         return None if micros is None else timedelta(microseconds=micros)
 
     def _evaluated(self, value: exp.Expr, result: str) -> Any:

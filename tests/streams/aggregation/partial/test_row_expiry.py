@@ -80,5 +80,5 @@ def test_a_ttl_that_cannot_work_is_rejected():
         grouped.window(tumbling(TTL)).aggregate("a", n=count(), ttl=TTL)
     with pytest.raises(TypeError, match="ttl must be a timedelta"):
         grouped.aggregate("b", n=count(), ttl=10)
-    with pytest.raises(ValueError, match="the table that they come from"):
+    with pytest.raises(ValueError, match="set the ttl on the input table"):
         grouped.aggregate("c", n=count()).group_by("n").aggregate("d", shops=count(), ttl=TTL)
