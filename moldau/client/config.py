@@ -1,7 +1,7 @@
 """Client configuration: a cluster's address and librdkafka's settings, from flags and Kafka's properties files.
 
-`from_java` translates the Java names that differ. All confluent-kafka clients are created here, so that they share
-their logging, client id and connection check.
+`from_java` translates the Java client's setting names to librdkafka's. All confluent-kafka clients are created here, so
+that they use the same logging, client id and connection check.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ DEFAULT_HOST = "localhost"
 DEFAULT_PORT = 9092
 _LEARN_S = 2.0
 
-# librdkafka writes its own log lines to stderr; failures reach the user as errors instead. 0 is "emergencies only".
+# Silence the log that librdkafka writes to stderr, because failures reach the user as exceptions. Level 0 logs only
+# emergencies.
 _QUIET = {"log_level": "0"}
 
 # When no broker responds, librdkafka by default forgets all brokers and starts again from the bootstrap servers. It
@@ -41,18 +42,20 @@ _QUIET = {"log_level": "0"}
 # timeout, may never return. These settings keep the brokers and retry them every second, as the Java client does.
 _TRANSACTIONAL = {"metadata.recovery.strategy": "none", "reconnect.backoff.max.ms": 1000}
 
-# Forgetting the brokers also drops a pending metadata request. A consumer that needs the response to join its group
-# then waits silently for the next periodic refresh, by default for five minutes.
+# Consumers refresh their metadata often. When librdkafka forgets the brokers, it also drops any pending metadata
+# request. A consumer that needs the response to join its group then waits for the next periodic refresh, which by
+# default takes five minutes.
 _CONSUMER = {"topic.metadata.refresh.interval.ms": 10_000}
 
-# Java's name -> librdkafka's, where the value is the same.
+# Settings that only have a different name in librdkafka: Java's name -> librdkafka's name.
 _RENAMED = {
     "request.timeout.ms": "socket.timeout.ms",
     "sasl.oauthbearer.client.credentials.client.id": "sasl.oauthbearer.client.id",
     "sasl.oauthbearer.client.credentials.client.secret": "sasl.oauthbearer.client.secret",
 }
 
-# Java's name -> librdkafka's, for PEM texts. Java also accepts a PEM text on a single line.
+# Settings that contain PEM text: Java's name -> librdkafka's name. Their values are reformatted, because Java also
+# accepts PEM text on a single line.
 _PEM = {
     "ssl.keystore.certificate.chain": "ssl.certificate.pem",
     "ssl.keystore.key": "ssl.key.pem",
@@ -66,7 +69,7 @@ _OAUTH_OPTIONS = {
     "scope": "sasl.oauthbearer.scope",
 }
 
-# Meaningful to the Java tools only.
+# These settings are dropped, because they apply only to the Java tools.
 _JAVA_ONLY = frozenset(
     {
         *(
@@ -88,7 +91,7 @@ _JAVA_ONLY = frozenset(
         *("value.deserializer", "value.serializer"),
     }
 )
-_JAVA_LOGIN_PREFIX = "sasl.login."  # how Java clients refresh their credentials
+_JAVA_LOGIN_PREFIX = "sasl.login."  # also dropped; these control how Java clients refresh credentials
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,7 +186,7 @@ class Connection:
         for left, server in zip(range(len(servers), 0, -1), servers, strict=True):
             address = split_address(server)
             try:
-                # A server that drops packets must leave time for the next.
+                # Split the remaining time between the servers, so that one silent server cannot use all of it.
                 socket.create_connection(address, max(0.1, deadline - time.monotonic()) / left).close()
             except OSError as error:
                 reasons.append(f"{server.strip()}: {error.strerror or error}")
@@ -204,7 +207,7 @@ class Connection:
             return
         client_id, timeout_s = self.settings.get("client.id", "moldau"), min(self.timeout_s, _LEARN_S)
         with (
-            suppress(MoldauError, OSError),  # the consumer reports what is wrong
+            suppress(MoldauError, OSError),  # ignored here, because the consumer reports connection errors
             BrokerConnection(self._listening_address(), client_id, timeout_s, self.settings) as link,
         ):
             self.learn_brokers(link.ask(MetadataRequest(topics=[]), MetadataResponse))
@@ -226,7 +229,8 @@ class Connection:
 
         errors: list[KafkaError] = []
         client = AdminClient(self._settings({"error_cb": errors.append}))
-        # This request also connects to the advertised addresses, which the certificates may not name.
+        # This request also connects to the advertised addresses, so it reveals certificates that are not valid for
+        # those addresses.
         client.describe_cluster(request_timeout=timeout_s).exception()
         client.poll(0)
         causes = (error for error in errors if error.code() != KafkaError._ALL_BROKERS_DOWN)
@@ -334,7 +338,10 @@ def invalid_client_settings(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def with_hosts(servers: str) -> str:
-    """Add localhost to each bare port in a server list. A resolver would read 30600 as 0.0.119.136."""
+    """Prefix each bare port in a server list with `localhost:`.
+
+    Otherwise the resolver would take a port such as 30600 for the IP address 0.0.119.136.
+    """
     return ",".join(
         f"{DEFAULT_HOST}:{entry.strip()}" if entry.strip().isdecimal() else entry for entry in servers.split(",")
     )
@@ -353,8 +360,9 @@ def split_address(server: str) -> tuple[str, int]:
 
 
 def _may_be_host(name: str) -> bool:
+    """Return whether the socket module can encode `name` as a host name."""
     try:
-        name.encode("idna")  # sockets do this too, and its failure is not an OSError
+        name.encode("idna")
     except UnicodeError:
         return False
     return True
@@ -423,6 +431,7 @@ def _credentials(jaas: str) -> dict[str, str]:
 
 
 def _options(jaas: str) -> dict[str, str]:
+    """Parse the options of a `sasl.jaas.config` value. Raise ValueError if it is malformed."""
     try:
         return jaas_options(jaas)
     except ConfigError as error:

@@ -104,7 +104,10 @@ class SettingCheck:
 
 
 class WorkerClient:
-    """Holds the HTTP client and the headers for a worker's JSON API. `what` names the URL in a ConfigError."""
+    """Holds the HTTP client and the request headers for a worker's JSON API.
+
+    An invalid `url` raises ConfigError. `what` describes the URL in that error, as in "the address of Connect".
+    """
 
     def __init__(self, url: str, what: str, settings: Mapping[str, str], timeout_s: float) -> None:
         base = parse_base_url(url, what)
@@ -121,8 +124,8 @@ class ConnectClient(WorkerClient):
     `url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. An invalid URL raises ConfigError. Any
     call can raise ConnectUnreachable or ConnectRejected.
 
-    `settings` are the user's cluster settings. Their CAs are trusted in addition to the system's, and their credentials
-    are sent over HTTPS or to the local machine.
+    `settings` are the user's cluster settings. The CAs in them are trusted in addition to the system's CAs. The
+    credentials in them are sent only if the URL uses HTTPS or points to the local machine.
     """
 
     def __init__(self, url: str, settings: Mapping[str, str] = _NO_SETTINGS, timeout_s: float = 10.0) -> None:
@@ -223,8 +226,8 @@ class ConnectClient(WorkerClient):
         if status == 401 and self._is_login_withheld:
             raise ConnectRejected(
                 status,
-                f"{self.url} requires a login, and yours is sent over https or to this machine only: start the worker "
-                "with --certificate, and use --connect https://...",
+                f"{self.url} requires a login, but logins are sent only over https or to this machine: start the "
+                "worker with --certificate, and use --connect https://...",
             )
         try:
             answer = msgspec.json.decode(raw) if raw else None

@@ -17,9 +17,10 @@ def may_see_details(user: Permissions) -> bool:
 def own_connectors(connectors: Sequence[ConnectorStatus], user: Permissions) -> list[ConnectorStatus]:
     """Return the connectors that the user may see.
 
-    A user with a right on the cluster sees all connectors. Other users see a connector if they may write all its
-    topics, or if it is a sink and they may describe its topics and its group. Read access is not enough, because teams
-    read each other's topics. A connector that selects topics by pattern or prefix needs the right on the cluster.
+    A user with DESCRIBE, DESCRIBE_CONFIGS or ALTER on the cluster sees all connectors. Other users see a connector if
+    they may write all its topics. They also see a sink if they may describe its topics and its group. Read access to
+    the topics is not enough, because teams read each other's topics. A connector that selects topics by pattern or
+    prefix is visible only with one of the rights on the cluster.
     """
     if user.allows_cluster(AclOperation.DESCRIBE) or may_see_details(user):
         return list(connectors)

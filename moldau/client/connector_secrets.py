@@ -1,4 +1,4 @@
-"""Finds and hides the secrets in a connector's config, and restores them when a hidden config is sent back.
+"""Finds and hides the secrets in a connector's config, and restores them when a client submits it again.
 
 The worker's REST API, `moldau apply`, `moldau export` and the console use this module. A config provider reference is
 not a secret. The argument `passwords` names the settings that a connector declares as secret.
@@ -24,8 +24,8 @@ _REFERENCE = re.compile(r"\$\{[^{}]*\}")
 
 _PARAMETER = rf"[\w.-]{{0,40}}?(?:{SECRET_WORDS}|pwd|sig|signature|(?<!ssl)key)"
 _USER = r"(?>(?:\$\{[^{}]{0,500}\}|\$(?!\{)|[^/:?\s\[$])*)"
-_NO_PORT = r"(?!\d+[/?,;])"  # a URL without a password can have an @ after its port
-# Secrets inside a value. Each pattern ends with the group that is hidden.
+_NO_PORT = r"(?!\d+[/?,;])"  # in `host:5432/a@b`, the text after the colon is not a password
+# Patterns for secrets that are only a part of a value. Each ends with a capture group that matches the secret.
 _EMBEDDED = [
     re.compile(pattern, re.IGNORECASE)
     for pattern in (
@@ -47,7 +47,8 @@ _ADDRESS_NAME = re.compile(
     re.IGNORECASE,
 )
 _ADDRESS = re.compile(r".*://.*|[\w.-]*[a-z.][\w.-]*:\d{2,5}(?:,.*)?", re.IGNORECASE | re.DOTALL)
-# A secret with one of these prefixes belongs to a client of its own, and goes only to that client's addresses.
+# Each of these prefixes configures a separate client. A secret under a prefix is sent only to the addresses that are
+# configured under the same prefix.
 _CLIENTS = ("key.converter", "value.converter", "producer.override", "consumer.override")
 
 
@@ -102,8 +103,9 @@ def restore_secrets(
 ) -> tuple[dict[str, str], dict[str, str]]:
     """Replace the hidden secrets in `config` with their `stored` values.
 
-    Return the restored config, and an error message for each setting that cannot be restored. A stored secret is never
-    combined with a changed address, because that would reveal it to whoever listens there.
+    Return the restored config, and an error message for each setting that cannot be restored. A secret is not restored
+    if the address that it is sent to has changed. Otherwise a user could obtain the secret by pointing the connector at
+    their own server.
     """
     restored, problems = dict(config), {}
     shown = hide_secrets(stored, passwords)
@@ -114,7 +116,7 @@ def restore_secrets(
         if name not in stored:
             problems[name] = f"there is no stored value that {HIDDEN} could stand for: give the value itself"
         elif name in changed:
-            problems[name] = f"the value has changed, so it needs the secret itself in place of {HIDDEN}"
+            problems[name] = f"the value has changed, so enter the secret itself in place of {HIDDEN}"
         elif moved := [key for key in changed if _is_address_of(name, key, config.get(key, ""))]:
             problems[name] = f"{moved[0]} has changed, so the stored secret is not used: give it again"
         else:

@@ -73,7 +73,7 @@ class AdvertisedUnreachable(Unreachable):
 
 
 class AdvertisedUntrusted(AdvertisedUnreachable):
-    """TLS fails at a broker's advertised address, usually because its certificate does not name it."""
+    """TLS fails at a broker's advertised address, usually because the certificate lacks that host name."""
 
 
 class OffsetsUnknown(Unreachable):
@@ -85,7 +85,9 @@ class TimeSearchFailed(OffsetsUnknown):
 
     def __init__(self, partitions: Iterable[tuple[str, int]]) -> None:
         names = some_of([f"{topic}-{partition}" for topic, partition in partitions])
-        super().__init__(f"the search by time failed: a leader waits for remote storage, or does not respond: {names}")
+        super().__init__(
+            f"the search by time failed: a leader is waiting for remote storage, or does not respond: {names}"
+        )
 
 
 class ReadStalled(Unreachable):
@@ -101,7 +103,10 @@ class LoginFailed(MoldauError):
 
 
 class TlsFailed(LoginFailed):
-    """The TLS handshake failed. `certain` means that librdkafka, with its own TLS library and CAs, would fail too."""
+    """The TLS handshake failed.
+
+    `certain` is True if librdkafka would fail too, although it has its own TLS library and CAs.
+    """
 
     def __init__(self, message: str, *, certain: bool = False) -> None:
         super().__init__(message)

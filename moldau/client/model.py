@@ -1,4 +1,4 @@
-"""Plain values that describe brokers, topics, configs and groups. Both librdkafka's and our own clients return them."""
+"""Data classes that describe brokers, topics, configs and groups, independently of the client that read them."""
 
 from __future__ import annotations
 
@@ -148,7 +148,7 @@ class MemberDescription:
 class ShareCounts(NamedTuple):
     """Running counts of a share group's records. They restart at 0 with a new leader, or after a reset of the group.
 
-    `redelivered` counts the deliveries after a record's first. `expired` counts the locks that ended without an
+    `redelivered` counts each delivery of a record except the first. `expired` counts the locks that ended without an
     acknowledgement. `rejected` counts the records that a member rejected or that reached the delivery limit.
     """
 
@@ -163,7 +163,8 @@ class GroupDescription:
     """A group with its members and offsets.
 
     `state` is Kafka's state in lower case. `kind` is classic, consumer (KIP-848), share or streams. `operations` has
-    the user's authorized operations. While the two epochs differ, members wait for a new assignment.
+    the user's authorized operations. While `epoch` and `assignment_epoch` differ, the members wait for a new
+    assignment.
 
     For a share group:
 

@@ -34,7 +34,7 @@ from moldau.core.base.errors import KafkaError, MoldauError
 
 log = logging.getLogger("moldau.console")
 
-FORM_MAX = 4 << 20  # a form may hold a whole record
+FORM_MAX = 4 << 20  # the maximum size of a form; large, because it may contain a whole record
 FIELDS_MAX = 2000
 STATIC = Path(__file__).parent / "static"
 
@@ -123,14 +123,15 @@ async def _handle(
     try:
         target = _target(site, request)
         if existing is None and request.headers.get("sec-fetch-site") == "cross-site":
-            return HTMLResponse(site.render("again.html"))  # the SameSite=Strict cookie comes with the next request
+            # The browser omits the SameSite=Strict cookie from a cross-site request. This page repeats the request.
+            return HTMLResponse(site.render("again.html"))
         form = await _form(request)
         if request.method == "POST" and not session.has_csrf(_csrf(request, form)):
             raise PageError("The form has expired or belongs to another session. Go back, reload and try again.", 403)
         login = await run_in_threadpool(_login, site, session, target)
         if login is None:
             return _to_login(site, target, request)
-        await run_in_threadpool(lambda: login.tenant)  # cached now, so that rendering an error page needs no request
+        await run_in_threadpool(lambda: login.tenant)  # cache the tenant now, because the error page needs it
         context = PageContext(
             site=site,
             pages=pages,
@@ -319,13 +320,16 @@ def _cookie_name(request: Request) -> str:
 
 
 def _session(site: Site, request: Request) -> BrowserSession | None:
-    # Auto-refresh requests do not keep an idle session alive.
+    # Automatic refreshes do not count as use, so an unattended session still expires.
     used = "x-refresh" not in request.headers
     return site.sessions.find(request.cookies.get(_cookie_name(request), ""), used=used)
 
 
 def _with_cookie(site: Site, request: Request, response: Response, session: BrowserSession, known: str) -> Response:
-    """Set the session cookie on a response if the session's id differs from the browser's id, `known`."""
+    """Set the session cookie on a response, unless the browser already has it.
+
+    `known` is the session id that the browser sent, or an empty string.
+    """
     if session.id != known:
         response.set_cookie(
             _cookie_name(request),

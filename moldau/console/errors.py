@@ -62,6 +62,6 @@ def _of_code(code: int, text: str) -> tuple[int, str]:
         return 403, f"Your user is not authorized for this on the {DENIED_RESOURCES[code]}: it needs an ACL. {text}"
     if code in UNKNOWN_TOPIC or code == ErrorCode.GROUP_ID_NOT_FOUND:
         return 404, text
-    if code < 0:  # librdkafka's own codes: no response in time
+    if code < 0:  # librdkafka's own errors, such as timeouts, have negative codes
         return 503, text
     return 400, text

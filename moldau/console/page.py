@@ -148,7 +148,7 @@ class PageContext:
     def page(self, template: str, *, status: int = 200, age_s: float | None = None, **values: Any) -> Response:
         """Render a template as the response. `age_s` is shown as the age of the page's data."""
         notices: list[tuple[str, str]] = []
-        if not self.is_part:  # otherwise an auto-refreshing table would consume them
+        if not self.is_part:  # leave the notices for a full page, because an htmx fragment does not show them
             notices, self.session.notices = self.session.notices, []
         text = self.site.render(template, context=self, age_s=age_s, notices=notices, **values)
         return HTMLResponse(text, status)

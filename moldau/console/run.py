@@ -15,9 +15,9 @@ from moldau.console.site import ConsoleOptions, Site
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.worker.rest_server import listen
 
-KEEP_ALIVE_S = 75  # longer than the keep-alive of proxies, which could otherwise reuse a closing connection
+KEEP_ALIVE_S = 75  # must exceed a proxy's keep-alive, or the proxy could reuse a connection that is closing
 SWITCH_S = 0.001  # a short GIL switch interval, so that background polling does not delay requests
-SHUTDOWN_S = 3  # the time for responses in progress at shutdown
+SHUTDOWN_S = 3  # how long a shutdown waits for responses in progress
 
 Say = Callable[[str], None]
 
@@ -33,7 +33,7 @@ def run(
     """Serve the console until SIGTERM or Ctrl-C. Raise ConfigError if the address cannot be bound."""
     remarks = [remark for target in targets if (remark := startup_notice(target, options))]
     try:
-        listening = listen(host, port)  # first, so that clients can connect as soon as "ready" is printed
+        listening = listen(host, port)  # bind now, so that clients can connect as soon as "ready" is printed
     except OSError as error:
         raise ConfigError(f"the console cannot listen on {host}:{port}: {error.strerror or error}") from None
     site = Site(targets, options)
@@ -70,7 +70,7 @@ def startup_notice(target: ConsoleCluster, options: ConsoleOptions) -> str:
     if not mechanisms:
         if options.login_always:
             raise ConfigError(
-                f"{target.name} has no SASL login, so anyone who reaches the console could change it: "
+                f"{target.name} has no SASL login, so anyone who reaches the console could change the cluster: "
                 "listen on 127.0.0.1, or connect to a listener that requires SASL"
             )
         return ""

@@ -25,7 +25,7 @@ from moldau.serialization.registry_client import RegistryClient, RegistryRejecte
 TIMEOUT_S = 5.0
 NOT_LOGGED_IN = 401
 WITHHELD = (
-    "The schema registry requires a login, and the console sends yours over https or to this machine only. Start the "
+    "The schema registry requires a login, but the console sends logins only over https or to this machine. Start the "
     "registry with --certificate, and the console with --registry https://..."
 )
 
@@ -78,7 +78,10 @@ def cached_connectors(context: PageContext) -> CachedValue[list[ConnectorStatus]
 def visible_connectors(
     connectors: Iterable[ConnectorStatus], state: ClusterState, groups: Collection[str] = ()
 ) -> list[ConnectorStatus]:
-    """Return the connectors that the user may see. A worker without authentication does not filter them itself."""
+    """Return the connectors that the user may see.
+
+    The console applies the ACLs itself, because a worker without authentication lists all connectors to everyone.
+    """
     return own_connectors(list(connectors), _SnapshotPermissions(state, groups))
 
 

@@ -51,10 +51,10 @@ class ConsoleOptions:
     idle_s: float = 1800.0
     login_always: bool = False  # the console is reachable from other machines, so a login is required
     masking: MaskingRules = field(default_factory=MaskingRules)
-    shown_characters_max: int = 200_000  # of a key or a value on a record's page
+    shown_characters_max: int = 200_000  # the most characters of a key or value that a record's page shows
     map_nodes_max: int = 500
     health_timeout_ms: int = HEALTH_TIMEOUT_MS
-    own_tenant: str = ""  # the tenant in which the console's `moldau up` runs
+    own_tenant: str = ""  # the tenant of the `moldau up` process that started this console
     tenant_services: Mapping[str, TenantServices] = field(default_factory=dict)
     sql: SqlLimits = field(default_factory=SqlLimits)
 
@@ -93,7 +93,8 @@ class Site:
     def options_of(self, login: ClusterLogin) -> ConsoleOptions:
         """Return the console's options as they apply to a login.
 
-        They have only its tenant's services, and their masking rules match topics with or without a tenant prefix.
+        The result has only the services of the login's tenant. Its masking rules match a topic's name both with and
+        without the tenant prefix.
         """
         options = self.options.for_tenant(login.tenant)
         return replace(options, masking=options.masking.also_by(login.other_name))

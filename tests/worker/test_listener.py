@@ -74,7 +74,7 @@ def test_a_password_is_not_sent_over_plain_http() -> None:
         "127.0.0.2", 0, [route("GET", "/connectors", list)], SASL, ListenerSecurity(login=True), exposure=""
     )
     listener.start()
-    with pytest.raises(ConnectRejected, match="yours is sent over https or to this machine only"):
+    with pytest.raises(ConnectRejected, match="logins are sent only over https or to this machine"):
         ConnectClient(listener.url, login).connectors()
     listener.close()
 

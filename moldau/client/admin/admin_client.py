@@ -1,4 +1,4 @@
-"""The admin interface of commands and workers for topics and groups. It returns plain values.
+"""The admin client with which commands and workers manage topics and groups. It returns plain values.
 
 Most requests go through confluent-kafka's AdminClient. Our own codec is used where AdminClient lacks an API or a field,
 or may crash (see `coordinator_client`). Every call blocks for at most the connection's `timeout_s`, and retries while a
@@ -86,7 +86,8 @@ _URL_SAFE = str.maketrans("+/", "-_")
 class ClusterDescription:
     """A cluster's id, controller and brokers.
 
-    `controller` is -1 if there is none. In KRaft it is a broker that forwards requests, not the quorum's leader.
+    `controller` is -1 if there is no controller. In KRaft mode, it is the id of a broker that forwards requests to the
+    controller, and not the id of the quorum's leader.
     """
 
     id: str
@@ -102,7 +103,7 @@ class Admin:
         self._timeout_s = connection.timeout_s
         self._watch = FailureWatch(connection)
         self._clients = RenewedClient(connection.settings, partial(connection.admin, {"error_cb": self._watch}))
-        # None if only librdkafka supports the login mechanism.
+        # The coordinator client is None if only librdkafka supports the login mechanism.
         self._coordinator = (
             CoordinatorClient(connection, self._watch.check) if can_log_in(connection.settings) else None
         )
@@ -230,7 +231,8 @@ class Admin:
         request = CreateTopicsRequest([CreatableTopic(name, 1, BROKER_DEFAULT)], int(self._timeout_s * 1000), True)
         try:
             return ask_cluster(self._connection, request, CreateTopicsResponse).topics[0].replication_factor
-        # Our codec may not support the login. A real failure is reported when the topic is created.
+        # Ignore the error, because our codec may not support the login mechanism. Any other problem is reported when
+        # the topic is created.
         except MoldauError:
             return BROKER_DEFAULT
 

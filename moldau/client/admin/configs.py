@@ -188,7 +188,7 @@ def config_descriptions(result: DescribeConfigsResult) -> list[ConfigDescription
     descriptions = []
     for row in sorted(result.configs, key=lambda config: config.name):
         inherited = (synonym for synonym in row.synonyms if synonym.source != TOPIC_SOURCE)
-        # A synonym in hours or minutes is not the default of a config in milliseconds.
+        # Skip synonyms in hours or minutes, because the default has to be in the config's unit, milliseconds.
         default = next(
             (synonym.value for synonym in inherited if not synonym.name.endswith((".hours", ".minutes"))), None
         )

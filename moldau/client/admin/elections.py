@@ -1,4 +1,4 @@
-"""Leader elections on an operator's request: which partitions need one, and the ElectLeaders request."""
+"""Decides which partitions need a leader election, and requests elections with ElectLeaders."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse, TopicPartitions
 
 PREFERRED, UNCLEAN = 0, 1
-# A controller limits the number of records that one request may write.
+# Partitions are sent in batches, because the controller limits the metadata records that one request may write.
 PARTITIONS_PER_REQUEST = 1000
 
 

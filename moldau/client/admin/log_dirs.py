@@ -97,8 +97,11 @@ def partition_sizes(brokers: BrokerPool) -> dict[PartitionKey, PartitionSize]:
 
 
 def _size(replicas: Mapping[int, DescribeLogDirsPartition]) -> PartitionSize:
-    """Combine the sizes that a partition's replicas report. `replicas` is keyed by node id."""
-    remote_bytes = max(part.remote_size for part in replicas.values())  # a follower's manifest may be older
+    """Combine the sizes that a partition's replicas report. `replicas` is keyed by node id.
+
+    The largest reported remote size is used, because a follower's view of remote storage may be out of date.
+    """
+    remote_bytes = max(part.remote_size for part in replicas.values())
     starts = {node_id: part.local_start_offset for node_id, part in replicas.items() if part.local_start_offset >= 0}
     local_bytes = sum(part.partition_size for part in replicas.values())
     return PartitionSize(local_bytes, None if remote_bytes < 0 else remote_bytes, starts)

@@ -73,7 +73,7 @@ def cluster_state(brokers: BrokerPool) -> ClusterState:
     raise_for_error(metadata.error_code)
     try:
         cluster = describe_cluster(brokers, fenced=True)
-    except UnsupportedApi:  # an older broker
+    except UnsupportedApi:  # older brokers do not support DescribeCluster
         cluster = DescribeClusterResponse(cluster_authorized_operations=OPERATIONS_OMITTED)
     nodes = sorted(metadata.brokers, key=lambda node: node.node_id)
     return ClusterState(

@@ -22,8 +22,8 @@ from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterReque
 from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 
 METADATA_TOPIC = "__cluster_metadata"
-SILENT_MS = 5000  # a controller fetches the metadata several times in this time
-# A broker's errors for a forwarded request while no controller is active.
+SILENT_MS = 5000  # a voter counts as silent after this long without a fetch
+# The errors that a broker returns for a forwarded request while no controller is active.
 NO_CONTROLLER = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT})
 
 
@@ -95,7 +95,8 @@ def describe_quorum(brokers: BrokerPool) -> DescribeQuorumResponse:
 def _silent_ms(now_ms: int, heard_ms: int) -> int:
     """Return the time since a node's last fetch: -1 if it never fetched, or 0 if no times are reported.
 
-    `now_ms` is the newest fetch timestamp in the quorum, because the leader's own timestamp is always current.
+    `heard_ms` is the timestamp of the node's last fetch. `now_ms` is the newest fetch timestamp in the quorum. It
+    serves as the current time, because the leader always reports the current time for itself.
     """
     if now_ms < 0:
         return 0
@@ -115,8 +116,8 @@ def unregister_broker(connection: Connection, node_id: int, *, only_if_drained: 
 class ClusterNodes:
     """The brokers and controllers of a cluster, with its finalized feature levels.
 
-    `brokers` includes the fenced brokers, whose ids are in `away`. `controllers` has the voters' addresses on
-    `listener`. `racks` has the brokers' racks.
+    `brokers` includes the fenced brokers, and `away` has their ids. `controllers` has the address of each voter, and
+    `listener` is the name of the listener at these addresses. `racks` has the brokers' racks.
     """
 
     cluster_id: str

@@ -20,7 +20,7 @@ from moldau.core.protocol.messages.describe_client_quotas import (
     DescribeClientQuotasResponse,
 )
 
-Entity = Mapping[str, str | None]  # names by type (user, client-id, ip); None: the default entity
+Entity = Mapping[str, str | None]  # maps user, client-id or ip to a name, or to None for the default
 
 
 @dataclass(frozen=True, slots=True)

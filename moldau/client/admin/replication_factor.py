@@ -10,7 +10,7 @@ from moldau.core.base.errors import ErrorCode
 
 PREFERRED = 3
 BROKER_DEFAULT = -1
-# The errors with which a cluster rejects one factor, and may accept another.
+# These errors mean that the cluster rejected this replication factor but may accept a different one.
 FACTOR_REJECTED = frozenset({ErrorCode.INVALID_REPLICATION_FACTOR, ErrorCode.POLICY_VIOLATION})
 
 

@@ -1,6 +1,7 @@
 """Grant, list and revoke named roles. A grant is a mapping such as `{"role": "reader", "topics": ["orders"]}`.
 
-Topics, groups and transactional ids are named as the principal sees them, also when the caller is outside its tenant.
+If the principal belongs to a tenant, a grant names topics, groups and transactional ids without the tenant's prefix.
+This is true even if the caller is outside that tenant.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from moldau.security.tenants.tenant import USER_SEPARATOR
 class GrantedRole(NamedTuple):
     """A role that a principal has been granted.
 
-    `values` has the resource names by key, such as `topics`. `missing` has the role's ACLs that were deleted directly.
+    `values` has the resource names by key, such as `topics`. `missing` has the ACLs that the role needs but that
+    someone has deleted.
     """
 
     principal: str

@@ -17,8 +17,10 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 def own_tenant(brokers: BrokerPool) -> str:
     """Return the tenant of the logged-in user, or an empty string if the user has none.
 
-    A tenant's user can always list exactly its own tenant. Other users can list all tenants, but only if they may also
-    describe them. Raise Unreachable or LoginFailed if the broker cannot be asked.
+    A tenant's user sees exactly one tenant in the list of tenants, but so does an administrator of a cluster that has
+    only one. To tell them apart, the function reads that tenant's id. A tenant's user either is denied access, or gets
+    an id equal to the cluster id that the broker reports to this user. Raise Unreachable or LoginFailed if the broker
+    cannot be asked.
     """
     names = visible_tenants(brokers)
     if names is None or len(names) != 1:
@@ -47,7 +49,8 @@ def may_be_foreign(brokers: BrokerPool, topic: str) -> bool:
 
 def visible_tenants(brokers: BrokerPool) -> list[str] | None:
     """Return the names of the tenants that the user can see, or None if the user may not list tenants."""
-    # Without this check, each login to a cluster without tenants could put a denial into its audit log.
+    # Check first that tenants are enabled. Otherwise each login could add a denied request to the audit log of a
+    # cluster that has no tenants.
     if not any(feature.name == TENANT_VERSION and feature.level for feature in describe_features(brokers)):
         return []
     listed = brokers.any.ask(ListConfigResourcesRequest([TENANT_RESOURCE]), ListConfigResourcesResponse)

@@ -29,7 +29,7 @@ from moldau.security.tenants.settings import DELETING, ID, KEEP_DATA, SUSPENDED,
 from moldau.security.tenants.tenant import Tenant
 
 TOPICS_AT_ONCE = 100
-PURGE_PAUSE_S = 3.0  # the longest pause between a broker's searches for groups and ids to delete
+PURGE_PAUSE_S = 3.0  # a broker looks for groups and transactional ids to delete at least this often
 _GONE = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 
 
@@ -48,7 +48,10 @@ class TenantContents:
     shares: list[str]
 
     def by_kind(self, *, keep_data: bool = False) -> dict[str, list[str]]:
-        """Return the names to delete, by kind of resource. `keep_data` empties the kinds that hold data."""
+        """Return the names to delete, by kind of resource.
+
+        With `keep_data`, the lists of topics, groups, transactional ids and group configs are empty.
+        """
         kept = ("topics", "groups", "transactional_ids", "group_configs") if keep_data else ()
         return {field.name: [] if field.name in kept else getattr(self, field.name) for field in fields(self)}
 
@@ -96,7 +99,7 @@ def _tokens(connection: Connection, tenant: Tenant) -> list[str]:
         tokens = users.tokens(connection)
     except KafkaError as error:
         if error.code in (ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED, ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED):
-            return []  # they cannot be listed over this connection; the controller deletes them anyway
+            return []  # this connection cannot list tokens, but the controller still deletes them
         raise
     return sorted(
         token.id for token in tokens if any(map(tenant.own_user, (token.owner, token.requester, *token.renewers)))

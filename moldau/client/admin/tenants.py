@@ -4,8 +4,9 @@
 rejection raises KafkaError, and an unknown tenant raises NotFound.
 
 A tenant is a config resource of type 127, managed with IncrementalAlterConfigs, DescribeConfigs and
-ListConfigResources. The controller cannot see groups and transactional ids, so the client checks for those before a
-creation, and waits for their removal before a deletion.
+ListConfigResources. The controller cannot see groups and transactional ids. Before the client creates a tenant, it
+therefore checks that no group or transactional id has the tenant's prefix. Before it deletes a tenant, it waits until
+they are removed.
 """
 
 from __future__ import annotations
@@ -119,7 +120,7 @@ def _describe(
         if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
             continue
         if result.error_code in (ErrorCode.INVALID_REQUEST, ErrorCode.UNKNOWN_SERVER_ERROR):
-            _names(link)  # raises TenantsUnsupported if that is the cause
+            _names(link)  # raises a clearer error if the broker does not support tenants
         raise_for_error(result.error_code, result.error_message)
         values = {config.name: config.value or "" for config in result.configs}
         settings = {key: value for key, value in values.items() if not key.startswith(USAGE)}
@@ -133,8 +134,8 @@ def create_tenant(
 ) -> None:
     """Create a tenant. Raise KafkaError if existing resources already use its prefix.
 
-    The controller checks the names in its metadata. It cannot see groups and transactional ids, so they are checked
-    here.
+    The controller checks the resources in its metadata, such as topics. It cannot see groups and transactional ids, so
+    this function checks them.
     """
     problem = tenant_name_problem(name)
     if problem is not None:
@@ -209,7 +210,10 @@ def resume_tenant(connection: Connection, name: str) -> None:
 
 
 def share_topic(connection: Connection, owner: str, topic: str, reader: str, alias: str | None = None) -> None:
-    """Let `reader` read a topic of `owner` as `alias`, by default under the same name."""
+    """Let the tenant `reader` read a topic of the tenant `owner`.
+
+    The reader sees the topic under the name `alias`, which defaults to the topic's own name.
+    """
     stored = describe_tenant(connection, owner).tenant.stored_name(topic)
     alter_tenant(connection, reader, {SHARE + (topic if alias is None else alias): stored})
 

@@ -20,7 +20,8 @@ def within_bound(topic: str, configs: Mapping[str, str], rejection: str) -> dict
 
     `rejection` is the controller's error message. Return None if it names no bound that would change `configs`.
 
-    A caller whose retention is shortened must either not need the deleted records, or notice that they are gone.
+    The bound may shorten the topic's retention. The caller must then either work without the expired records, or detect
+    that they are missing.
     """
     limit = limit_in(rejection)
     if limit is None or not limit.setting.startswith((TOPIC_MIN, TOPIC_MAX)):

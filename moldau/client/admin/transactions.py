@@ -39,7 +39,8 @@ from moldau.core.protocol.messages.write_txn_markers import (
 
 ENDED_BY_COORDINATOR = ("Ongoing", "PrepareCommit", "PrepareAbort")
 
-# Kafka's default transaction.max.timeout.ms: an older transaction hangs, or is about to be aborted.
+# A transaction that is older than this is hanging, or is about to be aborted. The value is Kafka's default
+# transaction.max.timeout.ms.
 HANGING_MS = 900_000
 
 
@@ -192,8 +193,8 @@ def _open_on(link: BrokerConnection, leader: int, topics: dict[str, list[int]]) 
 def abort_hanging(connection: Connection, partition: PartitionKey, start_offset: int) -> OpenTransaction:
     """Abort and return the hanging transaction that starts at an offset of a partition.
 
-    Raise NotFound if there is none. Raise KafkaError if the coordinator knows the transaction, because its producer
-    could still commit it and would lose these records.
+    Raise NotFound if no open transaction starts there. Raise KafkaError if the coordinator still knows the transaction.
+    Its producer could then commit successfully although the records in this partition were aborted.
     """
     with BrokerPool(connection) as brokers:
         wanted = partition, start_offset
@@ -222,7 +223,7 @@ def fence(connection: Connection, transactional_id: str) -> None:
     with BrokerPool(connection) as brokers:
         current = _describe(brokers, transactional_id)
         request = InitProducerIdRequest(transactional_id, current.timeout_ms)
-        # The request is not applied while the abort is in progress.
+        # Retry, because the coordinator rejects the request while it is still aborting the open transaction.
         response = read_until(
             lambda: brokers.node(current.coordinator).ask(request, InitProducerIdResponse),
             lambda response: response.error_code not in NOT_APPLIED,

@@ -46,7 +46,7 @@ from moldau.security.sasl.scram import SALT_BYTES, ScramMechanism, salted_passwo
 
 ITERATIONS = 8192
 USER = "User"
-MAX_LIFETIME = -1  # as long as the broker grants
+MAX_LIFETIME = -1  # asks for the longest lifetime that the broker allows
 AT_ONCE = -1
 
 

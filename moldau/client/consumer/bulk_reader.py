@@ -1,7 +1,8 @@
 """Bulk reading: fetches whole record batches of many partitions with our own codec.
 
-It serves readers that process records as columns or by the million. Group membership and commits stay with
-confluent-kafka. One request to each leader is always in flight while the caller processes the last response.
+It is meant for readers that process millions of records, or that convert them to columns. It does not join groups or
+commit offsets; confluent-kafka does that. While the caller processes a response, the next request to each leader is
+already in flight.
 """
 
 from __future__ import annotations
@@ -47,12 +48,13 @@ from moldau.core.protocol.messages.list_offsets import (
 logger = logging.getLogger("moldau.client")
 
 _RETRY_S = 0.1
-# The fraction of the timeout that a broker may wait for remote storage, so that its error arrives in time.
+# A broker may wait for remote storage for this fraction of the client's timeout. Its error response then arrives before
+# the client gives up.
 _SEARCH_SHARE = 0.9
 _REMOTE_HINT = "remote storage may be slow or unavailable"
 _TRANSACTION_OPEN = "a transaction is open; if it stays so, see `moldau txn list --hanging`"
 
-# The leader changed, or does not know yet that it leads: refresh the metadata and retry.
+# These errors mean that the leader has changed or is not ready. The reader refreshes its metadata and retries.
 _LEADER_CHANGED = frozenset(
     {
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -87,7 +89,7 @@ class FetchedPartition(NamedTuple):
     position: int  # the requested offset; the first batch may begin before it
     next_position: int
     batches: list[RecordBatch]  # data batches only, with verified checksums
-    end: int  # the last stable offset or the high watermark, by isolation level
+    end: int  # the last stable offset with read_committed, or else the high watermark
     first_batch: RecordBatch | None = None  # the response's first batch, even if it is a marker or aborted
     first_gap: int | None = None  # with `finds_gaps`: the first offset that compaction may have removed
 
@@ -111,7 +113,8 @@ class BulkReader:
     """Reads partitions from given offsets. Not thread-safe. Use as a context manager.
 
     While a broker is down or waits for remote storage, `problem` says why nothing arrives. The reader resumes by
-    itself. An empty response is neither a gap nor the end: only `drained` and `positions` tell what was read.
+    itself. An empty result does not mean that a partition has no more records. Use `drained` and `positions` to see how
+    far each partition was read.
     """
 
     def __init__(
@@ -132,18 +135,18 @@ class BulkReader:
         self._min_bytes = min_bytes
         self._max_wait_ms = max_wait_ms
         self._positions: dict[PartitionKey, int] = {}
-        self._ends: dict[PartitionKey, int] = {}  # as of the last response
+        self._ends: dict[PartitionKey, int] = {}  # the end offsets in the latest responses
         self._stalls: dict[PartitionKey, tuple[int, float]] = {}  # the offset that is overdue, and when to warn
         self._topic_ids: dict[str, bytes] = {}
         self._in_flight: dict[Address, _InFlightFetch] = {}
         self._stale = True  # the leaders must be refreshed
         self._retry_at = 0.0
-        self._failure: MoldauError | None = None  # raised after the data of the same response is returned
+        self._failure: MoldauError | None = None  # an error to raise after the received data has been returned
         self.finds_gaps = False
         self.problem = ""
-        # Counts lost connections and leaders. A log may have been replaced during an interruption.
+        # The number of times that a connection or a leader was lost. A log may have been replaced at such a time.
         self.interruptions = 0
-        # The send time of each partition's last fetch, if that fetch was at the high watermark and was empty.
+        # For each partition whose latest fetch found no records at the high watermark: when that fetch was sent.
         self.empty_at_ms: dict[PartitionKey, int] = {}
 
     def __enter__(self) -> BulkReader:
@@ -213,8 +216,8 @@ class BulkReader:
     ) -> dict[PartitionKey, int]:
         """Return each partition's first offset at or after `timestamp` (ms, EARLIEST or LATEST), or -1.
 
-        In read_committed, LATEST is the last stable offset. `with_open` returns the high watermark instead, which
-        `read` reaches when the open transactions have ended. If `refresh` is False, the cached leaders are used. Raise
+        With read_committed, LATEST gives the last stable offset. With `with_open`, it gives the high watermark instead,
+        which includes the records of open transactions. If `refresh` is False, the cached leaders are used. Raise
         Unreachable or KafkaError if a lookup fails.
         """
         wanted = dict.fromkeys(keys)
@@ -230,7 +233,7 @@ class BulkReader:
         offsets: dict[PartitionKey, int] = {}
         for address, topics in asked.items():
             if self._in_flight.pop(address, None) or refresh:
-                self._leaders.drop(address)  # it may have a request in flight
+                self._leaders.drop(address)  # reconnect, because a fetch may be pending on this connection
             isolation = 0 if with_open else self._isolation
             request = ListOffsetsRequest(
                 -1, isolation, [ListOffsetsTopic(name, parts) for name, parts in topics.items()]
@@ -269,7 +272,7 @@ class BulkReader:
                 self.problem = str(error)
                 self._retry_later()
             if parts or time.monotonic() >= deadline:
-                return parts  # even if the last send failed, because the positions have already advanced
+                return parts  # also after a failed send, because the positions are already past this data
 
     def whole_topic(self, topic: str, timeout_s: float, *, with_open: bool = False) -> Iterator[tuple[int, Record]]:
         """Yield (partition, record) from the start of a topic to its current end.
@@ -325,7 +328,7 @@ class BulkReader:
         for key in self._positions:
             leader = self._leaders.of(key)
             if leader is not None and self._topic_ids.setdefault(key[0], leader.topic_id) != leader.topic_id:
-                # The same offsets now refer to other records.
+                # Reading cannot continue, because the same offsets now refer to different records.
                 raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, f"topic {key[0]} was deleted and recreated")
         self._stale = False
 
@@ -444,7 +447,10 @@ def _first_gap(position: int, batches: list[RecordBatch]) -> int | None:
 
 
 def _readable(links: Iterable[BrokerConnection], timeout_s: float) -> list[BrokerConnection]:
-    """Wait for connections with incoming data and return them. `select` would handle only 1024 descriptors."""
+    """Wait until some connections have incoming data, and return them.
+
+    This uses a selector because `select.select` supports only file descriptors below 1024.
+    """
     with DefaultSelector() as selector:
         for link in links:
             selector.register(link, EVENT_READ, link)

@@ -1,4 +1,4 @@
-"""Fingerprints of records, which tell whether a stored offset still belongs to a partition's history.
+"""Computes fingerprints of records, to check that a stored offset still refers to the same record.
 
 After a restore from a backup, or an unclean election, a topic keeps its id and new records take the offsets of the lost
 ones. Leader epochs can repeat too, so only the record itself shows the difference.
@@ -18,14 +18,15 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 
 _HEAD = struct.Struct(">?qq")
 _READ_S = 0.1
-_FETCH_BYTES = 16 << 10  # a broker returns a larger batch whole
+_FETCH_BYTES = 16 << 10  # a batch that is larger than this limit is still returned in full
 
 
 def fingerprint(timestamp: int, key: bytes | None, value: bytes | None, *, is_delivered: bool = True) -> str:
     """Return a hash of a record as 16 hexadecimal digits. It is stored, so the formula must not change.
 
-    `is_delivered` is False for a transaction marker or an aborted record: a restore aborts the transactions that were
-    open at the backup, although their records were committed later.
+    `is_delivered` is False for a transaction marker or an aborted record. It is part of the hash because a committed
+    record can become an aborted one: restoring a backup aborts the transactions that were open when the backup was
+    taken.
     """
     digest = hashlib.sha256(_HEAD.pack(is_delivered, timestamp, len(key or b"")))
     digest.update(key or b"")

@@ -1,7 +1,8 @@
 """confluent-kafka's consumer, with a `close` that does not hang the process.
 
-If `close` finds a rebalance that was not polled yet, librdkafka may end the group before it has applied the result, and
-then never returns. confluent-kafka holds the GIL meanwhile, so all threads stop.
+This works around two problems in librdkafka. If `close` is called while a rebalance event is waiting to be polled,
+librdkafka may shut down its group handling before the rebalance is applied. `close` then never returns. confluent-kafka
+holds the GIL during the call, so all threads stop.
 
 If `close` finds an incremental unassignment in progress, librdkafka sends no LeaveGroup. The member then stays in the
 group until its session times out.
@@ -62,7 +63,7 @@ class GroupConsumer(Consumer):
         is_member, self._is_subscribed, self._is_closing = self._is_subscribed, False, True
         try:
             if is_member and self._stop_reading():
-                while self.poll(0) is not None:  # skips errors that are queued before a rebalance
+                while self.poll(0) is not None:  # discard queued errors, to reach the rebalance event
                     pass
                 if self._is_classic and self._is_incremental and not self._is_static:
                     self._await_leave()

@@ -1,7 +1,7 @@
 """Reads the headers of a confluent-kafka message, even if a name is not UTF-8 (C and Go clients can write that).
 
-`Message.headers` then raises SystemError. A second call returns pairs with NULL in place of the name, and Python
-crashes on touching it. Always read headers through this module.
+For such a name, `Message.headers` raises SystemError. A second call returns pairs that have a NULL pointer in place of
+the name, and accessing that name crashes Python. Always read headers through this module.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 
 Headers = Sequence[tuple[str, Any]]
 
-_NAME = "\N{REPLACEMENT CHARACTER}"  # Java's clients show it for each invalid byte
+_NAME = "\N{REPLACEMENT CHARACTER}"  # replaces an invalid name; Java clients use this character too
 _ERRORS = (SystemError, UnicodeDecodeError)
 
 
@@ -47,5 +47,6 @@ def _repaired(message: Any) -> Headers:
 
 def _named(pair: Any) -> tuple[str, Any]:
     """Return a header pair, with a placeholder as its name if confluent-kafka left the name NULL."""
-    # Touching a NULL item crashes Python. `gc.get_referents` omits such items, which reveals them safely.
+    # Accessing a NULL item crashes Python. `gc.get_referents` skips NULL items, so a shorter result means that the name
+    # is NULL.
     return pair if len(gc.get_referents(pair)) == len(pair) else (_NAME, pair[1])

@@ -26,7 +26,7 @@ def committed_batches(batches: Iterable[RecordBatch], aborted: Sequence[AbortedT
             aborting.add(to_come.popleft().producer_id)
         if batch.is_control:
             if _is_abort(batch):
-                aborting.discard(batch.producer_id)  # its next transaction may have been committed
+                aborting.discard(batch.producer_id)  # the marker ends this producer's aborted transaction
         elif not (batch.is_transactional and batch.producer_id in aborting):
             yield batch
 

@@ -26,14 +26,14 @@ ReadOffset = tuple[PartitionKey, int]
 MeterKey = tuple[Hashable, PartitionKey]  # an owner, such as a group, and a partition
 
 BYTES_VARIABLE = "MOLDAU_COUNT_BYTES_MAX"
-BYTES_DEFAULT = 2 << 20  # from each broker, for one set of counts
+BYTES_DEFAULT = 2 << 20  # the default number of bytes that one call may fetch from each broker
 
-_PARTITION_SHARE, _SAMPLE_SHARE = 8, 64  # divisors of that budget: for one count, and for one rate
-_FETCHES_MAX = 16  # to each broker in one call; the next call continues
-_DOWNLOAD_WAIT_S = 1.0  # for each broker in one call, while it fetches from remote storage
-_FEW_OFFSETS = 1000  # a consumer with a larger lag is examined only once its offset stands still
-_RECOUNT_S = 60.0  # compaction changes a count without changing an offset
-_BY_NAME = 12  # the last version of Fetch that names topics
+_PARTITION_SHARE, _SAMPLE_SHARE = 8, 64  # one count may use 1/8 of those bytes, and one rate sample 1/64
+_FETCHES_MAX = 16  # the most fetches that one call sends to a broker; the next call continues
+_DOWNLOAD_WAIT_S = 1.0  # how long one call waits for a broker that reads from remote storage
+_FEW_OFFSETS = 1000  # a larger lag is counted only after the consumer's offset has stopped moving
+_RECOUNT_S = 60.0  # count again after this long, because compaction may have removed records
+_BY_NAME = 12  # the last version of Fetch that identifies topics by name
 _READ_COMMITTED = 1
 
 
@@ -118,8 +118,8 @@ class RangeScan:
 def _offsets_in(batch: RecordBatch, start: int, end: int) -> range | list[int]:
     """Return the offsets of a batch's records between `start` and `end`.
 
-    A compacted batch that lies wholly in the range is not decoded. The result then has the right length, but its
-    offsets are approximate.
+    To save time, a compacted batch that lies completely in the range is not decoded. The result then has the correct
+    number of offsets, but not necessarily the correct values.
     """
     if batch.count == batch.next_offset - batch.base_offset:
         return range(max(start, batch.base_offset), min(end, batch.next_offset))
@@ -187,12 +187,15 @@ class RecordMeter:
         self._bytes_max = count_bytes_max()
         self._offsets: dict[MeterKey, int] = {}
         self._totals: dict[MeterKey, int] = {}
-        self._held: set[MeterKey] = set()  # keys whose counting an open transaction blocked in the last call
+        self._held: set[MeterKey] = set()  # the keys whose count stopped at an open transaction in the last call
 
     def advance(
         self, brokers: BrokerPool, topics: Iterable[TopicDescription], offsets: Mapping[MeterKey, int]
     ) -> dict[MeterKey, int]:
-        """Take the current offsets, and return how many records each key has passed since it was first seen."""
+        """Record the current offsets, and return a running total of records for each key.
+
+        The total is the number of records between the first offset that was seen for the key and its current offset.
+        """
         scans = {
             name: RangeScan(name[1], before, before)
             for name, offset in offsets.items()
@@ -205,7 +208,8 @@ class RecordMeter:
         self._offsets, was_held, self._held = dict(offsets), self._held, set()
         for name, scan in scans.items():
             end = offsets[name]
-            # Wait with counting an open transaction until it ends. If it blocks a second call, estimate instead.
+            # Stop at an open transaction, so that its records are counted after it has ended. If the same transaction
+            # is still open at the next call, estimate the number of records instead.
             if scan.stable is not None and scan.stable < end:
                 self._held.add(name)
                 if scan.stable > scan.start or name not in was_held:
@@ -235,7 +239,7 @@ def _advance(
         try:
             _fetch(brokers, leader, due, broker_bytes, scan_bytes)
         except Unreachable:
-            continue  # its counts stay upper bounds until a later call succeeds
+            continue  # skip this leader; its counts remain upper bounds for now
 
 
 def _fetch(brokers: BrokerPool, leader: int, due: list[tuple[RangeScan, int]], left: int, scan_bytes: int) -> None:
@@ -246,7 +250,7 @@ def _fetch(brokers: BrokerPool, leader: int, due: list[tuple[RangeScan, int]], l
     finished: set[int] = set()
     waited_s = 0.0
     for _ in range(_FETCHES_MAX):
-        asked: dict[PartitionKey, tuple[RangeScan, int]] = {}  # a request names a partition once
+        asked: dict[PartitionKey, tuple[RangeScan, int]] = {}  # a request may list each partition only once
         for scan, end in due:
             if scan.reached < end and scan.size < scan_bytes and id(scan) not in finished:
                 asked.setdefault(scan.key, (scan, end))

@@ -1,4 +1,7 @@
-"""Detects that a topic was deleted and recreated. librdkafka's consumer would continue at the old offsets."""
+"""Detects that a topic was deleted and recreated.
+
+librdkafka's consumer does not notice this, and would read the new topic from the old offsets.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from confluent_kafka import KafkaException
 from moldau.client.admin.admin_client import Admin
 from moldau.client.errors import NotFound, Unreachable
 
-_NO_ID = "A" * 22  # from brokers without topic ids
+_NO_ID = "A" * 22  # the all-zero id, which brokers without topic ids report
 
 
 class TopicIdWatch:
@@ -35,6 +38,6 @@ class TopicIdWatch:
         try:
             topics = self._cluster.topics(list(self.ids))
         except (NotFound, Unreachable, KafkaException):
-            topics = []  # the consumer handles these errors; raising would make it repeat records
+            topics = []  # leave these errors to the consumer; raising here would cause duplicate records
         self._due_s = self._clock() + self._interval_s
         return [topic.name for topic in topics if topic.id not in (self.ids[topic.name], _NO_ID)]

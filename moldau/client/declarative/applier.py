@@ -59,7 +59,7 @@ from moldau.security.acl import AclFilter
 
 PASSWORD_BYTES = 24
 
-# Errors that concern one topic.
+# These errors reject only one topic, so validation continues with the other topics.
 _TOPIC_ERRORS = frozenset(
     {
         ErrorCode.INVALID_TOPIC_EXCEPTION,
@@ -102,14 +102,14 @@ class Applier:
                 if error.args[0].code() not in _TOPIC_ERRORS:
                     raise
                 if reached_limit(error.args[0].str()) in new_limits:
-                    continue  # the plan changes that limit first, and the planner has checked its new value
+                    continue  # ignore the old limit: the plan changes it before it changes the topic
                 problems.append(f"topic {part[0].key.name}: {error.args[0].str()}")
                 if error.args[0].code() == ErrorCode.INVALID_REPLICATION_FACTOR:
-                    problems[-1] += " For a smaller cluster, --replicas-max gives topics fewer replicas"
+                    problems[-1] += " For a smaller cluster, use --replicas-max to give topics fewer replicas"
         problems += group_problems(self._connection, changes)
         if any(change.key.kind == ACL and change.sign == CREATE for change in changes) and not self._has_authorizer():
             problems.append(
-                "acls: the cluster has no authorizer, so nothing would be denied. Set authorizer.class.name on every "
+                "acls: the cluster has no authorizer, so ACLs would have no effect. Set authorizer.class.name on every "
                 "broker, or leave the ACLs out"
             )
         if problems:
@@ -124,7 +124,7 @@ class Applier:
         Each step is recorded in the ledger before the next step begins.
         """
         if self._ledger is not None and any(change.sign == CREATE for change in changes):
-            self._ledger.prepare()  # fail first if the changes could not be recorded
+            self._ledger.prepare()  # fail before any change if the ledger cannot be written
         shares = [change for change in changes if change.key.kind == SHARE]
         steps: list[tuple[Sequence[PlannedChange], Callable[[Sequence[PlannedChange]], None]]] = [
             ([item for item in changes if is_tenant_change(item)], partial(change_tenant, self._connection)),
@@ -240,7 +240,11 @@ class Applier:
 
 
 def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
-    """Split the changes into steps: a topic, group or tenant with its settings, a share, or up to 100 other items."""
+    """Split changes into the steps in which they are applied and recorded.
+
+    A topic, group or tenant is one step together with its settings. Each share is one step. Other items are applied in
+    batches of 100.
+    """
     if changes and changes[0].key.kind == SHARE:
         return [[change] for change in changes]
     if changes and changes[0].key.kind not in (TOPIC, SETTING, GROUP_SETTING, TENANT, TENANT_SETTING):

@@ -1,4 +1,4 @@
-"""Reads a cluster's current state, as the same items that files declare."""
+"""Reads a cluster's current state for `moldau apply`, in the same form as the state that files declare."""
 
 from __future__ import annotations
 
@@ -38,7 +38,8 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security import acl_text
 
 FORBIDDEN = 403
-# These configs are skipped: they cannot change, and they tie a topic to one folder of a bucket.
+# Configs with this prefix are left out. They cannot be changed, and they name the folder in remote storage from which
+# the topic was restored.
 _OF_RESTORE = "moldau.remote.restore."
 _NOT_THERE = (ErrorCode.SECURITY_DISABLED, ErrorCode.UNSUPPORTED_VERSION)
 
@@ -58,7 +59,7 @@ def current_state(
     items: dict[ItemKey, ItemValue] = {}
     topics: dict[str, TopicDescription] = {}
     if any(kind in kinds for kind in TENANT_KINDS):
-        with suppress(TenantsUnsupported):  # `Applier.check` then rejects declared tenants
+        with suppress(TenantsUnsupported):  # if the files declare tenants, `Applier.check` reports the error
             items |= tenant_items(list_tenants(connection))
     if TOPIC in kinds or SETTING in kinds or (SHARE in kinds and names is not None):
         topics = {
@@ -140,4 +141,4 @@ def _entries(connection: Connection) -> list[ItemKey]:
     except KafkaError as error:
         if error.code not in _NOT_THERE:
             raise
-        return []  # `Applier.check` then rejects declared ACLs
+        return []  # if the files declare ACLs, `Applier.check` reports the error

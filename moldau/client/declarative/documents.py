@@ -38,13 +38,14 @@ def documents(name: str, content: bytes) -> Iterator[dict[str, Any]]:
 
 
 def _detect_format(text: str) -> str:
+    """Return the format of a text that has no file extension: `json`, `toml` or `yaml`."""
     for ending, loads in (("json", partial(load_document, json.loads)), ("toml", load_toml)):
         try:
             loads(text)
         except (json.JSONDecodeError, tomllib.TOMLDecodeError):
             continue
         except ValueError:
-            pass  # the text exceeds a limit; the parser reports that later
+            pass  # the format is right but the text exceeds a limit, which parsing reports later
         return ending
     return "yaml"
 
@@ -130,7 +131,7 @@ class DocumentTable:
         if content is None:
             content = {}
         if not isinstance(content, dict):
-            # The value is not quoted, because it may be a password in the wrong place.
+            # Keep the value out of the message, because it may be a misplaced password.
             actual = "a list" if isinstance(content, list) else "a single value"
             raise InvalidDeclaration(f"{where}: a mapping is expected, not {actual}")
         self.where = where
@@ -188,7 +189,10 @@ def text_of(value: Any, where: str) -> str:
 
 
 def texts(table: Mapping[str, Any], where: str, start: str = "") -> dict[str, str]:
-    """Flatten nested tables into configs with dotted names. TOML parses an unquoted `a.b` as nested tables."""
+    """Flatten nested tables into configs with dotted names.
+
+    This is needed because TOML parses an unquoted name such as `retention.ms` as nested tables.
+    """
     configs: dict[str, str] = {}
     for name, value in table.items():
         if isinstance(value, dict):

@@ -30,9 +30,7 @@ from moldau.client.declarative.tenant_section import tenant_tables
 
 FORMATS = ("toml", "yaml", "json")
 NOTE = "This file holds no passwords."
-USERS_NOTE = (
-    "Existing users keep their passwords. New users get one, which is written to the file that `generate` names."
-)
+USERS_NOTE = "Existing users keep their passwords. A new user's password is written to the file that `generate` names."
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
 _UNPRINTABLE = re.compile("[\x7f-\x9f\u2028\u2029\ufeff]")
 
@@ -135,7 +133,7 @@ def _scalar(value: Any) -> str:
         return f"{value:.0f}" if value.is_integer() and value < 1e15 else repr(value)
     if isinstance(value, bool):
         return str(value).lower()
-    if isinstance(value, dict):  # only in TOML
+    if isinstance(value, dict):  # an inline table, which only the TOML output uses
         return f"{{{', '.join(_pairs(value))}}}"
     if isinstance(value, list):
         return f"[{', '.join(map(_scalar, value))}]"

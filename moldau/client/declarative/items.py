@@ -32,7 +32,7 @@ MIN_IN_SYNC = "min.insync.replicas"
 # Brokers create these topics themselves, with their own configs.
 INTERNAL_TOPICS = frozenset(("__consumer_offsets", "__transaction_state", "__share_group_state"))
 
-# Stands for a secret that was not exported: the current value is kept.
+# The placeholder for a secret in an exported file. Applying the file keeps the secret's current value.
 HIDDEN = "[hidden]"
 
 
@@ -97,13 +97,13 @@ class DeclaredState:
     def __init__(self) -> None:
         self.items: dict[ItemKey, ItemValue] = {}
         self.sources: dict[ItemKey, str] = {}
-        self.notes: list[str] = []  # what was skipped, for the user
+        self.notes: list[str] = []  # messages that tell the user what was skipped
         self.empty: list[str] = []  # files without any content
 
     def limit_replicas(self, most: int) -> None:
         """Limit all topics to `most` replicas.
 
-        Lower min.insync.replicas too, so that one broker may be down if possible.
+        Also lower min.insync.replicas to `most` - 1 (at least 1), so that writes succeed while one broker is down.
         """
         for key, value in self.items.items():
             if isinstance(value, TopicSize) and (value.replicas or 0) > most:

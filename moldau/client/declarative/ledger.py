@@ -1,16 +1,16 @@
 """Records what `moldau apply` creates, so that `--prune` deletes nothing else.
 
-The ledger is a compacted topic, so every machine sees it and it works on any Kafka. Labels on the resources would not
-work: topics accept no unknown configs, and users and ACLs have no configs. Anyone who can write to the topic decides
-what is pruned, so each named set of files (`--set`) has its own topic.
+The ledger is a compacted topic, so every machine sees it and it works on any Kafka cluster. The resources themselves
+cannot be labelled, because topics reject unknown configs, and users and ACLs have no configs. Anyone who can write to
+the ledger topic controls what is pruned, so each named set of files (`--set`) has its own topic.
 
     topic  _moldau-applied-SET (_moldau-applied for the default set), one partition, cleanup.policy=compact
     key    ["default","topic","orders",""]    the set of files, and the item
     value  {"id":"V797..."}                   null if the item was deleted
 
-The id prevents pruning a resource that somebody else has recreated. A topic and its configs store the topic's id. A
-tenant, its settings and the shares that it reads store the tenant's id. Users, ACLs and quotas store the ids of the
-tenants that they name.
+The id prevents pruning a resource that somebody else has recreated. The entries for a topic and its configs contain the
+topic's id. The entries for a tenant, its settings and the topics shared with it contain the tenant's id. The entries
+for users, ACLs and quotas contain the ids of the tenants that they belong to.
 """
 
 from __future__ import annotations
@@ -40,15 +40,16 @@ NAME = "_moldau-applied"
 DEFAULT_SET = "default"
 READ_S = 60.0
 SHARED = (
-    f"Whoever may write {NAME} decides what --prune deletes for every set there: if teams share this cluster, "
-    "use --set NAME instead, which has its own topic"
+    f"Anyone who may write to {NAME} controls what --prune deletes for all sets in that topic. If teams share this "
+    "cluster, use --set NAME instead, which has its own topic"
 )
 
 
 def topic_of(name: str) -> str:
     """Return the ledger topic for the set of files `name`.
 
-    If the name must be altered to fit, a hash keeps the topic unique.
+    If `name` is too long or has unsuitable characters, it is altered, and a hash is appended to keep the topic name
+    unique.
     """
     if name == DEFAULT_SET:
         return NAME
@@ -81,9 +82,9 @@ class Ledger:
             return dedicated
         writable = [topic for topic in (dedicated, NAME) if self._is_allowed(topic, "write,create")]
         if len(writable) == 1:
-            return writable[0]  # NAME for a user who has only the rights that earlier releases needed
+            return writable[0]  # this is the shared topic if the user's ACLs date from an earlier release
         if not self._is_allowed(dedicated, "describe") and self._is_allowed(NAME, "describe"):
-            return NAME  # a user with those earlier rights who only runs `diff`
+            return NAME  # a read-only user who can see only the shared topic
         if not self._is_visible(NAME) or not self._is_allowed(NAME, "read"):
             return dedicated
         self._read(NAME)
@@ -152,7 +153,7 @@ class Ledger:
         self.prepare()
         failures: list[KafkaException] = []
         if self._producer is None:
-            # Not idempotent: librdkafka takes up to a second to initialize that, and duplicates are harmless.
+            # Idempotence is off, because librdkafka needs up to a second to set it up and duplicates are harmless here.
             self._producer = self._connection.producer({"acks": "all", "linger.ms": 0})
         for key, id in changes.items():
             value = None if id is None else msgspec.json.encode({"id": id} if id else {})

@@ -89,7 +89,7 @@ def _password(user: DocumentTable, source: str) -> PasswordSource:
     """Parse a user's `password` table. Paths are relative to the declaring file `source`."""
     if not isinstance(user.left.get("password"), dict | None):
         raise InvalidDeclaration(
-            f"{user.where}: password: a mapping is expected that says where the password is, "
+            f"{user.where}: password: a mapping is expected. Name the password's source "
             f"with one of the keys {', '.join(_PASSWORD)}"
         )
     where = user.table("password")

@@ -31,7 +31,8 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
 
 CREATE, CHANGE, DELETE = "+", "~", "-"
 
-# Child kind -> parent kind. A child is deleted with its parent, and is recorded under the parent's id.
+# The parent kind of each kind that has one. Such an item is deleted with its parent, and its ledger entry contains the
+# parent's id.
 PARENTS = {SETTING: TOPIC, TENANT_SETTING: TENANT, SHARE: TENANT}
 _TIERING = "remote.storage.enable"
 _EVERYTHING = " with all its topics, groups, users and ACLs, whoever created them"
@@ -81,7 +82,7 @@ def plan(
         elif key not in current:
             change, problem = _created(key, value)
         elif key.kind == SHARE and key in made and value != current[key]:
-            # The cluster cannot point a share's name at another topic in one step.
+            # Delete and recreate the share, because an existing share cannot be changed to another topic.
             changes.append(PlannedChange(DELETE, key, None, f"{key} (was {current[key]})"))
             change, problem = _created(key, value)
         else:
@@ -123,7 +124,8 @@ def dead_letter_topics(key: ItemKey, value: ItemValue) -> list[str]:
 def _replica_changes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue]) -> dict[ItemKey, str]:
     """Return a message for each item that is skipped because a topic's replication factor differs.
 
-    Changing the factor is left to `moldau reassign`. A higher `min.insync.replicas` must wait for the new replicas.
+    Only `moldau reassign` changes the replication factor. A declared `min.insync.replicas` that exceeds the current
+    number of replicas is skipped too.
     """
     skipped = {}
     for key, size in wanted.items():
@@ -134,7 +136,7 @@ def _replica_changes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemK
         ):
             continue
         skipped[key] = (
-            f"topic {name} has {actual.replicas} replicas, but {size.replicas} are declared: that moves data. Run "
+            f"topic {name} has {actual.replicas} replicas, but {size.replicas} are declared. To change that, run "
             f"`moldau reassign plan --topic {name} --replication-factor {size.replicas} --save plan.json`, then "
             "`moldau reassign apply plan.json`"
         )
@@ -196,7 +198,7 @@ def _changed(
         )
     if key.kind == SHARE and value != actual:
         return None, (
-            f"{key} is {actual}, not {value}: --prune moves a share that apply has created. Otherwise end it with "
+            f"{key} is {actual}, not {value}: if apply created this share, use --prune. Otherwise end the share with "
             "`moldau tenant unshare` first, or use another name"
         )
     if key.kind == USER:
@@ -249,8 +251,8 @@ def _reconfigured(
 ) -> tuple[PlannedChange | None, str]:
     """Plan a change of a connector's config. Return (change or None, problem or "").
 
-    A secret that is declared as hidden keeps its current value. Kafka Connect reveals that value, so it is sent back.
-    Moldau's worker restores the value itself.
+    A secret that the file gives as `[hidden]` keeps its current value. Apache Kafka Connect reports the real value, so
+    the new config contains it. Moldau's worker reports `[hidden]`, and replaces that placeholder itself.
     """
     kept = {name: actual[name] for name, text in value.items() if text == HIDDEN and name in actual}
     settings, problems = restore_secrets({**value, **kept}, actual)

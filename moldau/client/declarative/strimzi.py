@@ -37,7 +37,7 @@ _QUOTAS = {
     "controllerMutationRate": "controller_mutation_rate",
 }
 
-Document = tuple[str, dict[str, Any]]  # its file, its content
+Document = tuple[str, dict[str, Any]]  # the file name and the parsed content
 
 
 def is_resource(document: Mapping[str, Any]) -> bool:
@@ -75,9 +75,10 @@ def _unpacked(source: str, content: dict[str, Any]) -> list[Document]:
 
 
 def _of_one_cluster(resources: list[Document], cluster: str) -> list[Document]:
-    """Drop the topics and users of clusters other than `cluster`.
+    """Return the resources without the topics and users that are labelled for a different cluster.
 
-    Raise InvalidDeclaration if no resource has that cluster, or if `cluster` is empty and there are several.
+    Raise InvalidDeclaration if no resource is labelled for `cluster`, or if `cluster` is empty and the labels name
+    several clusters.
     """
     labels = [
         str(_metadata(content, "labels").get(CLUSTER_LABEL, ""))
@@ -157,7 +158,7 @@ def _password(name: str, login: DocumentTable, source: str, secrets: Mapping[str
     """
     reference = login.table("password").table("valueFrom").table("secretKeyRef")
     secret, key = reference.text("name"), reference.text("key")
-    if not secret and name in secrets:  # the Secret that Strimzi generates
+    if not secret and name in secrets:  # Strimzi names a generated Secret after its user
         secret, key = name, "password"
     if not secret:
         return PasswordSource(made=relative_to_source(source, f"{name}.password"))
@@ -188,7 +189,7 @@ def _entries(row: DocumentTable, principal: str) -> list[AclBinding]:
     try:
         kind = acl_text.value_of(_dashed(resource.text("type")), RESOURCE_TYPES, "resource type")
         operations = [acl_text.value_of(_dashed(str(word)), OPERATIONS, "operation") for word in row.rows("operations")]
-        if "operation" in row.left:  # before v1
+        if "operation" in row.left:  # API versions before v1 also allow a single `operation`
             operations.append(acl_text.value_of(_dashed(row.text("operation")), OPERATIONS, "operation"))
     except AclSyntaxError as error:
         raise InvalidDeclaration(f"{row.where}: {error}") from None

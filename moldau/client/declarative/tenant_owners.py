@@ -1,6 +1,7 @@
 """Finds the tenants that a user, ACL, quota or group config belongs to.
 
-These items have no ids of their own, and are deleted with their tenant. The ledger therefore stores the tenants' ids.
+These items have no ids of their own, and are deleted with their tenant. `moldau apply` therefore records them with
+their tenants' ids, to notice when a tenant has been recreated.
 """
 
 from __future__ import annotations

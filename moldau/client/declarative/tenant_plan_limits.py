@@ -57,7 +57,7 @@ def _partitions(items: Items) -> Counter[str]:
 
 def _partition_problems(changed: Items, current: Items, limits: Mapping[ItemKey, int]) -> Iterator[str]:
     """Yield an error for each tenant whose new partitions would exceed its limit."""
-    # Pruned topics count, because topics are deleted last.
+    # Topics that will be pruned still count, because they are deleted only after the new topics are created.
     before = _partitions(current)
     for tenant, needed in _partitions({**current, **changed}).items():
         limit = limits.get(ItemKey(TENANT_SETTING, tenant, _MAX_PARTITIONS))

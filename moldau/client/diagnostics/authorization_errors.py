@@ -29,7 +29,8 @@ def authorization_error(error: KafkaError | None, operation: str, kind: str, nam
     if error is None:
         return None
     text = error.str() or error.name()
-    # A transactional producer's fatal errors have a librdkafka code, and the broker's code in their text.
+    # Check the text too. A transactional producer's fatal error has a librdkafka code, and mentions the broker's code
+    # only in its text.
     if error.code() != _CODES[kind] and _CODES[kind].name not in text:
         return None
     return KafkaException(

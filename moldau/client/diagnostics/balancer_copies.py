@@ -13,7 +13,7 @@ from moldau.client.reassignment.reassignments import list_reassignments
 from moldau.core.base.errors import MoldauError
 from moldau.core.placement.status import BalancerStatus
 
-STATUS_TIMEOUT_S = 5.0  # longer than the controller waits for a plan
+STATUS_TIMEOUT_S = 5.0  # must exceed the time that the controller waits for the balancer's plan
 
 Copies = Mapping[PartitionKey, Set[int]]  # the brokers that a partition is being copied to
 NO_COPIES: Copies = MappingProxyType({})
@@ -38,7 +38,7 @@ def read_copies(connection: Connection) -> Copies:
     """Ask the cluster which replicas the balancer is copying. Return an empty mapping if that fails."""
     quick = connection.with_timeout_at_most(STATUS_TIMEOUT_S)
     try:
-        if not list_reassignments(quick):  # cheaper for the controller than the balancer's status
+        if not list_reassignments(quick):  # check this first, because it is a cheaper request
             return NO_COPIES
         with BrokerPool(quick) as brokers:
             return copies_of(balancer_status(brokers))

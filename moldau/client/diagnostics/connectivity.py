@@ -32,16 +32,16 @@ from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
 # The timeout of each step. It is short because the caller has already waited.
 PROBE_TIMEOUT_S = 2.0
-# Enough to detect a cluster that advertises addresses of another network.
+# Only this many brokers are probed. That is enough to detect a cluster that advertises unreachable addresses.
 BROKERS_TRIED = 3
 # A disk counts as full if it has less space than the default maximum batch size.
 FULL_BYTES = 1 << 20
-# No request to a healthy cluster takes longer.
+# A healthy cluster responds within this time. A longer wait triggers a probe.
 USUAL_WAIT_S = 2.0
 _WILDCARDS = frozenset({"", "0.0.0.0", "::"})
 REJECTED_LOGIN_HINT = (
-    "clients with this login cannot use the partitions that it leads: give it the TLS, SASL and JAAS settings of the "
-    "other brokers, and restart it"
+    "clients with this login cannot use the partitions that this broker leads: give it the TLS, SASL and JAAS "
+    "settings of the other brokers, and restart it"
 )
 
 Dial = Callable[[str, int, float], str]
@@ -58,12 +58,14 @@ def find_cause(connection: Connection) -> Exception | None:
         with BrokerPool(quick) as brokers:
             nodes = brokers.nodes()
     except (MoldauError, OSError) as error:
-        # librdkafka supports more login mechanisms and often knows the reason. It cannot explain a timeout.
+        # Ask librdkafka for the reason, because it supports more login mechanisms than our codec. Skip that after a
+        # timeout, which librdkafka cannot explain either.
         refusal = None if isinstance(error, ResponseTimeout) else quick.first_connection_error()
         return refusal or ServerUnresponsive(
             f"{connection.bootstrap} accepts connections but does not respond to requests: {error}"
         )
-    # Without a controller, brokers that are down stay in the metadata, and would look like wrong addresses.
+    # Check the quorum first. Without a controller, stopped brokers stay in the metadata, and would be reported as
+    # having wrong advertised addresses.
     return _check_quorum(quick) or check_advertised_addresses(quick, nodes) or _check_disks(quick)
 
 
@@ -80,7 +82,7 @@ def _check_quorum(connection: Connection) -> NoQuorum | None:
     except KafkaError as error:
         return NoQuorum(connection.bootstrap) if error.code in NO_CONTROLLER else None
     except (MoldauError, OSError):
-        pass  # the request is not supported, or the connection broke: neither says anything about the quorum
+        pass  # an unsupported request or a broken connection does not prove that the quorum is lost
     return None
 
 
@@ -140,18 +142,19 @@ def tls_problem(settings: Mapping[str, str], address: Address, timeout_s: float)
     if not settings.get("security.protocol", "").lower().endswith("ssl"):
         return ""
     try:
-        try_login(address, timeout_s, {**settings, "security.protocol": "ssl"})  # SASL was already tested
+        try_login(address, timeout_s, {**settings, "security.protocol": "ssl"})  # test only TLS, without SASL
     except TlsFailed as error:
         return str(error)
     except MoldauError:
-        pass  # the connection broke: that is not a problem of the address
+        pass  # ignore a broken connection, which is not a TLS problem
     return ""
 
 
 def rejected_logins(connection: Connection) -> dict[int, str]:
     """Try the connection's login on every broker, and return the rejection messages by node id.
 
-    Brokers do not reveal their JAAS settings, so comparing their configs would not show this.
+    A real login is the only way to find a broker with different JAAS settings, because brokers do not reveal those
+    settings.
     """
     reasons = {}
     with suppress(MoldauError, OSError), BrokerPool(connection.with_timeout_at_most(PROBE_TIMEOUT_S)) as brokers:
@@ -161,15 +164,16 @@ def rejected_logins(connection: Connection) -> dict[int, str]:
             except (LoginFailed, KafkaError) as error:
                 reasons[node_id] = error_text(error)
             except (MoldauError, OSError):
-                pass  # it may be restarting
+                pass  # skip an unreachable broker, which may be restarting
     return reasons
 
 
 def _check_disks(connection: Connection) -> LogDirUnwritable | None:
+    """Ask the brokers for their log directories. Return an error if one is full or has failed, or else None."""
     try:
         return check_log_dirs(log_directories(connection))
     except (MoldauError, OSError):
-        return None  # the user may not describe the log directories
+        return None  # the disks cannot be checked, for example for lack of permission
 
 
 def check_log_dirs(directories: Sequence[LogDirDescription]) -> LogDirUnwritable | None:
@@ -184,9 +188,10 @@ def check_log_dirs(directories: Sequence[LogDirDescription]) -> LogDirUnwritable
 
 
 class FailureWatch:
-    """Ends a wait that cannot succeed. Pass it to a client as `error_cb`, and call `check` regularly while waiting.
+    """Detects failures that waiting cannot fix, so that a client can stop waiting early.
 
-    It costs a healthy client nothing: the cluster is probed only after an error or a long wait.
+    Pass the object to a client as `error_cb`, and call `check` regularly while waiting. The cluster is probed only
+    after an error or a long wait.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -208,7 +213,8 @@ class FailureWatch:
     def check_now(self) -> None:
         """Raise AdvertisedUnreachable or LogDirUnwritable if further waiting cannot help.
 
-        Call it directly if the client reports no errors: on a full disk librdkafka just retries.
+        Call this method directly for failures that librdkafka does not report. For example, it retries silently when a
+        broker's disk is full.
         """
         cause = find_lasting_cause(self._connection)
         if cause is not None:

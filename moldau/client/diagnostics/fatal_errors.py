@@ -1,4 +1,4 @@
-"""Recovers the fatal error of a confluent-kafka producer, such as a fence."""
+"""Extracts a confluent-kafka producer's fatal error, such as being fenced, from the SystemError around it."""
 
 from __future__ import annotations
 

@@ -22,7 +22,8 @@ from moldau.security.acl import AclOperation
 logger = logging.getLogger("moldau.client")
 
 CHECK_TIMEOUT_S = 3.0
-# Not taken from `authorization_errors`, which loads librdkafka: the event store works without it.
+# These constants are repeated here because importing `authorization_errors` would load librdkafka, which the event
+# store does not need.
 TOPIC, GROUP, TRANSACTIONAL_ID = "topic", "group", "transactional-id"
 CODES = {
     TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
@@ -35,9 +36,12 @@ _KEY_TYPES = {GROUP: GROUP_KEY, TRANSACTIONAL_ID: TRANSACTION_KEY}
 class RequiredAcl(NamedTuple):
     """Operations that a program needs on a resource, in the syntax of `moldau acl create`.
 
-    `create` is required only while the topic is missing. If `prefix` is set, a prefixed ACL is recommended. `optional`
-    lists operations that only some uses need. They are added to a recommendation if the user has none of them. If
-    `is_vital` is False, the program can start without the permission and only logs a warning.
+    `create` is required only while the topic is missing. If `is_vital` is False, the program can start without the
+    permission and only logs a warning.
+
+    `prefix` and `optional` affect only the ACL that an error message recommends. If `prefix` is set, that ACL is a
+    prefixed one. `optional` lists operations that the program needs only sometimes. The ACL includes them if the user
+    has none of them.
     """
 
     operations: str
@@ -46,7 +50,7 @@ class RequiredAcl(NamedTuple):
     prefix: str = ""
     optional: str = ""
     is_vital: bool = True
-    warning: str = ""  # for the administrator who is about to grant it
+    warning: str = ""  # shown to the administrator together with the recommended ACL
 
     def __str__(self) -> str:
         resource = f"prefixed {shlex.quote(self.prefix)}" if self.prefix else shlex.quote(self.name)
@@ -138,7 +142,8 @@ def _missing_on_topic(connection: Connection, brokers: BrokerPool, right: Requir
 def _may_create(connection: Connection, topic: str) -> bool:
     """Return whether the user may create the topic, by trying a dry run.
 
-    CREATE on the cluster also allows it. A user who may not describe the cluster has no other way to see that right.
+    The topic's authorized operations are not enough to decide this, because CREATE on the cluster also allows creating
+    it. Only a dry run reveals that right to a user who may not describe the cluster.
     """
     from confluent_kafka import KafkaException
 

@@ -26,7 +26,8 @@ _EFFECTS = {
     "upload": "nothing is uploaded or deleted",
     "purge": "a deleted topic's objects cannot be deleted",
 }
-# An outage has the same text for all partitions, apart from the objects and offsets that it names.
+# Matches the object names and offsets in an error message. Without them, all partitions report an outage with the same
+# text, so their reports can be grouped.
 _PLACE = re.compile(r"topics/[\w.-]+/[\w-]{22}/[\w./-]+|^offsets \d+ to \d+")
 
 
@@ -77,5 +78,5 @@ def grouped_problems(responses: Mapping[int, DescribeLogDirsResponse]) -> list[R
     return [
         RemoteProblem(_KINDS[kind], reason, sorted(brokers), list(partitions))
         for (kind, _), (reason, brokers, partitions) in groups.items()
-        if kind in _KINDS  # a later release may report more kinds
+        if kind in _KINDS  # skip unknown kinds, which a later release may report
     ]

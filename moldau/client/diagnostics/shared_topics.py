@@ -1,4 +1,4 @@
-"""Explains a denied change of a topic that another tenant shares. No ACL can allow it."""
+"""Explains authorization errors on topics that another tenant shares, which are always read-only."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
 from moldau.security.tenants.settings import SHARE, TENANT_RESOURCE
 
-READ_ONLY = "is shared by another tenant and can only be read"  # also part of the broker's texts
+READ_ONLY = "is shared by another tenant and can only be read"  # the broker's error messages use the same words
 
 _LOOKUP_S = 3.0
 _DENIED_CHANGE = re.compile(r"requires \S*(?:write|alter|delete)\S* on topic (?!prefixed )([\w.-]*[\w-])")

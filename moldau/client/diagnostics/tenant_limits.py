@@ -1,8 +1,8 @@
 """Finds the tenant limit that may have caused an error, so that a program can name it in its log.
 
-librdkafka and aiokafka show only the code of a rejected Produce, and some responses have no field for a message. A
-tenant's users cannot read the broker's log, so the tenant's usage is looked up. If the user may not read the usage, all
-limits that can cause the error are named.
+librdkafka and aiokafka report only the error code of a rejected Produce request, and some responses have no field for a
+message. A tenant's users cannot read the broker's log either. This module therefore compares the tenant's usage with
+its limits. If the user may not read the usage, the note lists all limits that can cause the error.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from moldau.security.tenants.limit_reached import LimitReached, limit_in
 from moldau.security.tenants.settings import TOPIC_MAX
 
 _LOOKUP_S = 5.0  # the timeout per request; short, because the lookup delays the error
-_NEXT_STEP = "Free some, or ask for a higher limit"
+_NEXT_STEP = "Reduce the usage, or ask for a higher limit"
 _NEXT_STEP_FOR_IDS = "Ask for a higher limit: unused ids expire only after 30 minutes, transactional ones after days"
 _THROTTLED = "its producers were throttled. Send less at once, raise message.timeout.ms, or ask for a higher limit"
 
@@ -26,7 +26,8 @@ _STORAGE, _GROUPS, _PRODUCER_IDS, _PARTITIONS = "max.storage.bytes", "max.groups
 _REMOTE_STORAGE = "max.remote.storage.bytes"
 _MESSAGE_BYTES = TOPIC_MAX + "max.message.bytes"
 _PRODUCE_RATE = "max.produce.bytes.per.second"
-# The limits that can cause an error, by a fragment of its text or name. A wrapped error has no code to match.
+# Maps a fragment of an error's text or name to the limits that can cause the error. Texts are matched because a wrapped
+# error no longer has its code.
 _SUSPECTS = {
     "policy violation": (_STORAGE, _REMOTE_STORAGE, _GROUPS, _PRODUCER_IDS),
     "group has reached maximum size": (_GROUPS,),
@@ -61,7 +62,7 @@ def limit_note(connection: Connection, error_text: str) -> str:
             return ""
         has_other_causes = any(part in words for part in ("authorization", "timed out", "an earlier write"))
         return " ".join(_reached(describe_tenant(quick, name), suspects, by_rejections=not has_other_causes))
-    except MoldauError:  # the login lacks DESCRIBE_CONFIGS, or the tenant has no connection left
+    except MoldauError:  # the user lacks DESCRIBE_CONFIGS, or the tenant is at its connection limit
         if not name or "message timed out" in words or "an earlier write" in words:
             return ""
         limits = " or ".join(suspects)
@@ -87,8 +88,9 @@ def unapplied_limit(tenant: TenantDescription) -> str:
 def _reached(tenant: TenantDescription, suspects: Sequence[str], *, by_rejections: bool) -> list[str]:
     """Return a message for each limit in `suspects` that the tenant has reached.
 
-    If none is reached and `by_rejections` is set, return the limits that have rejected requests instead. That can
-    happen because the reported usage lags, or because only some partitions of a new topic would fit.
+    If no limit is reached and `by_rejections` is set, return messages for the limits that have rejected requests. A
+    limit can reject requests while the usage looks lower: the reported usage may be out of date, or a new topic may
+    need more partitions than remain.
     """
     full, rejecting = [], []
     for setting in suspects:

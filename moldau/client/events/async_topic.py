@@ -47,13 +47,13 @@ READ_UNCOMMITTED, READ_COMMITTED = 0, 1
 PARTITION_BYTES = 1 << 20
 LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
 NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is asked too
-METADATA_AGE_MAX_S = 1.0  # a stream read trusts a leader for this long after another broker has confirmed it
-DOWNLOAD_POLL_S = 0.02  # short polls, because a long poll would queue behind another caller's
+METADATA_AGE_MAX_S = 1.0  # a stream read checks the leader with another broker if the last check is older
+DOWNLOAD_POLL_S = 0.02  # the pause between fetches while the broker downloads from remote storage
 # The ids of the connections to one broker. A partition's long polls use the partition index as their id. Connections
 # for stream reads ("lanes") have ids from FIRST_LANE downwards.
 SHARED = -1
 FIRST_LANE = -2
-NO_OFFSET = -1  # a broker that ignores stream queries rejects it at once
+NO_OFFSET = -1  # sent with stream queries, so that a broker without support for them fails at once
 
 R = TypeVar("R")
 
@@ -68,7 +68,7 @@ class FetchedBatches(NamedTuple):
     batches: list[RecordBatch]
     next_offset: int
     end_offset: int  # the high watermark; records after an open transaction are readable once it ends
-    start_offset: int  # of the log
+    start_offset: int  # the log start offset
 
 
 class FetchedStreams(NamedTuple):
@@ -80,7 +80,7 @@ class FetchedStreams(NamedTuple):
     results: list[StreamResult]
     batches: list[RecordBatch]
     end_offset: int  # the high watermark
-    start_offset: int  # of the log
+    start_offset: int  # the log start offset
 
 
 class LeaderAndEpoch(NamedTuple):
@@ -97,11 +97,12 @@ class AsyncTopic:
         self.leaders: list[LeaderAndEpoch | None] = []
         self.brokers: list[Address] = []
         self._connection = connection
-        # By address. Long polls get one connection per partition, because responses arrive in request order.
+        # The connections, by address and connection id. Long polls get one connection per partition, because responses
+        # arrive in request order.
         self._links: dict[tuple[Address, int], AsyncBrokerConnection] = {}
         self._connecting: dict[tuple[Address, int], asyncio.Task[AsyncBrokerConnection]] = {}
         self._in_flight: dict[tuple[int, Address, int], int] = {}  # by partition, presumed leader and connection
-        self._newest: dict[int, LeaderAndEpoch] = {}  # by partition; a stale broker cannot bring back an earlier leader
+        self._newest: dict[int, LeaderAndEpoch] = {}  # the latest known leader of each partition
         self._confirmed_at = -math.inf
         self._confirmations = 0
         self._watcher: asyncio.Task[None] | None = None
@@ -110,7 +111,10 @@ class AsyncTopic:
 
     @property
     def interruptions(self) -> int:
-        """The number of closed connections and leader changes. While it is unchanged, the log has lost no record."""
+        """The number of closed connections and leader changes so far.
+
+        If this number has not changed between two calls, the log cannot have lost records in between.
+        """
         count = self._interruptions
         for link in self._links.values():
             count += link.closed
@@ -157,7 +161,7 @@ class AsyncTopic:
     def _other_broker(self, than: Address | None) -> Address | None:
         """Return a broker other than `than`, if there is one.
 
-        The choice rotates, because an isolated broker has stale metadata.
+        Successive calls return different brokers, because any one broker may be cut off and have stale metadata.
         """
         others = [address for address in self.brokers if address != than]
         self._confirmations += 1
@@ -281,8 +285,8 @@ class AsyncTopic:
             await asyncio.sleep(LEADER_CHECK_S)
             if not self._in_flight or not self.brokers:
                 return
-            turn += 1  # the brokers take turns, because an isolated one responds with stale metadata
-            with contextlib.suppress(MoldauError):  # the requests report their own errors
+            turn += 1  # ask a different broker each time, because one may have stale metadata
+            with contextlib.suppress(MoldauError):  # ignore errors, which the pending requests will report
                 await self._refresh(self.brokers[turn % len(self.brokers)])
             for partition, address, which in list(self._in_flight):
                 leader = self.leaders[partition]
@@ -322,14 +326,15 @@ class AsyncTopic:
         """Fetch the committed batches from `offset` on, waiting up to `max_wait_ms` for new records.
 
         Only one call at a time may wait on a partition. `one_batch` fetches only the batch at `offset`, even if it is
-        uncommitted. The call waits for remote storage up to the connection's timeout, so an empty result is never a
-        gap. Raise Unreachable or KafkaError on failure.
+        uncommitted. If the broker must first download the records from remote storage, the call retries until the
+        connection's timeout instead of returning an empty result. Raise Unreachable or KafkaError on failure.
         """
         now, deadline = asyncio.get_running_loop().time, None
         while True:
             fetched, is_withheld = await self._fetch_once(partition, offset, max_wait_ms, one_batch=one_batch)
             if not is_withheld or (deadline is None and offset >= await self._offset(partition, EARLIEST_LOCAL)):
                 return fetched
+            # Retry without waiting in the broker, because a long poll would queue behind another caller's.
             deadline, max_wait_ms = deadline or now() + self._connection.timeout_s, 0
             if now() > deadline:
                 text = f"offset {offset} of {self.name}-{partition} is still not downloaded from remote storage"
@@ -339,7 +344,10 @@ class AsyncTopic:
     async def _fetch_once(
         self, partition: int, offset: int, max_wait_ms: int, *, one_batch: bool
     ) -> tuple[FetchedBatches, bool]:
-        """Send one Fetch request. Return the batches, and whether none arrived although `offset` is readable."""
+        """Send one Fetch request, and return the batches and a flag.
+
+        The flag is True if the broker sent no batches although the partition has readable records at `offset`.
+        """
         leader = await self._leader(partition)
         asked = FetchPartition(partition, leader.epoch, offset, partition_max_bytes=1 if one_batch else PARTITION_BYTES)
         request = FetchRequest(
@@ -384,7 +392,7 @@ class AsyncTopic:
         try:
             answer = await self._ask_leader(partition, leader, request, FetchResponse, wait_s, lane)
         except asyncio.CancelledError:
-            if wait_s:  # the broker still waits, and would hold back the lane's next response
+            if wait_s:  # disconnect, or the abandoned request would delay the next one on this connection
                 self._disconnect((leader.address, FIRST_LANE - lane))
             raise
         if not answer.responses and not answer.error_code:
@@ -420,7 +428,7 @@ class AsyncTopic:
         if part.error_code:
             self._failed(partition, part.error_code)
             raise_for_error(part.error_code, read_failure(part.error_code), resource=f"{self.name}-{partition}")
-        await self.open()  # ListOffsets has no topic id: check that the name still means this topic
+        await self.open()  # raises if the topic was recreated, which ListOffsets cannot detect
         return part.offset
 
     def _failed(self, partition: int, code: int) -> None:

@@ -98,8 +98,8 @@ def encode_events(
     """Encode the events of one or more streams as one record batch.
 
     Each write is (stream, expected version, events), and each event is (type, JSON, metadata). `checks` has the
-    versions that other streams must have, and is stored in the last record. Events in receipt streams get `receipt_id`
-    instead of `id`.
+    versions that other streams must have, and is stored in the last record. `id` identifies the append. Events in
+    streams whose names start with RECEIPT_PREFIX get `receipt_id` instead.
     """
     shared = [_ID + _octets(id.encode())] if id else []
     if trace:
@@ -173,13 +173,14 @@ def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Ite
     base_offset, base_timestamp = batch.base_offset, batch.base_timestamp
     stamp = batch.max_timestamp if batch.is_append_time else None
     position, count = 0, batch.count
-    # The previous record's header bytes before and after its version. The events of one append often share them.
+    # The encoded headers of the previous record, split around its version. If the next record's headers differ only in
+    # the version, they need not be parsed again.
     before = after = b""
     for number in range(count):
         try:
             length, position = read_zigzag(data, position)
             stop = position + length
-            position += 1  # attributes: none is defined
+            position += 1  # skip the record's attributes, which are unused
             if data[position]:
                 time, position = read_zigzag(data, position, _TIMESTAMP_BYTES)
             else:

@@ -1,4 +1,4 @@
-"""The transactional producers of one process, for transactions that run at the same time.
+"""A pool of transactional producers, which lets one process run several transactions at the same time.
 
 Transactional ids are drawn at random from `TOPIC-txn-0` to `TOPIC-txn-9999`. This limits how many ids the coordinators
 store, no matter how often processes start. If two processes draw the same id, one is fenced and draws again.
@@ -19,7 +19,7 @@ from moldau.client.events.transactional import Admit, ProducerFenced, Transactio
 IDS = 10_000
 PRODUCERS_MAX = 16
 TIMEOUT_SETTING = "transaction.timeout.ms"
-TIMEOUT_MS = 4000  # leaves a second for the markers, so that a dead client delays others by less than 5 s
+TIMEOUT_MS = 4000  # with 1 s for the abort markers, a crashed client blocks others for at most 5 s
 
 T = TypeVar("T")
 
@@ -48,8 +48,8 @@ class ProducerPool:
     async def run(self, transaction: Callable[[TransactionalProducer], Awaitable[T]]) -> T:
         """Call `transaction` with a producer that nobody else is using, and abort the transaction if the call raises.
 
-        A started transaction runs to its end even if the caller is cancelled, because an open transaction blocks
-        others.
+        A started transaction runs to its end even if the caller is cancelled, because a transaction that is left open
+        blocks other clients.
         """
         await self._slots.acquire()
         task = asyncio.create_task(self._run(transaction))

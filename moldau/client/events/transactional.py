@@ -65,7 +65,7 @@ class TransactionalProducer:
         admit: Admit | None = None,
     ) -> None:
         self.transactional_id = transactional_id
-        self.is_ready = False  # False: the next transaction begins with `init`
+        self.is_ready = False  # if False, `init` must run before the next transaction
         self._connection = connection
         self._topic = topic
         self._admit = admit
@@ -178,7 +178,7 @@ class TransactionalProducer:
         except (Unreachable, KafkaError) as error:
             if _is_retriable(error) and not _was_not_applied(error):
                 self._unanswered += 1  # the batch may be in the log, so its sequence numbers cannot be used again
-                await topic.open()  # another broker may lead
+                await topic.open()  # refresh the metadata, because the leader may have changed
             raise
         return result.base_offset
 

@@ -25,9 +25,9 @@ from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, Offse
 
 T = TypeVar("T")
 
-_ONE_GROUP = 7  # the last version of the request for a single group
+_ONE_GROUP = 7  # the last version of OffsetFetch that asks for a single group
 _RETRIED = COORDINATOR_NOT_READY | {ErrorCode.UNSTABLE_OFFSET_COMMIT}
-# `Admin` returns librdkafka's names for these states.
+# Maps the broker's state names to librdkafka's, which the callers of `Admin` expect.
 _STATES = {"preparingrebalance": "preparing-rebalancing", "completingrebalance": "completing-rebalancing"}
 
 
@@ -58,7 +58,7 @@ class CoordinatorClient:
                 for part in topic.partitions:
                     raise_for_error(part.error_code)
                     if part.committed_offset >= 0:
-                        metadata = (part.metadata or "").partition("\0")[0]  # confluent-kafka commits a terminating NUL
+                        metadata = (part.metadata or "").partition("\0")[0]  # confluent-kafka appends a NUL
                         offsets[topic.name, part.partition_index] = (part.committed_offset, metadata)
             return offsets
 

@@ -30,21 +30,21 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 PROGRESS_SUFFIX = "-moldau-retry"
 
 _HEADER_PREFIX = "__dlq.errors."
-_ORIGINAL_PREFIX = _HEADER_PREFIX + "original."  # replaces _HEADER_PREFIX in headers that the job itself had
-_COMMIT_EVERY = 100  # dead letters
+_ORIGINAL_PREFIX = _HEADER_PREFIX + "original."  # marks a job's own headers that began with _HEADER_PREFIX
+_COMMIT_EVERY = 100  # the progress is committed after this many dead letters
 _POLL_S = 0.2
-_FETCH_BYTES = 16 << 10  # a broker returns a larger batch whole
-# The user must not override these.
+_FETCH_BYTES = 16 << 10  # a batch that is larger than this limit is still returned in full
+# The retry depends on these settings, so they override the user's settings.
 _CONSUMER = {
     "enable.auto.commit": "false",
     "enable.partition.eof": "true",
-    "auto.offset.reset": "error",  # dead letters that are deleted during a run are reported by the next one
+    "auto.offset.reset": "error",  # fail if unread dead letters are deleted; the next run reports them
     "isolation.level": "read_uncommitted",
     "fetch.wait.max.ms": "10",
 }
 _PRODUCER = {"acks": "all", "linger.ms": "0"}
-# Tried in order. A topic limits the compressed size, so a large job may fit only when compressed. gzip comes before
-# zstd because every client reads it.
+# The compression settings to try, in order. A topic limits the compressed size, so a large job may fit only when
+# compressed. gzip comes before zstd because every client can read it.
 _COMPRESSIONS: tuple[dict[str, str], ...] = (
     {},
     {"compression.type": "gzip", "compression.level": "9"},
@@ -68,8 +68,8 @@ class RetryResult(NamedTuple):
 class DeadLetterRetry(ExitStack):
     """Queues the jobs in a share group's dead letters again. Use it as a context manager, for one run.
 
-    When an operator retries a tenant's group, `prefix` is the tenant's prefix, which the names in the headers lack.
-    `overwrite` allows jobs to be written to compacted topics.
+    When an operator retries a tenant's group, `prefix` is the tenant's prefix. It is needed because the headers of a
+    dead letter name topics and groups without it. `overwrite` allows jobs to be written to compacted topics.
     """
 
     def __init__(
@@ -115,7 +115,8 @@ class DeadLetterRetry(ExitStack):
             if stored is None and has_run:  # the partition was added after the last run
                 stored = RetryProgress(0, description.id)
             start = self._start(key, description.id, stored, starts[key], end)
-            # After an offset reset there is no leader epoch. The next run needs one to detect a truncation.
+            # After an offset reset, the progress has no leader epoch. Take it from the previous record, because the
+            # next run needs the epoch to detect a truncation.
             if start.epoch is None and start.offset > starts[key]:
                 for previous in self._read(letters, key, start.offset - 1, start.offset):
                     start = start.after(start.offset - 1, previous.leader_epoch())
@@ -226,7 +227,7 @@ class DeadLetterRetry(ExitStack):
         """Return the error that stops the run at a dead letter. It explains how to skip that letter."""
         topic, partition, offset = letter.topic(), letter.partition(), letter.offset() or 0
         return MoldauError(
-            f"the job of {topic}-{partition}@{offset} {reason}. The next run continues with it; to skip it, run "
+            f"the job of {topic}-{partition}@{offset} {reason}. The next run starts with this job; to skip it, run "
             f"`moldau group reset {self._progress_group} -t {topic}:{partition} --to {offset + 1}`"
         )
 
@@ -249,6 +250,7 @@ class DeadLetterRetry(ExitStack):
         raise Unrecoverable(f"it names the group {group}, perhaps of a former tenant {owner}, and its topic is gone")
 
     def _topic(self, name: str) -> TopicDescription | None:
+        """Return a topic's cached description, or None if the topic does not exist."""
         if name not in self._topics:
             try:
                 (self._topics[name],) = self._cluster.topics([name])
@@ -310,8 +312,8 @@ class DeadLetterRetry(ExitStack):
     def _write(self, key: PartitionKey, job: Record) -> str:
         """Write a job to a partition. Return the error message, or an empty string on success.
 
-        A job that is too large is tried again with compression. Jobs are written one at a time. Otherwise the jobs
-        after a failed one would be written now and again by the next run.
+        A job that is too large is tried again with compression. The call waits for the acknowledgement. If several jobs
+        were in flight and one failed, the next run would write the later jobs a second time.
         """
         for compression in range(len(_COMPRESSIONS)):
             error = _send(self._producer(compression), key, job)

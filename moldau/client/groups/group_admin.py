@@ -62,7 +62,7 @@ from moldau.core.protocol.messages.share_group_describe import Assignment as Sha
 from moldau.core.protocol.messages.share_group_describe import ShareGroupDescribeRequest, ShareGroupDescribeResponse
 from moldau.security.acl import AclOperation
 
-_Results = Iterator[tuple[GroupDescription, int, str | None]]  # with the error code and message
+_Results = Iterator[tuple[GroupDescription, int, str | None]]  # (description, error code, error message) per group
 
 CLASSIC, CONSUMER, SHARE, STREAMS = "classic", "consumer", "share", "streams"
 SHARE_GROUPS_DISABLED = (
@@ -70,12 +70,13 @@ SHARE_GROUPS_DISABLED = (
 )
 # The protocol type of consumers. Other classic groups, such as Connect's workers, have other assignment formats.
 CONSUMER_PROTOCOL_TYPE = "consumer"
-# Request versions that name topics instead of using their ids. OffsetFetch 8 also takes several groups.
+# These request versions identify topics by name instead of by id. OffsetFetch version 8 also accepts several groups in
+# one request.
 _BY_NAME = 8
 _COMMIT_BY_NAME = 9
 COORDINATOR_TRIES, COORDINATOR_WAIT_S = 20, 0.25
-_ASSIGNMENT_VERSION = 3  # the newest one that we know; later ones only add fields
-_CLASSIC_MEMBER = 0  # a member type of ConsumerGroupDescribe
+_ASSIGNMENT_VERSION = 3  # later versions of an assignment only add fields, so they are decoded as this one
+_CLASSIC_MEMBER = 0  # in ConsumerGroupDescribe, the type of a member that uses the classic protocol
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +85,7 @@ class GroupsResult:
 
     groups: dict[str, GroupDescription]
     silent: dict[int, str]
-    in_flight: dict[str, InFlight] = field(default_factory=dict)  # of each share group
+    in_flight: dict[str, InFlight] = field(default_factory=dict)  # by share group name
 
 
 def all_groups(brokers: BrokerPool) -> GroupsResult:
@@ -198,7 +199,7 @@ def coordinator_of(brokers: BrokerPool, group: str) -> tuple[BrokerConnection, i
         coordinator = find_coordinator(brokers, GROUP_KEY, group)
         if coordinator.error_code != ErrorCode.COORDINATOR_NOT_AVAILABLE:
             break
-        time.sleep(COORDINATOR_WAIT_S)  # for a cluster's first group, the offsets topic is being created
+        time.sleep(COORDINATOR_WAIT_S)  # a new cluster must first create its offsets topic
     raise_for_error(coordinator.error_code, coordinator.error_message)
     return brokers.node(coordinator.node_id), coordinator.node_id
 
@@ -298,7 +299,7 @@ _DESCRIBE = {CLASSIC: _describe_classic, CONSUMER: _describe_consumer, SHARE: _d
 def _classic_assignment(member: DescribedGroupMember) -> tuple[PartitionKey, ...]:
     """Decode the partitions that are assigned to a member of a classic consumer group."""
     data = bytes(member.member_assignment)
-    if not data:  # during a rebalance
+    if not data:  # the assignment is empty during a rebalance
         return ()
     version = min(int.from_bytes(data[:2], "big"), _ASSIGNMENT_VERSION)
     assignment, _ = decoder(ConsumerProtocolAssignment, version)(data, 2, len(data))
@@ -329,7 +330,7 @@ def _committed(link: BrokerConnection, names: list[str]) -> dict[str, dict[Parti
 
 def _with_share_configs(link: BrokerConnection, groups: Mapping[str, GroupDescription]) -> dict[str, GroupDescription]:
     """Return the share groups with their configs added, where the user may read the configs."""
-    # A denied request would be audited at every poll.
+    # Ask only about groups whose configs the user may read. Otherwise every poll would add a denial to the audit log.
     names = [name for name, group in groups.items() if is_authorized(group.operations, AclOperation.DESCRIBE_CONFIGS)]
     configs = own_group_configs(link, names)
     return {name: replace(group, share_configs=configs.get(name)) for name, group in groups.items()}
@@ -340,7 +341,7 @@ def _with_share_offsets(link: BrokerConnection, groups: Mapping[str, GroupDescri
     request = DescribeShareGroupOffsetsRequest([DescribeShareGroupOffsetsRequestGroup(name, None) for name in groups])
     try:
         response = link.ask(request, DescribeShareGroupOffsetsResponse)
-    except (Unreachable, UnsupportedApi) as error:  # this request also depends on the share coordinators
+    except (Unreachable, UnsupportedApi) as error:  # keep the groups, because only a share coordinator may be down
         yield from (replace(group, offsets_problem=str(error)) for group in groups.values())
         return
     for group in response.groups:

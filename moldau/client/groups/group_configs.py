@@ -17,8 +17,8 @@ OFFSET_RESET = "share.auto.offset.reset"
 ISOLATION_LEVEL = "share.isolation.level"
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
 DEAD_LETTER_COPY = "errors.deadletterqueue.copy.record.enable"
-ACCEPTS_DEAD_LETTERS = "errors.deadletterqueue.group.enable"  # a config of the topic
-SHARE_PREFIXES = ("share.", "moldau.share.", "errors.deadletterqueue.")  # of the configs that apply to share groups
+ACCEPTS_DEAD_LETTERS = "errors.deadletterqueue.group.enable"  # set on the dead-letter topic, not on the group
+SHARE_PREFIXES = ("share.", "moldau.share.", "errors.deadletterqueue.")  # prefixes of the share group configs
 
 
 def configured_groups(brokers: BrokerPool) -> list[str]:

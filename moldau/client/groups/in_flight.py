@@ -22,7 +22,7 @@ from moldau.core.protocol.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsResponse,
 )
 
-# Groups per request, so that no request keeps a broker busy for long.
+# The maximum number of groups in one request. It keeps a single request from occupying a broker for long.
 GROUPS_MAX = 100
 BLOCKED_HINT = f"check that the dead-letter topic exists, has {ACCEPTS_DEAD_LETTERS}=true and can be written"
 

@@ -23,12 +23,13 @@ from moldau.client.net.broker_pool import BrokerPool
 
 Position = tuple[PartitionKey, int]
 
-# Partitions whose lag in seconds is estimated in one poll. The largest lags come first.
+# The lag in seconds is estimated for at most this many partitions per poll, starting with the largest lags.
 TIME_LAG_PARTITIONS_MAX = 2000
-# Sink connectors start at the oldest record. For other groups without a committed offset, the start is not known.
+# The prefix of the groups of sink connectors. Without a committed offset, a sink starts at the oldest record, so its
+# lag is known. Other groups might start anywhere.
 SINK_GROUP_PREFIX = "connect-"
 
-_REMOTE_WAIT_MS = 1000  # a lag in seconds is left out if remote storage takes longer
+_REMOTE_WAIT_MS = 1000  # if remote storage takes longer than this, the lag in seconds is not reported
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +50,7 @@ class PartitionLag:
     no_record_before: int = 0  # the offsets from `committed` to this one are known to have had no records
     is_shared: bool = False  # True for a share group, which may have finished records after `committed`
     share_lag: int | None = None
-    gets_aborted: bool | None = False  # None if unknown
+    gets_aborted: bool | None = False  # whether the group receives aborted records; None if unknown
 
     @property
     def count(self) -> RecordCount | None:
@@ -136,7 +137,7 @@ class LagReader:
         self._times: dict[Position, int] = {}
         self._counter = RecordCounter()
         self._scans: Mapping[Position, RangeScan] = {}
-        self._no_record_before: dict[Position, int] = {}  # by committed offset; kept after retention deletes the range
+        self._no_record_before: dict[Position, int] = {}  # maps a committed offset to the next offset with a record
 
     def read(
         self,
@@ -172,7 +173,10 @@ class LagReader:
         }
 
     def _note_gaps(self, behind: Iterable[Position], starts: Mapping[PartitionKey, int]) -> None:
-        """Remember which offsets after each committed offset hold no records, so that their deletion is no loss."""
+        """Remember the range after each committed offset that has no records, such as a run of transaction markers.
+
+        When retention later deletes that range, it must not be reported as lost records.
+        """
         known, self._no_record_before = self._no_record_before, {}
         for key, committed in behind:
             scan, until = self._scans[key, max(committed, starts.get(key, 0))], known.get((key, committed), committed)
@@ -185,7 +189,7 @@ class LagReader:
         timestamps = {position: self._times[position] for position in waiting if position in self._times}
         rest = [position for position in waiting if position not in timestamps]
         while rest:
-            # Groups may be at different offsets of a partition, which a request can name only once.
+            # A request may list each partition only once, so several offsets of one partition need several rounds.
             asked = dict(reversed(rest))
             times = record_times(lambda at: list_offsets(brokers, leaders, at, wait_ms=_REMOTE_WAIT_MS), asked, now_ms)
             timestamps.update(((key, asked[key]), ms) for key, ms in times.items())

@@ -15,7 +15,7 @@ from moldau.client.model import PartitionKey
 OffsetLookup = Callable[[Mapping[PartitionKey, int]], Mapping[PartitionKey, OffsetAndTimestamp]]
 
 ROUNDS_MAX = 24
-# A result may be off by this fraction of the age, or by one second.
+# The estimated timestamp may be wrong by 5% of the record's age or by one second, whichever is more.
 PRECISION = 0.05
 PRECISE_MS = 1000
 _FIRST_AGE_MS = 2000
@@ -37,16 +37,16 @@ class _TimestampSearch:
         if self.low_ms is None:
             return max(0, now_ms - max(_FIRST_AGE_MS, _GROWTH * age_ms))
         if self._is_near(age_ms):
-            return self.low_ms + 1  # the next record is usually the one we look for
+            return self.low_ms + 1  # the first record after `low_ms` is usually the wanted record
         return self.low_ms + (self.high_ms - self.low_ms) // 2
 
     def learn(self, asked_ms: int, result: OffsetAndTimestamp, now_ms: int) -> None:
         """Narrow the search with the result of looking up `asked_ms`. Set `time_ms` when the search is done."""
         is_last = self.low_ms is not None and self._is_near(now_ms - self.high_ms)
         if result.offset == self.offset or (result.offset > self.offset and asked_ms == 0):
-            self.time_ms = max(0, result.timestamp)  # a higher offset is the first record that compaction left
+            self.time_ms = max(0, result.timestamp)  # if the log starts after the offset, use its first record
         elif is_last:
-            self.time_ms = self.low_ms  # records of one batch often share their time
+            self.time_ms = self.low_ms  # use the lower bound, as the records of a batch often share a timestamp
         elif result.offset < 0 or result.offset > self.offset:
             self.high_ms = asked_ms
         else:

@@ -1,4 +1,4 @@
-"""Reads the record that a dead letter names, and verifies that it is the one that failed."""
+"""Reads the original record that a dead letter refers to, and verifies that it has not been replaced."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class OriginalRecords:
     def __init__(self, reader: BulkReader, timeout_s: float) -> None:
         self._reader = reader
         self._timeout_s = timeout_s
-        self._last: _DecodedBatch | None = None  # the records of a batch often fail together
+        self._last: _DecodedBatch | None = None  # cached, because the records of a batch often fail together
 
     def find(self, key: PartitionKey, offset: int, checksum: str) -> Record:
         """Return the record at `offset`, after checking it against the dead letter's `checksum`.

@@ -5,8 +5,8 @@ the committed offset therefore holds the topic's id, and each leader epoch with 
 
     TOPIC_ID EPOCH@OFFSET EPOCH@OFFSET ...
 
-Earlier epochs are kept because the current leader may never have had the last one. The logs then diverge at or before
-the start of that epoch.
+Earlier epochs are stored too, because the last epoch that was read may be missing from the current leader's log. In
+that case, the log was truncated at or before the first offset of the missing epoch.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 
-_EPOCHS_MAX = 16  # the size of an offset's metadata is limited
+_EPOCHS_MAX = 16  # only this many epochs are stored, because brokers limit the metadata's size
 _METADATA = re.compile(r"(\S{22})((?: \d+@\d+)*)")
 _CONSUMER_REPLICA_ID = -1
 _RETRY_S = 0.1
@@ -79,9 +79,10 @@ class RetryProgress(NamedTuple):
         return self._replace(offset=offset + 1, epochs=(*self.epochs, (epoch, offset))[-_EPOCHS_MAX:])
 
     def shared_with(self, epoch: int, end_offset: int) -> RetryProgress | None:
-        """Return the progress cut back to the part that the leader's log still has, or None if that is unknown.
+        """Return the progress moved back to the point of truncation, or None if that point is unknown.
 
-        The arguments are the leader's OffsetForLeaderEpoch response for `self.epoch`.
+        If the log was not truncated, the progress is unchanged. The arguments are the leader's OffsetForLeaderEpoch
+        response for `self.epoch`.
         """
         if not any(known == epoch for known, _ in self.epochs):
             return None

@@ -48,12 +48,12 @@ def require_share_groups(brokers: BrokerPool) -> None:
 
 
 def readable_ends(brokers: BrokerPool, group: str, ends: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
-    """Lower end offsets to the last stable offsets, unless the share group is known to read uncommitted records.
+    """Return `ends` limited to the last stable offsets, unless the share group uses read_uncommitted.
 
     A group that started after the last stable offset would get only a part of an open transaction. Raise OffsetsUnknown
     if a leader does not respond.
     """
-    with suppress(KafkaError, UnsupportedApi):  # the user may not describe the configs
+    with suppress(KafkaError, UnsupportedApi):  # if the configs cannot be read, assume read_committed
         configs = {entry.name: entry.value or "" for entry in describe_group_configs(brokers, group)}
         if configs.get(ISOLATION_LEVEL, "").strip().lower() == "read_uncommitted":
             return dict(ends)

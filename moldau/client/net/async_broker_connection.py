@@ -16,7 +16,7 @@ from moldau.core.base.errors import CorruptData
 
 R = TypeVar("R")
 
-COALESCED_MAX = 8  # requests in one write: the broker handles them while the next ones are encoded
+COALESCED_MAX = 8  # at most this many requests share one write, so that the broker can start on them early
 
 
 # A request, its response class, future and deadline. A plain tuple, because one is built for every append.
@@ -36,7 +36,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
         self._unsent: list[bytes] = []
         self._received = bytearray()
         self._timer: asyncio.Handle | None = None
-        self._timer_deadline = 0.0  # uvloop's handle for a deadline that has passed has no when()
+        self._timer_deadline = 0.0  # stored here, because uvloop's handle lacks when() if the deadline has passed
 
     @classmethod
     async def open(cls, address: tuple[str, int], settings: Mapping[str, str], timeout_s: float) -> Self:
@@ -52,7 +52,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
             async with asyncio.timeout(timeout_s):
                 await link._loop.create_connection(lambda: link, *address, ssl=context)
                 if protocol.startswith("sasl"):
-                    # In a thread: an access token may have to be requested first.
+                    # Prepare the SASL messages in a thread, because requesting an access token blocks.
                     await link._run(
                         authenticate(mechanism_of(settings), await asyncio.to_thread(sasl_dialogue, settings))
                     )
@@ -93,7 +93,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
             return future
         if not self._in_flight:
             transport.write(frame)
-        else:  # coalesce the requests of one loop iteration: a system call costs more than everything else here
+        else:  # combine the requests of one loop iteration into one write, to save system calls
             if not self._unsent:
                 self._loop.call_soon(self._flush)
             self._unsent.append(frame)
@@ -101,7 +101,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
                 self._flush()
         deadline = self._loop.time() + self._timeout_s + extra_s
         self._in_flight.append((awaited, response, future, deadline))
-        # The running timer may be too late, if it was set for a request with a longer timeout.
+        # Restart the timer if it was set for an earlier request whose deadline is later than this one.
         if self._timer is None or (len(self._in_flight) == 1 and deadline < self._timer_deadline):
             self._set_timer(deadline)
         return future
@@ -147,7 +147,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
                 future.set_exception(Unreachable(why))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports are not subclasses of Transport
 
     def connection_lost(self, error: Exception | None) -> None:
         if not self.closed:
@@ -178,7 +178,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
     def _complete(self, frame: bytes) -> None:
         """Decode a response frame, and resolve the future of the oldest request with it."""
         awaited, response, future, _ = self._in_flight.popleft()
-        if future.done():  # cancelled
+        if future.done():  # the caller has cancelled the request
             return
         try:
             future.set_result(awaited.decode(frame, response))

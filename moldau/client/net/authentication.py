@@ -20,7 +20,7 @@ from moldau.security.tls.trust import client_context
 
 NONCE_BYTES = 24
 _CONTEXTS_MAX = 64
-# The settings for a connection and a password or token login that mean the same to our codec and to librdkafka.
+# The connection and login settings that our codec and librdkafka interpret in the same way.
 CONNECTION_SETTINGS = frozenset(
     {
         *("bootstrap.servers", "client.id", "log_level", "security.protocol"),
@@ -39,8 +39,8 @@ def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
     """
     tls = frozenset((name, value) for name, value in settings.items() if name.startswith(("ssl.", "enable.ssl.")))
     paths = tls_files(settings)
-    # A shared context survives a half-written file. Without files, a new context is better: it sees changes to the
-    # system's CAs.
+    # With certificate files, use a shared context, which keeps its old certificates while a file is half written.
+    # Without files, create a new context, so that changes to the system's CAs take effect.
     return _shared_context(tls, tuple(paths)) if paths else _load_context(settings)
 
 
@@ -66,7 +66,7 @@ def _load_context(settings: Mapping[str, str]) -> ssl.SSLContext:
     if settings.get("ssl.certificate.location"):
         context.load_cert_chain(settings["ssl.certificate.location"], settings.get("ssl.key.location"), password)
     elif settings.get("ssl.certificate.pem"):
-        with tempfile.NamedTemporaryFile("w", suffix=".pem") as both:  # ssl reads only files; this one is private
+        with tempfile.NamedTemporaryFile("w", suffix=".pem") as both:  # the ssl module loads keys only from files
             both.write(f"{settings.get('ssl.key.pem', '')}\n{settings['ssl.certificate.pem']}\n")
             both.flush()
             context.load_cert_chain(both.name, password=password)

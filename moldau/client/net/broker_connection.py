@@ -16,10 +16,11 @@ from moldau.core.base.errors import CorruptData
 
 R = TypeVar("R")
 
-# OpenSSL's reasons for a peer that does not use TLS.
+# OpenSSL reports one of these reasons if the peer does not use TLS.
 _NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "UNEXPECTED_EOF_WHILE_READING", "RECORD_LAYER_FAILURE"})
 
-# `bytearray(size)` clears its memory, which takes half as long as receiving a large response into it.
+# Large responses are read into uninitialized memory. `bytearray(size)` would fill the buffer with zeros first, which
+# adds about 50% to the time for receiving the response.
 _UNCLEARED_FROM_BYTES = 1 << 16
 _uncleared_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t)(
     ("PyByteArray_FromStringAndSize", ctypes.pythonapi)
@@ -140,7 +141,8 @@ class BrokerConnection:
         """Mark the connection as broken, and return the exception to raise for a socket error."""
         self.is_broken = True
         if "ALERT" in (reason := getattr(error, "reason", None) or ""):
-            # In TLS 1.3, the client's handshake is complete before the broker has checked its certificate.
+            # In TLS 1.3, the broker checks the client's certificate after the client's handshake has completed. A
+            # rejection therefore appears only at a later read or write.
             return Unreachable(
                 f"TLS with {self._state.peer} failed: the broker sent {reason.lower().replace('_', ' ')}"
             )
@@ -171,8 +173,8 @@ class BrokerConnection:
 def try_login(address: tuple[str, int], timeout_s: float, settings: Mapping[str, str]) -> None:
     """Test the login at one broker. Raise LoginFailed, KafkaError or Unreachable if it fails.
 
-    Nothing is raised if librdkafka could still succeed, because it supports more mechanisms and key stores, and may
-    trust other CAs.
+    The test uses Moldau's own connection code, and raises only if librdkafka would fail too. librdkafka supports more
+    SASL mechanisms and key stores, and may trust other CAs.
     """
     if not can_log_in(settings):
         return

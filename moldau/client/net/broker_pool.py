@@ -60,14 +60,14 @@ class BrokerPool:
 
     def _connect_to_first(self, servers: list[str]) -> BrokerConnection:
         """Return a connection to the first server that responds. Raise Unreachable with all reasons if none does."""
-        # A silent server must leave time for the others.
+        # Split the timeout between the servers, so that one silent server cannot use all of it.
         share_s = self._connection.timeout_s / len(servers)
         problems: list[Unreachable] = []
         for server in servers:
             try:
                 link = self.at(split_address(server), share_s)
                 if len(servers) > 1 or self._connection.fallback_servers:
-                    link.probe(share_s)  # a frozen process or a proxy without a broker also accepts connections
+                    link.probe(share_s)  # require a response, because even a frozen broker accepts connections
                 return link
             except Unreachable as error:
                 problems.append(error)
@@ -88,7 +88,7 @@ class BrokerPool:
         try:
             return self.at(nodes[node_id])
         except NotListening as error:
-            raise Unreachable(str(error)) from None  # not NotListening, because the cluster does respond
+            raise Unreachable(str(error)) from None  # NotListening would mean that the whole cluster is down
 
     def metadata(self) -> MetadataResponse:
         """Return the cached Metadata response, which has the brokers and the controller but no topics."""

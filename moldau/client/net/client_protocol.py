@@ -23,7 +23,7 @@ from moldau.security.sasl.sasl_client import SaslClientMessages
 
 R = TypeVar("R")
 
-# Yields (request, response class, version), and is sent each response.
+# A generator that yields (request, response class, version). Its caller sends each response back into it.
 Exchange = Generator[tuple[Any, type[Any], int], Any, None]
 
 SIZE = struct.Struct(">i")

@@ -1,7 +1,7 @@
 """Decides whether a user's cluster login may be sent to an HTTP service: only over TLS or to localhost.
 
-This is for addresses that the user or an administrator configured. An address that was discovered in the cluster, such
-as in a client id, can be anybody's and must get no credentials.
+Use this module only for addresses that the user or an administrator configured. Never send credentials to an address
+that was discovered in the cluster, such as in a client id, because any client could have supplied it.
 """
 
 from __future__ import annotations
@@ -48,6 +48,6 @@ def _parts(url: str) -> tuple[bool, bool]:
     """Return whether the URL is HTTPS or local, and whether it contains credentials."""
     try:
         parts = urlsplit(url if "//" in url else f"http://{url}")
-    except ValueError:  # the client reports the invalid address
+    except ValueError:  # treat an invalid URL as unsafe; the HTTP client reports the error
         return False, False
     return parts.scheme == "https" or parts.hostname in _LOCAL, bool(parts.username)

@@ -29,7 +29,7 @@ class HttpFailure(MoldauError):
 
     def __init__(self, reason: str, *, was_sent: bool = True, is_untrusted: bool = False) -> None:
         super().__init__(reason)
-        self.was_sent = was_sent  # if not, the server has certainly not executed the request
+        self.was_sent = was_sent  # False guarantees that the server has not executed the request
         self.is_untrusted = is_untrusted
 
 
@@ -80,7 +80,7 @@ def basic_authorization(user: str, password: str) -> str:
 
 
 def authorization_header(base: BaseUrl, user: str = "", password: str = "", token: str = "") -> dict[str, str]:
-    """Return the Authorization header for the token, the user or the URL's credentials, in that order.
+    """Return the Authorization header, using the first available of `token`, `user` and the URL's credentials.
 
     Raise ConfigError if the token has control characters.
     """
@@ -118,7 +118,7 @@ def add_trust(context: ssl.SSLContext, ca_file: str | None, ca_pem: str | None) 
             raise ConfigError(f"ssl.ca.location: {ca_file}: {reason}") from None
     if ca_pem:
         text = with_current_pem({"ssl.ca.pem": ca_pem})["ssl.ca.pem"]
-        try:  # Python rejects non-ASCII characters, which occur in comments between certificates
+        try:  # drop non-ASCII characters: PEM comments may have them, but Python rejects them
             context.load_verify_locations(cadata=text.encode("ascii", "ignore").decode())
         except (OSError, ValueError):
             raise ConfigError("ssl.truststore.certificates (ssl.ca.pem) has no certificate in PEM form") from None

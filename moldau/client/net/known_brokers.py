@@ -1,6 +1,7 @@
-"""Remembers the brokers that a cluster has named, so that a program does not depend on its bootstrap servers.
+"""Remembers a cluster's brokers, so that a client can still connect when its bootstrap servers are down.
 
-A broker that has left is forgotten: another cluster may get its address, and librdkafka picks any of its servers.
+A broker that has left the cluster is forgotten after a while. Its address could be reused by another cluster, and
+librdkafka might then connect to the wrong cluster.
 """
 
 from __future__ import annotations
@@ -10,15 +11,15 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import NamedTuple
 
-KNOWN_MAX = 5  # kept small, because they all share one connection timeout
+KNOWN_MAX = 5  # only a few brokers are kept, because the attempts to reach them share one timeout
 FRESH_S = 300.0
-MISSING_MAX_S = 600.0  # longer than a restart takes
+MISSING_MAX_S = 600.0  # how long a missing broker is remembered; enough for a restart
 
 
 class _Cluster(NamedTuple):
     id: str | None
     updated_s: float
-    servers: dict[str, float | None]  # when each went missing from Metadata; None if it is listed
+    servers: dict[str, float | None]  # the time when each broker disappeared from Metadata, or None if it is listed
 
 
 class KnownBrokers:
@@ -46,7 +47,8 @@ class KnownBrokers:
         servers: dict[str, float | None] = {
             f"[{host}]:{port}" if ":" in host else f"{host}:{port}": None for host, port in addresses
         }
-        # A single broker is the bootstrap server itself, perhaps under a name that cannot be reached from here.
+        # Store nothing for a cluster with one broker. That broker is the bootstrap server, and its advertised address
+        # may be unreachable from this machine.
         if not earlier and len(servers) == 1:
             servers = {}
         for server, since_s in earlier.items():

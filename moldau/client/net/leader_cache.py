@@ -26,7 +26,7 @@ class LeaderCache:
         self._connection = connection
         self._links: dict[Address, BrokerConnection] = {}
         self._by_key: dict[PartitionKey, PartitionLeader] = {}
-        self.partitions: dict[str, int] = {}  # the count, by topic
+        self.partitions: dict[str, int] = {}  # the number of partitions of each topic
 
     def refresh(self, topics: Iterable[str], *, create: bool = False) -> None:
         """Fetch the current leaders of `topics`. `create` allows automatic topic creation.

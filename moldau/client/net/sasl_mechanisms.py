@@ -29,8 +29,8 @@ def without_login(connection: Connection) -> Connection:
 def accepted_mechanisms(connection: Connection, client_id: str) -> tuple[str, ...]:
     """Return the listener's SASL mechanisms. The result is empty if the listener requires no login.
 
-    A listener sends its list in response to a handshake for an empty mechanism. `connection` must have no SASL
-    settings. Raise Unreachable if no server responds.
+    The function sends a SASL handshake with an empty mechanism name, and the listener responds with its enabled
+    mechanisms. `connection` must have no SASL settings. Raise Unreachable if no server responds.
     """
     problems: list[str] = []
     for server in [*connection.bootstrap.split(","), *connection.fallback_servers]:

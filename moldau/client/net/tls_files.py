@@ -28,8 +28,8 @@ class _Origin(NamedTuple):
     texts: Reloading[Mapping[str, str]]
 
 
-# The source file of each (setting, PEM text). Settings are copied and merged on their way to a client, so only the text
-# can identify its source.
+# Maps (setting name, PEM text) to the file that the text came from. The text is part of the key because settings are
+# copied and merged before they reach a client, so nothing else identifies their source.
 _origins: dict[tuple[str, str], _Origin] = {}
 
 
@@ -41,7 +41,7 @@ def follow_inline_pem(
     `read` returns the file's settings with librdkafka's names. Only the PEM texts are reloaded. `earlier` has the texts
     that another process read from the file, which may be outdated by now.
     """
-    if not os.path.isfile(path):  # a pipe can be read only once
+    if not os.path.isfile(path):  # do not watch a pipe, which can be read only once
         return
     first = {name: text for name, text in (earlier or read()).items() if name in _PEM_SETTINGS}
 

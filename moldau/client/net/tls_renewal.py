@@ -71,7 +71,7 @@ class TlsWatch:
         try:
             for settings in self._settings:
                 tls = {name: value for name, value in with_current_pem(settings).items() if name.startswith("ssl.")}
-                Producer({**tls, "security.protocol": "ssl", "log_level": 0})  # without servers it connects to nothing
+                Producer({**tls, "security.protocol": "ssl", "log_level": 0})  # only loads the files; does not connect
         except KafkaException as error:
             logger.error("%s changed: %s; the previous certificates stay in use", names, error.args[0].str())
             return False
@@ -131,11 +131,14 @@ class RenewedClient(Generic[T]):
 
 
 class TlsErrorLog:
-    """An `error_cb` that logs failed TLS handshakes once a minute. librdkafka's calls only report a timeout."""
+    """An `error_cb` that logs failed TLS handshakes, at most once a minute.
+
+    Without it, the user would only see librdkafka's calls time out.
+    """
 
     def __init__(self) -> None:
         self._due_s = -math.inf
-        self.has_failed = False  # its owner may reset this
+        self.has_failed = False  # set after a TLS error; the caller may reset it
 
     def __call__(self, error: KafkaError) -> None:
         if error.code() != KafkaError._SSL:

@@ -73,8 +73,8 @@ class PipelineSample:
     """Everything that was read from a cluster and its processes to build one pipeline graph.
 
     `connect` is None if no worker is configured. If `shows_missing` is False, topics that are not in `cluster` are left
-    out of the graph, because ACLs may only be hiding them. `passed` has the running record counts for the offsets from
-    `metered_offsets`. `services` has the nodes that only a supervisor knows.
+    out of the graph instead of being shown as missing, because ACLs may be hiding them. `passed` has a running total of
+    records for each key from `metered_offsets`. `services` has the nodes of the services that a supervisor runs.
     """
 
     cluster: ClusterState
@@ -88,7 +88,7 @@ class PipelineSample:
     passed: Mapping[MeterKey, int] = field(default_factory=dict)
     subscriptions: Sequence[PartStatus[SubscriptionReport]] = ()
     services: Sequence[PipelineNode] = ()
-    in_flight: Mapping[str, InFlight] = field(default_factory=dict)  # of each share group
+    in_flight: Mapping[str, InFlight] = field(default_factory=dict)  # by share group name
 
 
 def build_graph(sample: PipelineSample, rate_of: RateOf = lambda _key, _count: None) -> PipelineGraph:
@@ -154,7 +154,7 @@ class _GraphBuilder:
         nodes = sorted(counted, key=lambda node: (order[node.kind], node.name))
         return PipelineGraph(tuple(nodes), tuple(self._edges), tuple(problems))
 
-    # Parts that report about themselves.
+    # Nodes for processes that report their own status.
 
     def _connector(self, connector: ConnectorStatus, connect: ConnectStatus) -> None:
         """Add the node and edges of a source or sink connector."""
@@ -219,7 +219,7 @@ class _GraphBuilder:
         read = sum((Counter(report.records_in) for report in reports), Counter[str]())
         written = sum((Counter(report.records_out) for report in reports), Counter[str]())
         rates = {topic: self._rate_of((node.id, "in", topic), read[topic]) for topic in plan.inputs if is_whole}
-        manifests = self._topics.keys() & {f"{app}-program-manifest"}  # a program without state has none
+        manifests = self._topics.keys() & {f"{app}-program-manifest"}  # only a stateful program has this topic
         node = replace(node, internal_topics=(*plan.internal_topics, *manifests))
         restored = sum(report.restore.done for report in reports if report.restore)
         offsets = group.committed if group else {}
@@ -274,7 +274,11 @@ class _GraphBuilder:
         self._nodes.append(self._reads(node, topics, offsets, {}, from_start=False))
 
     def _service(self, node: PipelineNode) -> None:
-        """Add the node of a supervised service. If its group never shows up, the service counts as waiting."""
+        """Add the node of a supervised service.
+
+        If the service's consumer group has neither members nor offsets, the node gets a waiting input, so that it is
+        eventually reported as blocked.
+        """
         if group := self._sample.groups.get(node.group or ""):
             node = self._group_reads(node, group)
         if node.group and not (group and (group.members or group.committed)):
@@ -282,7 +286,7 @@ class _GraphBuilder:
             node = replace(node, progress=replace(node.progress, inputs=(*node.progress.inputs, absent)))
         self._nodes.append(node)
 
-    # What only the cluster knows.
+    # Nodes that are derived from the cluster's groups and topics.
 
     def _other_groups(self, discovered: Mapping[str, DiscoveredProgram]) -> None:
         """Add a node for each group that does not belong to an existing node."""
@@ -298,11 +302,11 @@ class _GraphBuilder:
                 library, internal = discovered[name]
                 node = replace(node, kind=NodeKind.PROGRAM, detail=library, internal_topics=internal)
             elif not topics_of(group):
-                continue  # such as the group of Kafka Connect's workers
+                continue  # skip groups that read no topics, such as the group of Kafka Connect's workers
             elif group.kind == SHARE:
                 node = replace(node, detail=f"{SHARE_GROUP}, {members}")
             elif not group.committed and all(topic.startswith("_") for topic in topics_of(group)):
-                continue  # the group in which schema registries elect their leader
+                continue  # skip the group in which schema registries elect their leader
             elif self._sample.connect is None and name.startswith(SINK_GROUP_PREFIX):
                 node = replace(node, kind=NodeKind.SINK, name=name.removeprefix(SINK_GROUP_PREFIX))
             if node.id in taken:  # a configured program has the same name as this group
@@ -312,7 +316,8 @@ class _GraphBuilder:
     def _dead_letters(self, node: PipelineNode, group: GroupDescription) -> None:
         """Add an edge from a share group's node to its dead-letter topic, if it has one."""
         if topic := (group.share_configs or {}).get(DEAD_LETTER_TOPIC, "").strip():
-            # An operator sees a tenant's group and topic with a prefix, which the config lacks.
+            # The config of a tenant's group names the topic without the tenant's prefix, but an operator sees it with
+            # the prefix.
             owner, separator, _ = group.name.partition(NAME_SEPARATOR)
             prefixed = owner + separator + topic
             self._writes(node, prefixed if separator and prefixed in self._topics else topic, None, dead_letter=True)
@@ -344,7 +349,7 @@ class _GraphBuilder:
             records = sum(ends.values()) if len(ends) == count else None
             owner = node_id(NodeKind.TOPIC, name)
             rate = self._rate_of(owner, None if records is None else self._passed(owner, ends))
-            if "READ" not in topic.may or not self._sample.passed:  # then the meter counts offsets
+            if "READ" not in topic.may or not self._sample.passed:  # the rate is then based on offsets
                 rate = _without_markers(rate, _total(self._written.get(name, [None])), count)
             state = NodeState.RUNNING if has_leaders else NodeState.FAILED
             detail = count_text(count, "partition")
@@ -377,7 +382,7 @@ class _GraphBuilder:
             if self._is_missing(topic) and topic not in lookups:
                 unread = RecordCount(0)
             lag = None if unread is None else unread.records
-            if topic not in lookups:  # lookup topics are reread at each start, and may never be committed
+            if topic not in lookups:  # lookup topics have no lag, because they are reread at each start
                 lags.append(unread)
             if topic in node.internal_topics:
                 continue
@@ -404,7 +409,7 @@ class _GraphBuilder:
             return replace(node.progress, missing_topics=tuple(topics))
         if not unread or (node.group and group is None and not self._sample.shows_missing):
             return replace(node.progress, unmeasured="it has not committed an offset")
-        # A group keeps the offsets of topics that it no longer reads.
+        # Consider only the assigned topics, because a group keeps its offsets for topics that it no longer reads.
         if assigned := group and {topic for topic, _ in group.owners_of(unread)}:
             unread = {key: count for key, count in unread.items() if key[0] in assigned}
         progress, in_flight = node.progress, self._sample.in_flight.get(node.group or "")
@@ -415,17 +420,24 @@ class _GraphBuilder:
         return replace(progress, inputs=(*progress.inputs, *waiting))
 
     def _is_missing(self, topic: str) -> bool:
-        """Return whether a topic is known not to exist, rather than being hidden or unread."""
+        """Return whether a topic is known not to exist.
+
+        The result is False if ACLs may be hiding the topic, or if the cluster could not be read.
+        """
         return topic not in self._topics and self._sample.shows_missing and self._sample.extents.is_read
 
     def _offset_rate(self, node: PipelineNode, topic: str, offsets: Mapping[PartitionKey, int]) -> float | None:
         """Return the rate at which a node consumes a topic, computed from how its offsets advance."""
         keys = [key for key in self._topics[topic].keys if key in offsets] if topic in self._topics else []
-        # A partition's first commit is a jump, not a rate: it starts a new counter.
+        # The counter's key includes the number of partitions. A partition's first commit therefore starts a new
+        # counter, and does not appear as a spike in the rate.
         return self._rate_of((node.id, topic, len(keys)), self._passed(node.id, {key: offsets[key] for key in keys}))
 
     def _passed(self, owner: str, offsets: Mapping[PartitionKey, int]) -> int:
-        """Register offsets for metering, and return the running count of the records that they have passed."""
+        """Return a running total of the records written or consumed up to `offsets`, for computing a rate.
+
+        The offsets are also added to `metered`, the offsets for which the sampler counts records.
+        """
         self.metered.update(((owner, key), offset) for key, offset in offsets.items())
         return sum(self._sample.passed.get((owner, key), offset) for key, offset in offsets.items())
 
@@ -482,8 +494,9 @@ def _total_count(counts: Sequence[RecordCount | None]) -> RecordCount | None:
 def _without_markers(offset_rate: float | None, reported: float | None, partitions: int) -> float | None:
     """Estimate the record rate of a topic whose records cannot be counted.
 
-    `offset_rate` includes transaction markers, which can double a low rate. The rate `reported` by the known writers is
-    used if markers can explain the difference. Otherwise there are more writers, and `offset_rate` is used.
+    `offset_rate` is how fast the end offsets grow. It includes transaction markers, which can double a low rate.
+    `reported` is the rate that the known writers report, and is returned if markers can explain the difference.
+    Otherwise the topic must have unknown writers too, and `offset_rate` is returned.
     """
     if offset_rate is None or not reported:
         return offset_rate

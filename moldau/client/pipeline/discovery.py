@@ -14,7 +14,7 @@ KAFKA_STREAMS, MOLDAU_STREAMS = "Kafka Streams", "Moldau Streams"
 _INTERNAL = ("-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic")
 _MANIFEST = "-manifest"
 _CONNECT_SUFFIXES = ("offsets", "configs", "status")
-_JOIN_TABLE = "-table"  # also an ordinary name, so it counts only if the program's group reads the topic
+_JOIN_TABLE = "-table"  # user topics can end like this too, so the program's group must also read the topic
 # Our programs end their client id with the address of their HTTP listener, or with "@" alone.
 _OWN_CLIENT_ID = re.compile(rf"(?!{CONNECT_WORKER}).*@(\S+:\d+)?")
 
@@ -73,7 +73,7 @@ def _library(group: GroupDescription) -> str:
     if group.kind == STREAMS or group.assignor == "stream":
         return KAFKA_STREAMS
     if any("-StreamThread-" in member.client_id for member in group.members):
-        return KAFKA_STREAMS  # a group has no assignor during a rebalance
+        return KAFKA_STREAMS  # recognized by the client id, because the assignor is unset during a rebalance
     is_own = group.members and all(_OWN_CLIENT_ID.fullmatch(member.client_id) for member in group.members)
     return MOLDAU_STREAMS if is_own else ""
 

@@ -28,7 +28,8 @@ _IDLE_STATES = {NodeState.EMPTY: "has no members", NodeState.PAUSED: "is paused"
 class _Wait(NamedTuple):
     """Tracks an input with unread records, whose offset has not moved since `since_ms`.
 
-    `goal` was the input's end offset at `goal_ms`. A reader that takes long to reach it is working through a backlog.
+    `goal` is the end offset that the input had at the time `goal_ms`. If the reader advances but needs a long time to
+    reach `goal`, it is working through a backlog.
     """
 
     waiting: WaitingInput
@@ -63,7 +64,8 @@ class HealthTracker:
             node if node.kind is NodeKind.TOPIC else replace(node, health=self._assess(node, now_ms))
             for node in graph.nodes
         )
-        # A group is missing from a few samples while its coordinator moves, and must keep its history.
+        # Keep the history of a missing node until the timeout, because a group disappears from a few samples while its
+        # coordinator moves.
         oldest_ms = now_ms - self._timeout_ms
         self._histories = {name: history for name, history in self._histories.items() if history.seen_ms >= oldest_ms}
         self._has_sample = True
@@ -72,7 +74,8 @@ class HealthTracker:
     def _assess(self, node: PipelineNode, now_ms: int) -> PartHealth:
         """Update a node's history with the current sample, and return the node's health."""
         counters = node.progress.rejections
-        # The counts in the very first sample may be days old. The counts of a node that appears later are recent.
+        # Rejections in the very first sample may be days old, so they only set the baseline. If a node appears in a
+        # later sample, all its rejections are recent and count as new.
         history = self._histories.setdefault(node.id, _History({} if self._has_sample else dict(counters)))
         for counter, count in counters.items():
             if count > history.counters.get(counter, 0):
@@ -100,7 +103,8 @@ class HealthTracker:
             elif waiting.offset == NO_OFFSET and waiting.end <= wait.goal:
                 wait = wait._replace(since_ms=now_ms)
             waits[waiting.name] = wait._replace(waiting=waiting)
-        # A consumer works through a backlog one partition at a time, so its other partitions are not blocked.
+        # A consumer works through a backlog one partition at a time. While it does, reset the waiting time of its other
+        # partitions, so that they are not reported as blocked.
         return {
             name: wait._replace(since_ms=now_ms) if wait.waiting.reader in busy_readers else wait
             for name, wait in waits.items()
@@ -136,15 +140,19 @@ class HealthTracker:
         if history.rejection is not None and history.rejection[1] > recent_ms:
             return history.rejection[0]
         if node.state is NodeState.STARTING and not history.has_run:
-            return ""  # at a first start, parts wait for each other's topics
+            return ""  # errors are normal at the first start, while input topics are still being created
         if node.is_waiting or any(error.time_ms is not None and error.time_ms > recent_ms for error in node.errors):
             return "it reports errors"
         return ""
 
 
 def _waiting_inputs(node: PipelineNode) -> list[WaitingInput]:
-    """Return the inputs on which a node must make progress. A process that is down always counts as having one."""
-    # A program or sink that hangs is removed from its group, so an empty group does not make it idle.
+    """Return the inputs that a node must make progress on to avoid being reported as blocked.
+
+    For a process that is down, a placeholder input is added, so that the node is reported even without lag.
+    """
+    # Idle nodes need not make progress. The exception is a program or sink whose group has no members: the process may
+    # be hanging, which would have caused its removal from the group.
     if node.state in _IDLE_STATES and (node.state is not NodeState.EMPTY or node.kind is NodeKind.GROUP):
         return []
     inputs = list(node.progress.inputs)

@@ -23,7 +23,10 @@ class _Observation(msgspec.Struct):
 
 
 def write_health(graph: PipelineGraph, directory: str) -> None:
-    """Write the nodes that have a health to the health file in `directory`. A failure is only logged."""
+    """Write the graph's nodes and their health to the health file in `directory`.
+
+    Topics have no health and are left out. A failure to write is only logged.
+    """
     nodes = [replace(node, progress=PartProgress()) for node in graph.nodes if node.health]
     LastReportFile(_NAME, directory).write(_Observation(time.time(), nodes))
 

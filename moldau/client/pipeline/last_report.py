@@ -47,7 +47,7 @@ class LastReportFile:
         temporary = self._path.with_suffix(".tmp")
         try:
             self._path.parent.mkdir(0o700, parents=True, exist_ok=True)
-            temporary.touch(0o600)  # an error may quote a record
+            temporary.touch(0o600)  # readable only by the owner, because an error may quote a record
             temporary.write_bytes(msgspec.json.encode(report))
             temporary.replace(self._path)
         except OSError as error:

@@ -13,29 +13,29 @@ from typing import NamedTuple
 CLUSTER_UNREADABLE = "the cluster cannot be read"  # the prefix of one of a graph's `problems`
 SHARE_GROUP = "share group"  # the prefix of the `detail` of a share group's node
 NO_OFFSET = -1
-HEALTH_TIMEOUT_MS = 120_000  # twice the commit interval of Kafka Connect, the longest of the common consumers
+HEALTH_TIMEOUT_MS = 120_000  # twice Kafka Connect's commit interval, which is unusually long
 
 
 class NodeKind(StrEnum):
     SOURCE = "source"  # a source connector
     TOPIC = "topic"
-    PROGRAM = "program"  # a stream program, ours or Kafka Streams, with its internal topics and its group
+    PROGRAM = "program"  # a Moldau or Kafka Streams program, including its internal topics and its group
     PROJECTION = "projection"
     SINK = "sink"  # a sink connector with its group
-    GROUP = "group"  # any other consumer or share group, also that of a subscription
+    GROUP = "group"  # any other consumer or share group, including an event subscription's group
     SERVICE = "service"  # a server or a user's service under `moldau up`
 
 
 class NodeState(StrEnum):
-    RUNNING = "running"  # also a topic that has all its leaders, and a stable group
-    STARTING = "starting"  # also restoring state, retrying during an outage, and a connector that is not assigned yet
+    RUNNING = "running"  # for a topic: all partitions have leaders; for a group: it is stable
+    STARTING = "starting"  # includes restoring state, retrying during an outage, and waiting to be assigned
     REBALANCING = "rebalancing"
     PAUSED = "paused"
     STOPPED = "stopped"
     EMPTY = "empty"  # a group without members
-    FAILED = "failed"  # also a topic with a partition that has no leader
+    FAILED = "failed"  # for a topic: a partition has no leader
     UNREACHABLE = "unreachable"  # its configured URL does not respond
-    MISSING = "missing"  # a topic that a part names and that does not exist yet
+    MISSING = "missing"  # a topic that another node reads or writes, but that does not exist yet
 
 
 DOWN_STATES = (NodeState.FAILED, NodeState.UNREACHABLE)
@@ -48,10 +48,10 @@ def utc_text(time_ms: int) -> str:
 
 class Health(StrEnum):
     OK = "ok"
-    IDLE = "idle"  # nothing is expected of it: it has no members, is paused, or has no input topic
+    IDLE = "idle"  # the node has no group members, is paused, or has no input topic
     UNKNOWN = "unknown"  # its progress cannot be measured now
     DEGRADED = "degraded"  # it rejects or repeats records
-    BLOCKED = "blocked"  # input waits, and it makes no progress
+    BLOCKED = "blocked"  # the node has unread input but makes no progress
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,9 +73,11 @@ class PartHealth:
 class WaitingInput(NamedTuple):
     """Input that a pipeline node has not processed yet, such as a partition with lag.
 
-    `description` is shown if the input waits too long. A change of `offset` or of the counter `work` is progress.
-    Inputs with the same `reader` are processed in turn. A consumer with `NO_OFFSET` may have started at the end, so
-    only records that arrive later count as waiting.
+    `description` is shown if the input waits too long. The node is making progress if `offset` or the counter `work`
+    changes. `reader` identifies the group member, which processes its inputs one after another.
+
+    `offset` is `NO_OFFSET` if the consumer has not committed. It may have started at the end of the partition, so only
+    records that arrive later count as waiting.
     """
 
     name: str
@@ -92,15 +94,15 @@ class PartProgress:
 
     inputs: tuple[WaitingInput, ...] = ()
     rejections: Mapping[tuple[str, str], int] = field(default_factory=dict)
-    """Running counters, keyed by the reason to show when one rises, and by a name that makes the key unique."""
+    """Counts of rejected records, keyed by (reason, unique name). The reason is shown when its count rises."""
     set_aside: str = ""
     """Describes input that the node has set aside for later, such as parked events."""
     unmeasured: str = ""
-    """Why its progress cannot be measured."""
+    """Why the node's progress cannot be measured, or an empty string."""
     missing_topics: tuple[str, ...] = ()
     """The node's input topics, if none of them exists."""
     hold_ms: int = 0
-    """How long it is configured to collect records before it commits them."""
+    """How long the node is configured to collect records before it commits them."""
 
 
 def node_id(kind: NodeKind, name: str) -> str:
@@ -124,11 +126,11 @@ class PipelineError:
     time_ms: int | None = None
     """Wall clock of the latest occurrence, in milliseconds since the epoch."""
     record: RecordPosition | None = None
-    """The record that caused it. A source connector, whose input is in no topic, has an ``origin`` instead."""
+    """The record that caused the error. A source connector reads no topic, so it sets ``origin`` instead."""
     origin: str = ""
     """Where a source connector read the record, such as a file and a position in it."""
     fatal: bool = False
-    """The task or process stopped. Otherwise a record was skipped or dropped, or an outage is being retried."""
+    """True if the task or process stopped. False if it skipped a record or is retrying during an outage."""
     reason: str = ""
     """Why a stream program dropped the record: the name of its counter, such as ``late``."""
 
@@ -141,27 +143,27 @@ class PipelineNode:
     rate: float | None = None
     """Records per second: written to a topic, produced by a source, consumed by anything else."""
     lag: int | None = None
-    """Records that it has yet to consume and commit; 0 if it has processed everything. Topics and sources have none."""
+    """The number of records that the node has not consumed and committed yet. None for topics and sources."""
     records: int | None = None
     """The counter behind ``rate``: the sum of a topic's end offsets, or a part's count of records."""
     error_count: int = 0
     errors: tuple[PipelineError, ...] = ()
     """The most recent errors: fatal ones first, then the newest first."""
     detail: str = ""
-    """A few words for a second line: the connector's class, ``3 partitions``, ``Kafka Streams``."""
+    """A short text shown below the name, such as a connector's class or ``3 partitions``."""
     group: str | None = None
-    """The consumer group that it reads with."""
+    """The node's consumer group."""
     internal_topics: tuple[str, ...] = ()
     """A program's changelog and repartition topics, which get no nodes of their own."""
     is_lag_exact: bool = True
     """If False, ``lag`` is an upper bound: some of its offsets may be markers, aborted or compacted."""
     is_waiting: bool = False
-    """A connector runs, but its target or its schema registry is unavailable."""
+    """True if a connector is running but its target or its schema registry is unavailable."""
     dead_letters: int = field(default=0, compare=False)
-    """The records in its dead letter topics that no group has read."""
+    """The number of records in the node's dead letter topics that no group has read."""
     progress: PartProgress = field(default=PartProgress(), compare=False)
     health: PartHealth | None = field(default=None, compare=False)
-    """None for a topic."""
+    """The result of the health check. It is None for a topic."""
 
     @property
     def shown_state(self) -> str:
@@ -181,11 +183,11 @@ class PipelineNode:
 @dataclass(frozen=True, slots=True)
 class PipelineEdge:
     source: str
-    """A node's id, as is ``target``."""
+    """``source`` and ``target`` are node ids."""
     target: str
     rate: float | None = None
     lag: int | None = None
-    """Only on an edge that leaves a topic."""
+    """The consumer's lag. It is set only on an edge from a topic to a consumer."""
     dead_letter: bool = False
     """The edge carries rejected records to a dead letter topic."""
 

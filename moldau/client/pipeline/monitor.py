@@ -1,6 +1,7 @@
 """Samples a cluster and its connectors, programs and projections, and returns the pipeline graph.
 
-Consumed offsets are read before end offsets, so that a lag of 0 can be trusted.
+Committed offsets are read before end offsets. In the opposite order, a consumer that is behind could appear to have no
+lag.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from moldau.client.pipeline.read_lag import ExtentReader, LogExtents
 from moldau.client.pipeline.reports import ProgramReport, ProjectionReport, SubscriptionReport
 from moldau.core.base.errors import MoldauError
 
-TIMEOUT_S = 2.0  # of each request
+TIMEOUT_S = 2.0  # the timeout of each request
 _THREADS_MAX = 16
 
 _Addresses = Mapping[str, str] | Sequence[PartAddress]

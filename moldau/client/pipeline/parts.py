@@ -1,7 +1,7 @@
 """Polls the reports of a Connect cluster, of programs and of projections.
 
-Only configured URLs are contacted, never an address that a group member advertises. A part that does not respond keeps
-its last report, so that the graph keeps its shape.
+Only configured URLs are contacted, never an address that a group member advertises. If a process does not respond, its
+last report is used, so that its nodes and edges stay in the pipeline graph.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from moldau.core.base.errors import MoldauError
 
 R = TypeVar("R", ProgramReport, ProjectionReport, SubscriptionReport)
 
-_TOPICS_EVERY_S = 30.0  # Kafka Connect takes a request per connector for its topics
-_TOPICS_BUDGET_S = 0.5  # in one poll; the next one continues
+_TOPICS_EVERY_S = 30.0  # topics are polled rarely, because Kafka Connect needs one request per connector
+_TOPICS_BUDGET_S = 0.5  # the time that one poll may spend on those requests; the next poll continues
 
 
 class PartAddress(NamedTuple):
@@ -43,7 +43,7 @@ class PartAddress(NamedTuple):
 
 
 class PartUnreachable(MoldauError):
-    """The URL does not respond, or not as expected."""
+    """The server at the URL is unreachable, or sends an unexpected response."""
 
 
 class PartRejected(MoldauError):
@@ -143,7 +143,7 @@ class ConnectPoller:
     def __init__(self, client: ConnectClient) -> None:
         self._client = client
         self._last = ConnectStatus()
-        self._is_ours = True  # until the worker rejects a request for ACTIVITY_PATH
+        self._is_ours = True  # assume a Moldau worker until it rejects a request for ACTIVITY_PATH
         self._topics: dict[str, tuple[float, list[str]]] = {}
 
     def poll(self) -> ConnectStatus:
@@ -155,7 +155,7 @@ class ConnectPoller:
             return self._last
         except MoldauError as error:
             problem = str(error)
-        except (LookupError, TypeError, AttributeError, ValueError):  # JSON of another shape
+        except (LookupError, TypeError, AttributeError, ValueError):  # the response has an unexpected structure
             problem = f"the server at {self._client.url} is not a Connect worker"
         self._is_ours = True
         return ConnectStatus(self._last.connectors, self._last.activity, problem=problem)
@@ -189,7 +189,7 @@ class ConnectPoller:
     def _active_topics(self, name: str) -> list[str]:
         try:
             response = self._client.ask("GET", f"/connectors/{quote(name, safe='')}/topics")
-        except ConnectRejected:  # topic.tracking.enable=false
+        except ConnectRejected:  # the worker has topic.tracking.enable=false
             return []
         return msgspec.convert(response[name]["topics"], list[str])
 

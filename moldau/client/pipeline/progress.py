@@ -11,7 +11,7 @@ from moldau.client.pipeline.model import NO_OFFSET, PartProgress, WaitingInput
 from moldau.client.pipeline.read_lag import LogExtents
 from moldau.client.pipeline.reports import ConnectorActivity
 
-REJECTS = "it rejects or gives up records"
+REJECTS = "it rejects or drops records"
 
 
 def waiting_partitions(
@@ -28,7 +28,8 @@ def waiting_partitions(
     owners = {} if group is None or group.kind == SHARE else group.owners_of(unread)
     share_counts = {} if group is None else group.share_counts
     for key, count in unread.items():
-        # One offset that could not be read may be a transaction marker, which no consumer commits.
+        # Skip partitions without lag. An inexact lag of 1 is skipped too, because that offset may be a transaction
+        # marker, which consumers do not commit.
         if count is not None and count.records <= (0 if count.is_exact else 1):
             continue
         name, offset = f"{key[0]}-{key[1]}", offsets.get(key, 0)
@@ -36,7 +37,8 @@ def waiting_partitions(
         scan = extents.scan(key, offset)
         if count is not None and not scan.records and scan.stable is not None and scan.stable <= scan.reached:
             description += ", where a transaction is open; see `moldau txn list`"
-        # One slow record holds back a share group's start offset, while its members finish the others.
+        # For a share group, finished records also count as progress, because a single slow record keeps the start
+        # offset from advancing.
         finished = share_counts[key].accepted + share_counts[key].rejected if key in share_counts else 0
         reader = owners[key].id if key in owners else ""
         yield WaitingInput(name, description, offset, extents.ends.get(key, 0), work + finished, reader)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Hashable
 
-WINDOW_S = 5.0  # several commit intervals, so that a steady flow has a steady rate
-FORGET_S = 15.0  # an average over a longer gap says nothing about the present
+WINDOW_S = 5.0  # the window spans several commit intervals, so that commits do not make the rate jump
+FORGET_S = 15.0  # after a longer gap between samples, the earlier samples are discarded as outdated
 
 
 class RateTracker:

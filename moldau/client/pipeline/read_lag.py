@@ -22,7 +22,7 @@ class LogExtents(NamedTuple):
     starts: Mapping[PartitionKey, int] = {}
     ends: Mapping[PartitionKey, int] = {}
     scans: Mapping[ReadOffset, RangeScan] = {}
-    is_read: bool = False  # the cluster has responded
+    is_read: bool = False  # False if the cluster could not be read
 
     def unread(self, key: PartitionKey, offset: int) -> RecordCount | None:
         """Return the number of records from an offset to the end, or None if the leader did not respond."""

@@ -15,14 +15,14 @@ from moldau.client.model import PartitionKey, TopicDescription
 from moldau.client.pipeline.model import NodeState, PipelineError
 from moldau.core.base.options import HIDDEN
 
-STATUS_PATH = "/status"  # of a program or a projection
-ACTIVITY_PATH = "/activity"  # of a connect worker: a ConnectorActivity by name
+STATUS_PATH = "/status"  # the HTTP path of a program's or projection's report
+ACTIVITY_PATH = "/activity"  # the HTTP path of a Connect worker's report: a ConnectorActivity per connector
 
-# A tombstone, and a record that an inner join leaves out, are dropped by design.
+# These reasons for dropping a record are not errors: tombstones, records without a join partner, and duplicates.
 EXPECTED_DROPS = frozenset({"null-value", "unmatched", "duplicate"})
 
 NEEDS_DESCRIBE_CONFIGS = "The message is hidden: a connector's errors need DESCRIBE_CONFIGS on the cluster."
-_NEEDS_READ = "The message is hidden: it may quote a record, and that needs READ on its topic."
+_NEEDS_READ = "The message is hidden: it may quote a record, and viewing a record needs READ on its topic."
 
 
 def without_message(error: PipelineError, why: str = _NEEDS_READ) -> PipelineError:
@@ -34,7 +34,7 @@ class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a connector's task knows about its progress beyond its offsets.
 
     Attributes:
-        stalled_since_ms: When a source last committed or found no input, or None if that was just now.
+        stalled_since_ms: When a source last committed or found no input. None if that has just happened.
         has_unreadable: A source skips input that it cannot read.
         hold_ms: How long the task may collect records before it commits them.
         has_differences: A sink knows that its target differs from its source.
@@ -145,7 +145,7 @@ class ProgramReport(msgspec.Struct, frozen=True):
     dropped: dict[str, int] = {}
     errors: list[PipelineError] = []
     has_hidden_topics: bool = False
-    restore: RestoreProgress | None = None  # while it restores state
+    restore: RestoreProgress | None = None  # set only while the program is restoring its state
     processes: int = 1
 
     @property
@@ -238,9 +238,10 @@ class ProjectionReport(msgspec.Struct, frozen=True):
         return [topic for topic in (self.topic, *self.other_topics) if topic]
 
     def offsets(self, topics: Mapping[str, TopicDescription]) -> dict[PartitionKey, int]:
-        """Return `position` by partition, up to the first topic that `topics` lacks.
+        """Return the offsets in `position`, keyed by topic and partition.
 
-        That topic's partition count is unknown, so the later offsets cannot be matched to partitions.
+        `position` is a flat list, so splitting it needs each topic's partition count. If a topic is missing from
+        `topics`, its offsets and all later offsets are omitted.
         """
         names = takewhile(topics.__contains__, self.topics)
         return dict(zip((key for name in names for key in topics[name].keys), self.position, strict=False))

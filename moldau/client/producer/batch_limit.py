@@ -32,7 +32,7 @@ def batch_settings(cluster: Admin, topics: Iterable[str], rejecting: Collection[
         for topic in {*topics, *rejecting}
     ]
     limit = min(limits, default=DEFAULT_BYTES)
-    # Data that cannot be compressed grows a little.
+    # Leave a margin of 1%, because compression makes incompressible data slightly larger.
     return {"batch.size": max(1, limit - limit // 100 - _HEADER_BYTES)} if limit < DEFAULT_BYTES else {}
 
 

@@ -36,14 +36,14 @@ from moldau.core.protocol.partitioner import partition_of, partitions_of
 
 R = TypeVar("R")
 
-LINGER_S = 1.0  # a partly filled batch of this age is sent during the next append
-IN_FLIGHT = 5  # requests per broker: the limit for an idempotent producer
+LINGER_S = 1.0  # the next append sends any partly filled batch that is at least this old
+IN_FLIGHT = 5  # the most requests in flight per broker that an idempotent producer may have
 RECORD_BYTES = 1_000_000  # larger values are rejected, as in librdkafka
 _RETRY_TIMEOUT_S = 60.0
-_TOPIC_CREATION_S = 10.0  # for automatic topic creation
+_TOPIC_CREATION_S = 10.0  # how long to wait for a topic to be created automatically
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.0005, 0.05
 _METADATA_MAX_AGE_S = 300.0  # after this time, look for added partitions
-_IDLE_S = 60.0  # after this idle time, brokers may have closed the connections
+_IDLE_S = 60.0  # reconnect after this idle time, because brokers close idle connections
 _Headers = tuple[tuple[str, bytes], ...]
 
 _CACHED_KEYS_MAX = 1000
@@ -214,8 +214,10 @@ class BulkProducer:
     def _drain(self) -> bool:
         """Collect outstanding responses, and return whether no Produce request can still arrive at a broker.
 
-        A batch that arrives after the abort marker can hang forever, or become part of the next commit. If that is
-        possible, the abort is left to the id's next producer or to the timeout, which both fence late batches.
+        The caller may abort the transaction only if the result is True. A batch that arrives after the abort marker
+        could leave a hanging transaction, or become part of the next one. If the result is False, the transaction is
+        aborted later, by its timeout or by the next producer with this id. Both bump the epoch, so that late batches
+        are rejected.
         """
         for address, sent in self._sent.items():
             while sent:
@@ -238,7 +240,10 @@ class BulkProducer:
         return place
 
     def _partitioned(self, topic: str, records: Sequence[OutgoingRecord]) -> Mapping[int, list[OutgoingRecord]]:
-        """Group records by partition. Records with neither a key nor a partition go to one partition per call."""
+        """Group records by partition.
+
+        All records that have neither a key nor a partition go to the same partition, which changes with each call.
+        """
         count = self._partition_count(topic)
         chosen = set(map(attrgetter("partition"), records)) - {None}
         if missing := [partition for partition in chosen if not 0 <= partition < count]:

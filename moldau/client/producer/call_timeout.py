@@ -1,4 +1,4 @@
-"""A timeout for confluent-kafka calls that ignore their own."""
+"""Enforces a timeout on confluent-kafka calls that ignore their timeout argument."""
 
 from __future__ import annotations
 

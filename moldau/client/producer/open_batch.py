@@ -13,7 +13,7 @@ BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
 
 _CACHED_VARINTS_MAX = 1 << 14
 _NULL, _ZERO = b"\1", b"\0"
-_PLAIN_START = b"\0\0"  # no attributes, and the batch's timestamp
+_PLAIN_START = b"\0\0"  # the start of a record with no attributes and a timestamp delta of 0
 
 
 class OutgoingRecord(Protocol):
@@ -73,10 +73,11 @@ class OpenBatch:
         before, largest, timed = len(parts), 0, 0
         headers: Sequence[tuple[str, bytes | None]] = ()  # the previous record's headers, which often repeat
         written_headers = _ZERO
-        # The deltas come first in `zip`, so that no record is consumed after they run out.
+        # The offset deltas are the first argument of `zip`. When they run out, `zip` stops without taking another
+        # record from the iterator.
         for delta, record in zip(map(OFFSET_DELTAS.__getitem__, range(self.count, RECORDS_MAX)), records, strict=False):
             key, value, start = record.key, record.value, _PLAIN_START
-            if timestamp := record.timestamp:  # librdkafka reads 0 as now, too
+            if timestamp := record.timestamp:  # as in librdkafka, a timestamp of 0 means the current time
                 start = _ZERO + varints[timestamp - self.timestamp]
                 self.max_timestamp = max(self.max_timestamp, timestamp)
                 timed += 1

@@ -1,4 +1,4 @@
-"""Encodes thousands of records that share a key with a few C-level calls.
+"""Encodes thousands of records that have the same key, without a Python loop. A record has this layout:
 
     length, attributes: 0, timestamp delta: 0 | offset delta | key, value length | value | headers
 
@@ -18,16 +18,18 @@ RECORDS_MAX = 1 << 14
 OFFSET_DELTAS = [zigzag(place) for place in range(RECORDS_MAX)]
 # The offset deltas at which the varint grows by a byte.
 _VARINT_BOUNDS = (0, 1 << 6, 1 << 13, RECORDS_MAX)
-_CACHED_LENGTHS_MAX = 1 << 12  # value lengths whose pieces are cached
+_CACHED_LENGTHS_MAX = 1 << 12  # the most value lengths for which encoded bytes are cached
 _BEFORE_PLACE, _NO_HEADERS = b"\0\0", b"\0"
 
 
 class _Pieces(dict[int, bytes]):
     """A cache of the record bytes that depend only on the value's length, keyed by that length.
 
-    By default a piece is the key and the value's length. If `place_size`, the size of the offset delta, is given, a
-    piece is the bytes before the offset delta. That piece starts with the previous record's headers, which saves one
-    piece per record.
+    Without `place_size`, an entry is the encoded key followed by the value's length.
+
+    With `place_size`, which is the size of the offset delta in bytes, an entry is the part of the record before its
+    offset delta. The entry is prefixed with the headers that end the previous record, so that there are fewer pieces to
+    join.
     """
 
     def __init__(self, key: bytes, headers: bytes, place_size: int = 0) -> None:

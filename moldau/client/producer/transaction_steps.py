@@ -1,7 +1,8 @@
 """Builds the requests of Kafka's transaction protocol for our two transactional producers.
 
-A step returns the request, its response class and its version. The producers send it and decide what to retry:
-`BulkProducer` gives up where librdkafka can take over, and `TransactionalProducer` recovers by itself.
+Each method that builds a request returns a `Step`: the request, its response class and its version. The producers send
+the request and handle errors. `TransactionalProducer` recovers by itself. `BulkProducer` raises, and its caller falls
+back to librdkafka.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse, TopicProduceData
 
 R = TypeVar("R")
-Step = tuple[Any, type[R], int | None]  # version None: the newest that both sides support
+Step = tuple[Any, type[R], int | None]  # a version of None selects the newest that both sides support
 
 ACKS_ALL = -1
 # Request versions that behave the same under every transaction.version: partitions are added explicitly, and EndTxn
@@ -31,7 +32,7 @@ _SEQUENCE_MASK = 0x7FFF_FFFF
 
 # Retriable errors which show that the request had no effect.
 NOT_APPLIED = frozenset({ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
-# The errors after which only a new epoch helps.
+# After one of these errors, the producer must get a new epoch before it can continue.
 FENCED = frozenset(
     {
         ErrorCode.PRODUCER_FENCED,

@@ -123,7 +123,7 @@ class ClusterLayout:
 
 def read_layout(connection: Connection) -> ClusterLayout:
     """Read the cluster's replicas, disks and balancer config. Raise KafkaError or Unreachable on failure."""
-    moving = list_reassignments(connection)  # first, so that a reassignment that finishes meanwhile is not missed
+    moving = list_reassignments(connection)  # read first, so that a move that finishes meanwhile is not missed
     with BrokerPool(connection) as brokers:
         state = cluster_state(brokers)
         directories = {id: describe_log_dirs(brokers.node(id)) for id in sorted(state.alive)}
@@ -132,7 +132,7 @@ def read_layout(connection: Connection) -> ClusterLayout:
     replicas = {key: tuple(ids) for key, ids in target_replicas(now, moving).items()}
     confined = constrained_topics(connection, [topic.name for topic in state.topics])
     config = BalancerConfig()
-    with suppress(ConfigError):  # Apache Kafka stores any text
+    with suppress(ConfigError):  # keep the defaults if a value is invalid; Apache Kafka does not validate these configs
         values = next(filter(None, settings), {})
         config = parse(BalancerConfig, {key: values[key] for key in table(BalancerConfig) if key in values})
     return ClusterLayout(state, replicas, directories, confined, {row.get(AUDIT_TOPIC, "") for row in settings}, config)

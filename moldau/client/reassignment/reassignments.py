@@ -30,10 +30,10 @@ from moldau.core.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsResponse,
 )
 
-Targets = Mapping[PartitionKey, Sequence[int] | None]  # None: cancel the reassignment
+Targets = Mapping[PartitionKey, Sequence[int] | None]  # the new replicas; None cancels the reassignment
 
 MOLDAU_CONFIG_PREFIX = "moldau."  # configs that only Moldau's brokers support
-MOLDAU_TOPIC_PREFIXES = (MOLDAU_CONFIG_PREFIX, "errors.deadletterqueue.")  # Kafka 4.3 has no dead letters
+MOLDAU_TOPIC_PREFIXES = (MOLDAU_CONFIG_PREFIX, "errors.deadletterqueue.")  # topic configs that Kafka 4.3 lacks
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +112,7 @@ def reassign(connection: Connection, targets: Targets) -> None:
     for topic in response.responses:
         for part_response in topic.partitions:
             is_cancel = targets.get((topic.name, part_response.partition_index)) is None
-            # A reassignment may have finished before its cancellation.
+            # It is not an error if a reassignment finished just before it was cancelled.
             if not (is_cancel and part_response.error_code == ErrorCode.NO_REASSIGNMENT_IN_PROGRESS):
                 text = part_response.error_message or "it cannot be reassigned"
                 raise_for_error(part_response.error_code, f"{topic.name}-{part_response.partition_index}: {text}")

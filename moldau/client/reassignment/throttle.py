@@ -1,7 +1,8 @@
 """Sets and removes the replication throttle of a reassignment (KIP-73). Rejections raise KafkaError.
 
-A throttle has two parts: topics list their throttled replicas as PARTITION:BROKER, and brokers have a rate. The
-controller removes neither when a reassignment ends. A list of `*` was set by an operator, and is never changed here.
+A throttle has two parts: topic configs list the throttled replicas as PARTITION:BROKER, and broker configs set the
+rate. The controller removes neither when a reassignment ends. If a topic's list is the wildcard `*`, an operator has
+set it, and this module never changes it.
 """
 
 from __future__ import annotations
@@ -80,7 +81,10 @@ def without(lists: ReplicaLists, keys: set[PartitionKey]) -> ReplicaLists:
 
 
 def _partition(entry: str) -> int:
-    """Return the partition of a PARTITION:BROKER entry, or -1 if it is empty, which Kafka accepts."""
+    """Return the partition number of a PARTITION:BROKER entry.
+
+    Kafka also accepts an entry without a partition number. The result is then -1.
+    """
     return int(entry.partition(":")[0] or -1)
 
 
@@ -90,7 +94,7 @@ def replica_lists(brokers: BrokerPool, topics: Iterable[str] | None = None) -> R
         topics = [name for name, topic in all_topics(brokers).items() if "DESCRIBE_CONFIGS" in topic.may]
     lists: ReplicaLists = {}
     for result in describe_configs(brokers.any, TOPIC_RESOURCE, topics, [LEADERS, FOLLOWERS]):
-        if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # it was deleted meanwhile
+        if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # ignore a topic that was just deleted
             raise_for_error(result.error_code, result.error_message)
         for config in result.configs:
             if entries := frozenset(filter(None, map(str.strip, (config.value or "").split(",")))):
@@ -153,6 +157,6 @@ def _write_lists(brokers: BrokerPool, before: ReplicaLists, after: ReplicaLists,
     for topic in sorted(topics):
         values = {name: ",".join(sorted(after[topic, name])) for name in (LEADERS, FOLLOWERS) if (topic, name) in after}
         alter_configs(brokers.any, TOPIC_RESOURCE, topic, values, sorted({LEADERS, FOLLOWERS} - values.keys()))
-    if topics:  # the next change starts from what this broker reports
+    if topics:  # wait, so that the next change does not start from outdated lists
         expected = {key: entries for key, entries in after.items() if key[0] in topics}
         read_until(lambda: replica_lists(brokers, topics), lambda lists: lists == expected, timeout_s)

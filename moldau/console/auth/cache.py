@@ -17,7 +17,7 @@ Clock = Callable[[], float]
 
 
 SLOW_S = 1.0
-BACKOFF_FACTOR = 3  # after a slow failure, back off this many times as long as the load took
+BACKOFF_FACTOR = 3  # after a slow load has failed, wait this multiple of its duration before retrying
 
 
 class CachedValue(NamedTuple, Generic[T]):
@@ -79,7 +79,11 @@ class RefreshingCache:
         self._entries = {}
 
     def _load(self, entry: _Entry, load: Callable[[], Any], *, wait: bool) -> None:
-        """Load an entry's value. On failure, record the error and keep the old value, unless access was denied."""
+        """Load an entry's value.
+
+        If loading fails, the error is recorded and the old value is kept. If access was denied, the old value is
+        dropped.
+        """
         asked_at = self._now()
         if not entry.lock.acquire(blocking=wait):
             return

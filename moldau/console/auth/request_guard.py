@@ -1,6 +1,6 @@
 """ASGI middleware that checks the host and origin of every request, and adds security headers to the response.
 
-A page of another site can neither read nor write here, even with DNS rebinding.
+Pages of other websites can neither read from the console nor send changes to it, even with DNS rebinding.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
 
-# Only the console's own scripts, styles and URLs, and no framing.
+# The content security policy allows only the console's own scripts, styles and URLs, and forbids framing.
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; connect-src 'self'; "
     "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"

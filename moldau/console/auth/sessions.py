@@ -56,7 +56,7 @@ class ClusterLogin:
     def tenant(self) -> str:
         """The user's tenant, or an empty string. The first access asks the broker, and can fail."""
         if not self.user and not self.target.tls:
-            return ""  # neither a login nor a certificate
+            return ""  # without a login or a client certificate, there is no tenant
         with self.brokers() as brokers:
             return own_tenant(brokers)
 
@@ -119,7 +119,7 @@ class ClusterLogin:
             used_at, brokers = self._idle.pop()
             if time.monotonic() - used_at < IDLE_LINK_S:
                 with suppress(Unreachable, OSError):
-                    brokers.any.versions()  # it may have been closed meanwhile
+                    brokers.any.versions()  # test the connection, which the broker may have closed
                     return brokers
             brokers.close()
         return None

@@ -23,7 +23,7 @@ from moldau.eventstore.events.personal import ENVELOPE
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.records import CAUSATION_ID, CORRELATION_ID
 
-SHOWN_MAX = 2000  # characters; the record's page has the rest
+SHOWN_MAX = 2000  # longer texts are cut to this many characters; the record's own page shows the rest
 _UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 
 
@@ -93,7 +93,7 @@ class EventDisplay:
         """Convert a stored event to its masked, shortened and highlighted form."""
         data, encrypted = _without_envelope(event.data)
         if encrypted and self._mask.value:
-            encrypted = []  # a path may contain a key of a masked mapping
+            encrypted = []  # hide the paths, because they may contain keys from masked data
         value = self._decoder.shown(event.partition, Record(event.offset, event.time_ms, None, data)).value
         members = _object(event.metadata)
         correlation, causation = self._ids(event, members)

@@ -1,7 +1,7 @@
 """Recognizes event topics, and opens their logs with a login's permissions.
 
-On Moldau, a topic config marks an event topic. On Apache Kafka it is recognized by `retention.ms=-1` and by its
-records, so only after its first event.
+On a Moldau cluster, a topic config marks an event topic. On Apache Kafka, an event topic is recognized by
+`retention.ms=-1` and by the format of its records, so an empty topic cannot be recognized.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from moldau.eventstore.logs.topic_log import TopicLog
 T = TypeVar("T")
 
 SECONDS_MAX = 20.0
-PROBES_MAX = 20  # topics whose records are read for one request
+PROBES_MAX = 20  # one page request reads records from at most this many topics
 SIBLINGS = frozenset({"keys", "parked", "processes", "snapshots"})
 
 _KEY = "event-topics"

@@ -23,7 +23,7 @@ def summaries(login: ClusterLogin, topic: str) -> CachedValue[list[SubscriptionS
 def stores_with_subscriptions(topics: Sequence[TopicDescription]) -> list[str]:
     """Return the event topics that have subscriptions and that the user may read.
 
-    They are recognized by their topic for parked events, in which every subscription registers itself.
+    Such a topic is recognized by its companion topic for parked events, which every subscription uses.
     """
     readable = {topic.name for topic in topics if {"READ", "DESCRIBE_CONFIGS"} <= topic.may}
     return sorted(name for name in readable if f"{name}-{PARKED_SUFFIX}" in readable)

@@ -114,7 +114,7 @@ async def events_around(
         if matches:
             deleted = (await log.deleted_since(partition, low)).streams
             events = [event for event in events if event.stream not in deleted]
-    # Within a partition the offsets decide, because the clocks of writers differ.
+    # With one partition, sort by offset only, because the writers' clocks may differ. With several, sort by time.
     events.sort(key=lambda event: (event.time_ms if log.partitions > 1 else 0, event.partition, event.offset))
     return Related(events[:limit], is_complete and len(events) <= limit)
 

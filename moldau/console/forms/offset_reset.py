@@ -31,7 +31,7 @@ from moldau.console.errors import PageError, input_errors
 
 Key = tuple[str, int]
 
-EACH = "each"  # one line with an offset per partition
+EACH = "each"  # the strategy in which the user enters an offset for each partition
 KINDS = {
     "earliest": "Earliest",
     "latest": "Latest",

@@ -16,14 +16,18 @@ from moldau.serialization.errors import InvalidData
 from moldau.serialization.formats import FORMATS
 
 TEXT, BASE64, NONE, SCHEMA = "text", "base64", "none", "schema"
-BYTES_MAX = 100_000_000  # the broker enforces the topic's much lower limit
+BYTES_MAX = 100_000_000  # deliberately high, so that only the topic's own size limit applies
 _BASE64_HEADER = "base64:"
 
 Headers = Sequence[tuple[str, bytes | None]]
 
 
 class RecordField(NamedTuple):
-    """A key or value in a form. `form` is a format's name, NONE, or SCHEMA with a subject or an id in `schema`."""
+    """A record's key or value as it is entered in the Produce form.
+
+    `form` says how `text` is encoded. It is the name of a format, NONE for null, or SCHEMA. With SCHEMA, `schema` has a
+    subject or a schema id.
+    """
 
     form: str
     text: str
@@ -50,7 +54,7 @@ def send(
     reports: list[tuple[Any, Any]] = []
     timeout_ms = str(int(connection.timeout_s * 1000))
     settings = {"acks": "all", "message.max.bytes": str(BYTES_MAX), "message.timeout.ms": timeout_ms}
-    settings["partitioner"] = "murmur2_random"  # like Java's producer and Moldau's; librdkafka's default is CRC32
+    settings["partitioner"] = "murmur2_random"  # partition like Java's producer, not by librdkafka's default CRC32
     producer = connection.producer(settings)
     producer.produce(
         topic,
@@ -76,7 +80,8 @@ def as_field(data: bytes | None) -> RecordField:
         return RecordField(NONE, "")
     with suppress(UnicodeDecodeError):
         text = data.decode()
-        # Browsers normalize line ends and drop other control characters.
+        # Text with control characters needs base64, because browsers change line endings and drop other control
+        # characters.
         if all(ord(character) >= 0x20 or character in "\n\t" for character in text):
             return RecordField(TEXT, text)
     return RecordField(BASE64, b64encode(data).decode())

@@ -14,8 +14,8 @@ from moldau.serialization.schemas import ParsedSchema, parse
 def encode(client: RegistryClient, schema: str, text: str, topic: str = "") -> bytes:
     """Serialize JSON text with a registry schema, in Confluent's wire format.
 
-    `schema` is an id, or a subject whose latest version is used. `topic` tells the registry whose schema id is meant.
-    Invalid input raises PageError, SchemaError or InvalidData.
+    `schema` is an id, or a subject whose latest version is used. `topic` is passed to the registry, which uses it to
+    find the tenant that the id belongs to. Invalid input raises PageError, SchemaError or InvalidData.
     """
     return wire_format.from_text(*_fetched(client, schema, topic), text.replace("\r\n", "\n").encode())
 
@@ -24,7 +24,7 @@ def example(client: RegistryClient, schema: str, now_ms: int) -> str:
     """Return an example value for a schema id or subject, as indented JSON that `encode` accepts."""
     _, parsed = _fetched(client, schema, "")
     text = json.dumps(parsed.example(now_ms), indent=2, ensure_ascii=False)
-    return text.encode(errors="backslashreplace").decode()  # a default may have half of a surrogate pair
+    return text.encode(errors="backslashreplace").decode()  # escape lone surrogates from the schema's defaults
 
 
 def _fetched(client: RegistryClient, schema: str, topic: str) -> tuple[int, ParsedSchema]:

@@ -72,7 +72,7 @@ def newest(connection: Connection, topic: str, count: int, before: int | None = 
                     for record in part.records()
                     if record.offset < until
                 ]
-        if at < until and reader.problem:  # the newest events are missing
+        if at < until and reader.problem:  # fail rather than show a page without its newest events
             raise Unreachable(f"The audit topic cannot be read: {reader.problem}")
     first = events[0].offset if events else start
     return AuditPage(events[::-1], 0 if first <= start else first, end)

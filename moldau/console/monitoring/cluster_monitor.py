@@ -63,7 +63,7 @@ class ClusterSnapshot:
     quorum: QuorumInfo | None
     rates: tuple[TopicRate, ...]
     internal: frozenset[str] = frozenset()
-    in_flight: Mapping[str, InFlight] = field(default_factory=dict)  # of each share group
+    in_flight: Mapping[str, InFlight] = field(default_factory=dict)  # by share group name
     remote_problems: tuple[RemoteProblem, ...] = ()
 
     @property
@@ -116,7 +116,8 @@ class ClusterMonitor:
             if began_s - self._slow_at >= SLOW_S:
                 self._slow_at = began_s
                 self._directories, self._remote_problems = _storage(brokers)
-                # A tenant's request for the quorum would be denied and written to the audit log.
+                # Do not ask for the quorum as a tenant's user. The request would be denied and written to the audit
+                # log.
                 self._quorum = None if self._in_tenant else _quorum(brokers)
             snapshot = ClusterSnapshot(
                 int(began_s * 1000),
@@ -173,7 +174,7 @@ def _storage(brokers: BrokerPool) -> tuple[tuple[LogDirDescription, ...] | None,
         try:
             responses[node_id] = log_dirs_response(brokers.node(node_id))
         except Unreachable:
-            continue  # the partition findings report that it is down
+            continue  # skip this broker; another health check reports that it is down
         except KafkaError:
             return None, ()
     directories = (
@@ -183,6 +184,7 @@ def _storage(brokers: BrokerPool) -> tuple[tuple[LogDirDescription, ...] | None,
 
 
 def _quorum(brokers: BrokerPool) -> QuorumInfo | None:
+    """Return the state of the metadata quorum, or None if it cannot be read."""
     try:
         return quorum_state(brokers)
     except (KafkaError, UnsupportedApi, Unreachable):

@@ -29,7 +29,7 @@ from moldau.core.placement.status import BalancerStatus
 BEHIND_S = 60.0  # a group is reported if its next record is older than this and it is not catching up
 DISK_LOW = 0.1  # the free fraction of a disk below which there is a warning
 DISK_SOON_S = 86_400.0
-DISK_TREND_S = 1800.0  # a window long enough that a replica copy of a few minutes is not a trend
+DISK_TREND_S = 1800.0  # disk trends cover this long, so that briefly copying a replica causes no alarm
 
 Names = Collection[str]
 
@@ -99,7 +99,7 @@ def partition_findings(state: ClusterState, copies: Copies = NO_COPIES) -> Itera
         catching_up = f"They catch up once {who} is back."
     if last:
         text = f"{count_text(len(last), 'partition')} with only one in-sync replica: {some_of(list(last))}"
-        step = f"Do not stop its broker now: records would be unavailable or lost. {catching_up}"
+        step = f"Do not stop that replica's broker now: records would be unavailable or lost. {catching_up}"
         yield HealthFinding(Severity.PROBLEM, text, step, *_topic(last))
     if behind:
         text = f"{count_text(len(behind), 'under-replicated partition')}: {some_of(list(behind))}"
@@ -144,7 +144,7 @@ def disk_findings(directories: Iterable[LogDirDescription], trends: Trends) -> I
             yield HealthFinding(Severity.PROBLEM, text, step, *page)
             continue
         if disk.usable_bytes < 0:
-            continue  # not reported by the broker
+            continue  # the broker does not report its free space
         change = trends.of(disk_name(disk)).change(over_s=DISK_TREND_S, least_s=DISK_TREND_S / 3)
         full_s = disk.usable_bytes / -change if change is not None and change < -1 else math.inf
         if disk.usable_bytes < FULL_BYTES:

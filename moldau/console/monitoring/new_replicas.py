@@ -1,4 +1,4 @@
-"""The replicas that reassignments are still adding. Pages do not show them as out of sync."""
+"""Finds the replicas that reassignments are still adding, so that pages do not show them as out of sync."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from moldau.console.auth.sessions import ClusterLogin
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot
 from moldau.core.base.errors import MoldauError
 
-REASSIGNMENTS_TIMEOUT_S = 2.0  # pages must also load while no controller responds
+REASSIGNMENTS_TIMEOUT_S = 2.0  # short, so that pages still load while no controller responds
 
 
 def new_replicas(
@@ -28,7 +28,8 @@ def new_replicas(
         snapshot = snapshot or latest_snapshot(login).value
     except MoldauError:
         return NO_COPIES
-    # The quorum is unknown to tenants, to users without DESCRIBE, and while no controller is active.
+    # Without a known quorum, listing reassignments would fail too: the user is in a tenant or lacks DESCRIBE, or no
+    # controller is active.
     if snapshot.quorum is None:
         return NO_COPIES
     adding = login.cached("adding replicas", _adding_replicas).value

@@ -95,8 +95,12 @@ class _LoginPipeline:
     def _with_observed(
         self, graph: PipelineGraph, observed: Mapping[str, PipelineNode], sample: PipelineSample
     ) -> Iterator[PipelineNode]:
-        """Yield the nodes with the health that `moldau up` has observed, and with the errors that only it knows."""
-        # The error of a service or of a subscription's handler may quote a record of any topic.
+        """Yield the graph's nodes with their health replaced by the health that `moldau up` has `observed`.
+
+        Groups and services also get their errors from `observed`, because only `moldau up` collects those.
+        """
+        # These errors may quote a record of any topic. Their messages are therefore shown only if the user may read all
+        # topics and no topic is masked.
         topics = [topic for topic in sample.cluster.topics if not topic.internal]
         is_masked = self._masking.touches([topic.name for topic in topics])
         may_read = all("READ" in topic.may for topic in topics) and not is_masked
@@ -108,7 +112,7 @@ class _LoginPipeline:
             yield replace(node, health=known.health, errors=errors)
 
     def _with_safe_errors(self, sample: PipelineSample) -> PipelineSample:
-        """Return the sample with the error messages hidden that could quote a record that the user may not see.
+        """Return the sample without the error messages that could reveal records to an unauthorized user.
 
         A message is shown only if the user may read its topics, and those topics have no masking rules.
         """

@@ -1,9 +1,9 @@
 """Queries a table of a stream program, and masks and formats its rows.
 
-A table is masked by the rules for its changelog and for the program's input and output topics. A column is masked if a
-rule matches its name, or any part of an input field that it is computed from. Names match in any case, and also under
-their other names in the topic's schema. A column of unknown origin, such as the result of a Python function, is masked
-if any rule applies.
+The masking rules for the table's changelog and for the program's input and output topics all apply. A column is masked
+if a rule matches its name, or any part of an input field that it is computed from. Field names are compared
+case-insensitively, and a rule also covers a field's other names in the topic's schemas. If a column's inputs are
+unknown, as for the result of a Python function, any rule masks the column.
 
 A masked column can be neither sorted nor looked up, because either would reveal its values.
 """
@@ -33,10 +33,11 @@ from moldau.console.sql.messages import ReadableTable
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.masked_paths import FieldPaths
 
-# Wrapper fields of Kafka Connect and Debezium. A declared table removes them, so its fields lack these prefixes.
+# Kafka Connect and Debezium wrap rows in these fields. A masking rule may start with one of them, although a program's
+# table has only the unwrapped fields.
 _ENVELOPES = ("payload", "before", "after")
-LIMITS = ("100", "1000", "10000")  # rows; the last is the most that a program returns
-CELL_MAX = 500  # characters
+LIMITS = ("100", "1000", "10000")  # the row limits that the page offers; a program returns at most 10,000 rows
+CELL_MAX = 500  # longer cells are cut to this many characters
 
 _WINDOW_COLUMNS = ("window_start", "window_end")
 
@@ -117,7 +118,7 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     except (PartRejected, PartUnreachable) as error:
         is_no_row = isinstance(error, PartRejected) and error.status == 404 and result.key
         return result if is_no_row else replace(result, notice=str(error))
-    end = rows[0].get("window_end") if rows else None  # calendar windows differ in length
+    end = rows[0].get("window_end") if rows else None  # read from a row, because calendar windows vary in length
     result = replace(result, window_end=end if isinstance(end, int) else None)
     rows = [masked_row(row, table, masks) for row in rows]
     all_names = rows[0] if rows else table.columns or table.keys
@@ -189,20 +190,21 @@ def _key_text(typed: str, table: TableReport) -> str:
 
 
 def masked_row(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask]) -> dict[str, Any]:
-    """Return a table row with each value replaced that a masking rule covers or that derives from masked data."""
+    """Return a table row with its masked values replaced, including values that are computed from masked fields."""
     for mask in masks:
         for column in row if mask else ():
             origin = table.origins.get(column) or table.origins.get("*")
             if origin and (texts := _replacements(mask, origin)):
                 row = {**row, column: texts[0]}
-        for rule in mask.key:  # it is unknown which key field a key column holds, so all are masked
+        for rule in mask.key:  # mask all key columns, because they cannot be matched to the key's fields
             row = {name: rule.text if name in table.keys else value for name, value in row.items()}
         for rule in mask.value:
             row = dict.fromkeys(row, rule.text) if rule.whole else mask_fields(row, rule.fields, rule.text)
             for column in row.keys() & table.fields.keys():
                 if any(_touches(rule, field) for field in table.fields[column]):
                     row[column] = rule.text
-            # These columns hold the whole value of a reduce or processor.
+            # These two columns hold the whole object that a reduce or processor stores, so the rule applies to the
+            # fields inside them.
             for column in row.keys() & {"value", "state"}:
                 row[column] = mask_fields(row[column], rule.fields, rule.text)
     return row

@@ -1,6 +1,7 @@
-"""Time series of the last day in bounded memory: fine steps for the last half hour, coarse steps before that.
+"""Stores the last day of time series in bounded memory.
 
-Times are arguments, in seconds.
+The last half hour has a point every 10 seconds, and older data has a point every 5 minutes. The caller passes all
+times, in seconds.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ COARSE_S, COARSE_POINTS = 300.0, 288
 # The most series that are kept. Those with the smallest values are dropped first.
 NAMES_MAX = 2000
 
-# A lag counts as changing if it moves by this fraction, and this many records, in one window.
+# A lag counts as growing or falling only if, within WINDOW_S, it changes by at least the fraction MOVED and by at least
+# MOVED_RECORDS records.
 MOVED = 0.1
 MOVED_RECORDS = 10
 WINDOW_S = 60.0
@@ -32,7 +34,7 @@ class TrendDirection(Enum):
 
 
 class _Tier:
-    """The maximum of each time step, for a bounded number of steps."""
+    """A time series at one resolution. It keeps the largest value of each time step, for the last `points` steps."""
 
     def __init__(self, columns: int, step_s: float, points: int) -> None:
         self.times = array("d")
@@ -41,7 +43,8 @@ class _Tier:
         self._points = points
 
     def add(self, now_s: float, values: Sequence[float]) -> None:
-        # One second of tolerance: a poll every ten seconds is sometimes slightly early.
+        # Merge values that fall into the current step. Allow one second of tolerance, because a poll may come slightly
+        # early.
         if self.times and now_s - self.times[-1] < self._step_s - 1:
             for column, value in zip(self.columns, values, strict=True):
                 column[-1] = value if math.isnan(column[-1]) else max(column[-1], value)
@@ -101,7 +104,10 @@ class TimeSeries:
 
 
 class Trends:
-    """A time series for each name. Beyond `names_max`, the names with the largest first column are kept."""
+    """Keeps a time series for each name, such as for each group.
+
+    If there are more than `names_max` names, only those with the largest values in the first column are kept.
+    """
 
     def __init__(self, columns: int, names_max: int = NAMES_MAX) -> None:
         self._columns = columns

@@ -33,7 +33,8 @@ def status_while_on(context: PageContext) -> BalancerStatus | None:
 
     It is not requested while the balancer is off, because the controller would compute a plan for every request.
     """
-    # The quorum is unknown to tenants, to users without DESCRIBE, and while no controller is active.
+    # Without a known quorum, the request would fail: the user is in a tenant or lacks DESCRIBE, or no controller is
+    # active.
     if latest_snapshot(context.login).value.quorum is None or not context.may(AclOperation.DESCRIBE_CONFIGS):
         return None
     return context.login.cached_with_brokers("balancer while on", _status_while_on).value
@@ -47,4 +48,4 @@ def _status_while_on(brokers: BrokerPool) -> BalancerStatus | None:
         is_on = any((entry.value or "").lower() == "true" for entry in describe_broker_configs(brokers, node, [ENABLE]))
         return balancer_status(brokers) if is_on else None
     except (MoldauError, OSError):
-        return None  # other findings report a broker or controller that does not respond
+        return None  # ignore the error, because other health checks report unresponsive nodes

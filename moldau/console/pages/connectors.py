@@ -90,7 +90,7 @@ def show_one(context: PageContext) -> Response:
     try:
         offsets = client.offsets(name)
     except ConnectRejected:
-        offsets = []  # an older worker, or one that is just starting
+        offsets = []  # an older or starting worker cannot report offsets
     may_see = context.may(AclOperation.DESCRIBE_CONFIGS)
     if not may_see or context.options.masking.touches(connector_topics(connector.config)):
         connector = _without_error_messages(connector)
@@ -123,7 +123,8 @@ def sink_lag(context: PageContext, sink: ConnectorStatus) -> SinkLag:
     listing, _, problem = context.login.cached_with_brokers("topics", load_topics)
     keys = [key for topic in subscribed(sink.config, listing.topics) for key in listing.topics[topic].keys]
     committed = {} if group is None else group.group.committed
-    # A group that the user may not see looks like one that does not exist.
+    # If no group is visible, ACLs may be hiding it, so the lag is unknown. Only a failed sink is assumed to have no
+    # group.
     if not keys or any(key not in listing.ends for key in keys) or (group is None and not sink.failed):
         return SinkLag(None, name if group else "")
     starts = {key: max(committed.get(key, 0), listing.starts.get(key, 0)) for key in keys}
@@ -138,7 +139,7 @@ def subscribed(config: Mapping[str, str], topics: Collection[str]) -> list[str]:
     named = {name.strip() for name in config.get("topics", "").split(",")}
     try:
         pattern = compile_java(config.get("topics.regex", ""))
-    except ValueError:  # a Java worker accepts a few expressions that Moldau does not
+    except ValueError:  # the pattern may be valid for a Java worker, but cannot be evaluated here
         return []
     omitted = {*INTERNAL_TOPICS, config.get("errors.deadletterqueue.topic.name")}
     return [topic for topic in topics if topic in named or (topic not in omitted and pattern.fullmatch(topic))]
@@ -232,7 +233,7 @@ def save(context: PageContext) -> Response:
     with input_errors("Further settings: "):
         config = config_of(context.form, before)
     if name:
-        config["name"] = name  # the worker finds the stored secrets by it
+        config["name"] = name  # the worker needs the name to look up the stored secrets
     if any(check.errors for check in client.validate(config)):
         return _form(context, client, name, config, before, is_first=False)
     called = name or config.get("name", "")

@@ -38,8 +38,8 @@ from moldau.security.acl import AclOperation
 
 PAGE = ConsolePage("/groups")
 COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "member", "members", "in_flight")
-# A request stops retrying dead letters after this time, or after this many unrecoverable jobs. Each such job is
-# reported only once, so all of them must fit on the page.
+# A request stops retrying dead letters after RETRY_S seconds, or after RETRY_PROBLEMS_MAX unrecoverable jobs. A later
+# retry does not report these jobs again, so all their warnings must fit on one page.
 RETRY_S, RETRY_PROBLEMS_MAX = 10, 20
 
 _retrying: set[tuple[str, str]] = set()  # (cluster, group) of each running retry
@@ -58,10 +58,13 @@ class DeadLetters(NamedTuple):
 
 
 def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot, float, str]:
-    """Return the lag of the group in the query, and the snapshot with its age and problem, or raise NotFound."""
+    """Look up the group that the query string names, or raise NotFound.
+
+    Return the group's lag, the cluster snapshot, the snapshot's age in seconds, and the error of its last refresh.
+    """
     name = context.query.get("group", "")
     snapshot, age_s, problem = latest_snapshot(context.login)
-    if name not in snapshot.groups:  # it may be newer than the cached list
+    if name not in snapshot.groups:  # poll again, in case the group was just created
         context.login.forget()
         snapshot, age_s, problem = latest_snapshot(context.login)
     if name not in snapshot.groups:
@@ -151,7 +154,7 @@ def show_reset(context: PageContext) -> Response:
     group: GroupDescription | None = None
     with context.login.brokers() as brokers:
         brokers.refresh()
-        with suppress(NotFound):  # committing offsets creates the group
+        with suppress(NotFound):  # the group need not exist, because the reset creates it
             group = one_group(brokers, name)
         if kind:
             try:

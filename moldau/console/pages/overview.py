@@ -35,7 +35,7 @@ def show(context: PageContext) -> Response:
     watch = monitor_of(context.login)
     nodes = () if problem else pipeline_graph(context).value.nodes
     issues = all_findings(context, {node.group for node in nodes if node.group and node.shown_state == "blocked"})
-    # A finding about a connector is more specific than the fact that it is degraded.
+    # If a connector already has a specific finding, leave out its general health findings, unless it is blocked.
     named = {finding.query.get("connector") for finding in issues}
     issues += health_findings(node for node in nodes if node.name not in named or node.shown_state == "blocked")
     issues.sort(key=lambda finding: -finding.severity)
@@ -72,6 +72,7 @@ def all_findings(context: PageContext, blocked_groups: Names = ()) -> list[Healt
 
 
 def _registry_problem(context: PageContext) -> str:
+    """Return why the schema registry is unavailable, or an empty string if it responds or is not configured."""
     if not context.registry:
         return ""
     try:
@@ -79,7 +80,7 @@ def _registry_problem(context: PageContext) -> str:
     except RegistryUnreachable as error:
         return str(error)
     except MoldauError:
-        return ""  # it is reachable, but this user is not authorized
+        return ""  # a rejected request, such as a denial, shows that the registry is up
 
 
 @PAGE.get("/overview/chart")

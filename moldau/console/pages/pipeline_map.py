@@ -42,7 +42,7 @@ def show(context: PageContext) -> Response:
     parked = {} if problem else parked_by_group(context.login, stores)
 
     def card_of(node: PipelineNode) -> NodeCard:
-        is_lagging = node.group in lagging and node.lag != 0  # the findings are older than the graph
+        is_lagging = node.group in lagging and node.lag != 0  # check the current lag, as findings may be outdated
         return NodeCard(node, context.url, is_lagging, bool(options.connect), stores, parked.get(node.group or "", 0))
 
     internal = {node_id(NodeKind.TOPIC, name) for name in snapshot.internal}
@@ -52,7 +52,7 @@ def show(context: PageContext) -> Response:
         age_s=age_s,
         problem=problem,
         gaps=graph.problems,
-        # A failed connector already shows as a node.
+        # Findings about connectors are left out, because the map shows them on the connectors' nodes.
         findings=[item for item in findings if "connector" not in item.query],
         Severity=Severity,
         wanted=wanted,

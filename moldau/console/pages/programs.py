@@ -1,7 +1,8 @@
 """The pages for stream programs and projections: topology, lag, errors, dropped records and tables.
 
-Programs are found by their consumer groups. Their topologies, errors and tables need the HTTP address of each instance
-(`--program`). Reading a table needs READ on its changelog topic, even if the program itself has no logins.
+Programs are found by their consumer groups. To show their topologies, errors and tables, the console needs the HTTP
+address of each instance (`--program`). A user needs READ on a table's changelog topic to see the table, even if the
+program itself requires no login.
 """
 
 from __future__ import annotations
@@ -95,12 +96,12 @@ def show_table(context: PageContext) -> Response:
     view = pipeline_view(context).value
     node, name = _find(context, view, NodeKind.PROGRAM), context.query.get("table", "")
     parts = [part for part in view.sample.programs if part.name == node.name and part.report and part.report.steps]
-    part = min(parts, key=lambda status: bool(status.problem), default=None)  # any process serves the whole table
+    part = min(parts, key=lambda status: bool(status.problem), default=None)  # prefer an instance that responds
     plan = None if part is None else part.report
     table = next((candidate for candidate in plan.tables if candidate.name == name), None) if plan else None
     if part is None or plan is None or table is None:
         option = context.service_option("program")
-        raise NotFound(f"Program {node.name} has no table {name}, or the console has no {option} for it.")
+        raise NotFound(f"Program {node.name} has no table {name}, or the console was started without {option}.")
     if not any(topic.name == table.changelog and "READ" in topic.may for topic in view.sample.cluster.topics):
         raise PageError(
             f"Reading table {name} needs READ on topic {table.changelog}, which the program creates at its start.", 403
@@ -130,7 +131,10 @@ def show_projection(context: PageContext) -> Response:
 
 
 def _find(context: PageContext, view: PipelineView, kind: NodeKind) -> PipelineNode:
-    """Return the pipeline node whose name, or else whose group, the query gives. Raise NotFound if there is none."""
+    """Return the pipeline node that the query string names, or raise NotFound.
+
+    The query may give the node's own name or the name of its consumer group.
+    """
     name = context.query.get(kind, "")
     by_group = (node for node in view.graph.nodes if node.kind is kind and node.group == name)
     node = view.graph.node(kind, name) or next(by_group, None)

@@ -167,6 +167,7 @@ def register(context: PageContext) -> Response:
 
 
 def _is_known(client: RegistryClient, subject: str) -> bool:
+    """Return whether the registry lists any version of the subject."""
     try:
         return bool(client.versions(subject))
     except RegistryRejected:

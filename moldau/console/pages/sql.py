@@ -19,7 +19,7 @@ from moldau.console.sql.query_process import QueryProcess
 from moldau.core.base.extras import install_command
 
 PAGE = ConsolePage("/sql", "SQL")
-TOPICS_MAX = 500  # in the list beside the editor
+TOPICS_MAX = 500  # the most topics that are listed beside the editor
 _PACKAGES = ("duckdb", "sqlglot", "pyarrow", "polars")
 _POLL_S = 0.05
 _PROGRESS_EVERY_S = 0.25
@@ -68,7 +68,7 @@ def run(context: PageContext) -> Response:
         tables=readable_tables(context) if "program_table" in text.lower() else (),
         limits=options.sql,
     )
-    headers = {"x-accel-buffering": "no"}  # otherwise nginx holds back the progress
+    headers = {"x-accel-buffering": "no"}  # stops nginx from buffering the progress events
     return StreamingResponse(_events(context, job), media_type="application/x-ndjson", headers=headers)
 
 
@@ -92,7 +92,7 @@ def _why_unavailable(context: PageContext) -> str:
     if not context.site.options.sql.queries_max:
         return "SQL is disabled: the console was started with --sql-max-queries 0."
     if not all(map(find_spec, _PACKAGES)):
-        return f"SQL needs the extra sql. Run this on the console's machine: {install_command('sql')}"
+        return f"SQL needs the `sql` extra. Run this on the console's machine: {install_command('sql')}"
     return ""
 
 

@@ -26,7 +26,7 @@ _NARROW, _WIDE = frozenset("fijlrtI.,:;-/ '"), frozenset("mwMW@%")
 def node_label(name: str) -> tuple[str, int]:
     """Return a name shortened to fit on a map node, and the node's width in pixels.
 
-    A long name loses its middle, because names often differ only in a prefix or a suffix.
+    A long name is shortened in the middle, because names often differ only in a prefix or a suffix.
     """
     text = plain(name)
     needed = sum(map(_width, text))

@@ -18,9 +18,9 @@ from moldau.client.grouping import grouped
 N = TypeVar("N")
 Arc = tuple[int, int]
 
-WAYPOINTS_MAX = 5000  # beyond this, short edges matter more than edges that lead to the right
+WAYPOINTS_MAX = 5000  # a layout that needs more waypoints is redone with shorter edges, some leading left
 SWEEPS = 8
-SWEEP_BUDGET = 60_000  # segments visited in all sweeps; a dense graph gets fewer sweeps
+SWEEP_BUDGET = 60_000  # the most edge segments that all sweeps may visit, so a dense graph gets fewer sweeps
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,7 @@ def neighbours_of(edges: Iterable[tuple[N, N]]) -> dict[N, list[N]]:
 
 
 def _topological_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
-    """Return each node's rank in an order in which only the edges that close a cycle lead backwards."""
+    """Return each node's position in a topological order. Edges that close a cycle are ignored."""
     successors = grouped(edges)
     targets = {target for _, target in edges}
     seen: set[int] = set()
@@ -93,7 +93,10 @@ def _topological_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
 
 
 def _breadth_first_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
-    """Return each node's breadth-first rank, ignoring edge directions. This keeps a tangled drawing small."""
+    """Return each node's position in a breadth-first order that ignores the direction of edges.
+
+    For a graph with many cycles, this order gives shorter edges than a topological order.
+    """
     neighbours = neighbours_of(edges)
     rank = {0: 0}
     order = [0]

@@ -1,8 +1,8 @@
 """Computes the coordinates of a left-to-right drawing of a directed graph, in CSS pixels.
 
 The result depends only on the nodes, their widths and the edges, so nothing moves when rates or states change. Each
-connected component is a drawing of its own. Many nodes with the same neighbours, such as the consumer groups of one
-topic, form a bundle: a grid in a frame, with one line to each neighbour.
+connected component is a separate drawing. If many nodes have the same neighbours, as the consumer groups of one topic
+do, they form a bundle. A bundle is drawn as a framed grid, with one line to each neighbour.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ Point = tuple[int, int]
 
 NODE_HEIGHT = 72
 ROW_GAP = 22
-LINE_GAP = 12  # between two long edges
+LINE_GAP = 12  # the vertical gap between two edges that pass through a layer
 COLUMN_GAP, COLUMN_GAP_MAX = 44, 150
 MARGIN = 18
 ARROW = 10
-RETURN_OFFSET = 20  # an edge that closes a cycle runs below the edge in the other direction
+RETURN_OFFSET = 20  # a backward edge is drawn this much lower, so that it does not cover a forward edge
 BUNDLE_MIN = 7
 BUNDLE_WIDTH = 760
 BUNDLE_PADDING = 14
-WAYPOINT_WEIGHT = 3.0  # a straight long edge matters more than a straight short one
+WAYPOINT_WEIGHT = 3.0  # waypoints weigh more than nodes during placement, which keeps long edges straight
 PASSES = 4
 
 
@@ -56,7 +56,7 @@ class Line:
     def path(self) -> str:
         """The line's SVG path data.
 
-        Each curve ends horizontally and a little early, to leave room for the arrowhead.
+        Each curve ends horizontally, and stops short of its end point to leave room for the arrowhead.
         """
         early = -ARROW if self.points[0] < self.points[-1] else ARROW
         steps = ["M{} {}".format(*self.points[0])]
@@ -182,7 +182,7 @@ def _drawing(blocks: list[_Block], edges: Sequence[EdgeKey]) -> Drawing:
     number_of = {member: number for number, block in enumerate(blocks) for member in block.members}
     arcs = grouped(((number_of[source], number_of[target]), (source, target)) for source, target in edges)
     graph = layered(len(blocks), list(arcs), {number for number, block in enumerate(blocks) if block.padding})
-    for layer in graph.layers:  # the single nodes of a layer are equally wide
+    for layer in graph.layers:  # give all unbundled nodes of a layer the same width
         singles = [node for node in layer if node < len(blocks) and not blocks[node].padding]
         width = max((blocks[node].width for node in singles), default=0)
         for node in singles:
@@ -237,13 +237,17 @@ def _points(
 
 
 def _ports(graph: LayeredGraph, extents: Sequence[_Extent]) -> list[int]:
-    """Return the y at which lines attach to each node, as close to its neighbours as the layer's order allows."""
+    """Return the y coordinate at which lines attach to each node.
+
+    Each node is placed as level with its neighbours as possible, without changing the order within its layer.
+    """
     y = [0.0] * len(extents)
     both = [left + right for left, right in zip(graph.left, graph.right, strict=True)]
     for layer in graph.layers:
         _place(layer, [0.0] * len(layer), extents, y)
     sweeps = [(graph.left, graph.layers), (graph.right, graph.layers[::-1])] * PASSES
-    # The fullest layer has the least room to move, so the others align with it, from there outwards.
+    # The layer with the most nodes has the least room to move. Keep it fixed in the last sweeps, and align the other
+    # layers with it.
     fullest = max(range(len(graph.layers)), key=lambda number: len(graph.layers[number]))
     sweeps += [(graph.left, graph.layers[fullest + 1 :]), (graph.right, graph.layers[:fullest][::-1])]
     for neighbours, layers in sweeps:
@@ -258,12 +262,15 @@ def _median(nodes: Sequence[int], y: Sequence[float]) -> float:
 
 
 def _place(layer: Sequence[int], wanted: Sequence[float], extents: Sequence[_Extent], y: list[float]) -> None:
-    """Set `y` of a layer as close to `wanted` as possible, in order and without overlap (isotonic regression)."""
+    """Store in `y` the vertical position of each node in a layer, as close to `wanted` as possible.
+
+    The nodes keep their order and do not overlap. The algorithm is isotonic regression.
+    """
     offsets = [0.0]
     for upper, lower in pairwise(layer):
         taken = extents[upper].below + extents[lower].above
         offsets.append(offsets[-1] + (taken + ROW_GAP if taken else LINE_GAP))
-    runs: list[tuple[float, float, int]] = []  # adjacent nodes that touch: weighted sum, weight, count
+    runs: list[tuple[float, float, int]] = []  # (weighted sum, weight, count) of each run of touching nodes
     for node, target, offset in zip(layer, wanted, offsets, strict=True):
         weight = 1.0 if extents[node].above else WAYPOINT_WEIGHT
         total, count = (target - offset) * weight, 1

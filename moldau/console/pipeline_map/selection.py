@@ -10,7 +10,7 @@ from moldau.client.pipeline.model import NodeKind, PipelineEdge, PipelineGraph, 
 from moldau.console.pipeline_map.layers import neighbours_of
 from moldau.console.pipeline_map.layout import EdgeKey, components
 
-EDGES_PER_NODE = 10  # the node limit times this is the edge limit
+EDGES_PER_NODE = 10  # the map draws at most nodes_max * EDGES_PER_NODE edges
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,7 +25,7 @@ from moldau.eventstore.subscriptions.parking import group_id
 
 Url = Callable[..., str]
 
-ANIMATED_MAX = 40  # wires; animating more of them would keep a browser busy
+ANIMATED_MAX = 40  # with more active wires than this, animation is turned off to spare the browser
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from moldau.console.records.display import DisplayRecord
 from moldau.core.protocol.share_texts import EXHAUSTED, REJECTED
 
-# The prefix of each kind's headers, and the header that has the error's message.
+# Maps the header prefix of each kind of dead letter to the name of the header that has the error message.
 _KINDS = {"__connect.errors.": "exception.message", "__streams.errors.": "message", "__dlq.errors.": "message"}
 _SHARE_REASONS = {
     REJECTED: "A worker acknowledged this job with REJECT. Workers cannot send a reason, so see the worker's log.",
@@ -31,7 +31,10 @@ class DeadLetterOrigin(NamedTuple):
 
 
 def origin_of(record: DisplayRecord) -> DeadLetterOrigin | None:
-    """Return a dead letter's origin, or None for an ordinary record. After several failures, the last one counts."""
+    """Return a dead letter's origin, or None for an ordinary record.
+
+    If the record has the headers of several failures, the last failure is used.
+    """
     headers = {name: content.text for name, content in record.headers if content.kind != "masked"}
     for name, _ in reversed(record.headers):
         prefix = name.removesuffix("topic")

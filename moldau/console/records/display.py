@@ -21,14 +21,14 @@ from moldau.serialization.schemas import exact_json
 
 Headers = Iterable[tuple[str, bytes | None]]
 
-# Decodes by a registry schema; None if the data has no schema.
+# A function that decodes data with its registry schema. It returns None if the data has no schema.
 Decode = Callable[[bytes, Headers, bool], DecodedValue | None]
 
 NUMBERS_FROM = frozenset(b"{[0123456789-tfn")
 CONTROLS = bytes(set(range(0x20)) - set(b"\t\n\r"))
-CONTROLS_SHARE = 10  # data with more than one control character per this many bytes is binary
+CONTROLS_SHARE = 10  # data counts as binary if more than one byte in ten is a control character
 _SCHEMA_FORMATS = {form.schema_type: form.name for form in FORMATS.values() if form.schema_type}
-_SPELLINGS = frozenset({"json", "text", "uuid", "bytes", "hex", "base64"})  # formats that show the bytes themselves
+_SPELLINGS = frozenset({"json", "text", "uuid", "bytes", "hex", "base64"})  # these only spell out the raw bytes
 BINARY_FORMATS = FORMATS.keys() - _SPELLINGS - set(_SCHEMA_FORMATS.values())
 _STORE_PREFIXES = tuple(map(str.encode, STORE_PREFIXES))
 
@@ -48,14 +48,17 @@ class DisplayContent(NamedTuple):
     problem: str = ""
     is_decoded: bool = False
     warning: str = ""  # why the decoded value may be wrong
-    string: str | None = None  # a second reading for filters: "3" beside the number 3, or a JSON string without quotes
+    string: str | None = None  # a string that filters also match, such as "3" for the number 3
 
     @property
     def structured(self) -> bool:
         return isinstance(self.value, dict | list)
 
     def texts(self) -> Iterable[str]:
-        """Yield the strings that a text search examines: the displayed text, and any text hidden by escapes or hex."""
+        """Yield the strings that a text search examines.
+
+        Besides the displayed text, these are the unescaped strings of JSON data, and binary data decoded as UTF-8.
+        """
         yield self.text
         if self.kind == "bytes" and self.raw is not None:
             yield self.raw.decode(errors="replace")
@@ -99,8 +102,8 @@ NULL = DisplayContent("null", None, "", None)
 class DisplayDecoder:
     """Decodes and masks the records of one topic. If no format is given, it is detected for each record.
 
-    A chosen format is ignored for a key or value with masking rules. In another format, a masked field could lose its
-    name and so escape its rule.
+    The user's choice of format is ignored for a key or value that has masking rules. Rules match fields by name, so a
+    format without field names, such as hex, would reveal the masked data.
     """
 
     def __init__(
@@ -132,7 +135,14 @@ class DisplayDecoder:
         return DisplayRecord(self._topic, partition, record.offset, record.timestamp, key, value, headers, size, masked)
 
     def _mask_of(self, record: Record) -> TopicMask:
-        """Return the masking rules for one record, extended to where an event store repeats keys and fields."""
+        """Return the masking rules for one record.
+
+        An event store keeps copies of keys and fields in other places, so the topic's rules are extended:
+
+        - The store's internal records are hidden completely.
+        - If keys are masked, the headers that contain stream names are masked too.
+        - The field that holds encrypted personal data is masked.
+        """
         mask = self._mask
         if bytes(record.key or b"").startswith(_STORE_PREFIXES):
             whole = [FieldMask(whole=True)]
@@ -144,6 +154,7 @@ class DisplayDecoder:
         return mask
 
     def _header(self, mask: TopicMask, name: str, value: bytes | None) -> DisplayContent:
+        """Return a header's value for display, or its replacement text if the header is masked."""
         instead = mask.header_text(name)
         if value is None:
             return NULL
@@ -191,7 +202,10 @@ class DisplayDecoder:
         return DisplayContent(kind, value, json_text(value), data, schema, is_decoded=True, warning=known.warning)
 
     def _with_schema(self, chosen: DataFormat, data: bytes, headers: Headers, is_key: bool) -> DisplayContent:
-        """Decode data in the schema format that the user chose. If it does not fit, return bytes with the reason."""
+        """Decode data in the schema format that the user chose.
+
+        If the data is not in that format, return it as bytes, with the reason in `problem`.
+        """
         content = self._decoded(data, headers, is_key)
         if content is None:
             why = "the console has no schema registry" if self._decode is None else "it has no schema id"
@@ -203,6 +217,7 @@ class DisplayDecoder:
 
 
 def _as_format(chosen: DataFormat, data: bytes) -> DisplayContent:
+    """Decode data in a format that needs no schema. Invalid data is returned as bytes, with the error."""
     try:
         value = chosen.to_json(data)
     except InvalidData as error:

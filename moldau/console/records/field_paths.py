@@ -19,8 +19,8 @@ from moldau.worker.python_syntax import parsing
 
 ROOTS = ("value", "key", "headers")
 LITERAL_MAX = 500  # the longest value that a click can add to a filter, in characters
-SEEN_MAX = 300  # fields that one search offers as columns
-VISITS_MAX = 400  # fields that are examined in one record
+SEEN_MAX = 300  # the most fields that one search offers as columns
+VISITS_MAX = 400  # the most fields that are examined in one record
 DEPTH_MAX = 6
 
 MISSING: Any = object()
@@ -44,7 +44,10 @@ class RecordPath(NamedTuple):
         return steps[1:] if is_bare else self.root + steps
 
     def of(self, record: DisplayRecord) -> Any:
-        """Return the field's value in a masked record, or MISSING. `user.id` also finds a flattened field."""
+        """Return the field's value in a masked record, or MISSING.
+
+        The path `user.id` matches a nested field, and also a top-level field that is named "user.id".
+        """
         value = root = _root(record, self.root)
         for step in self.steps:
             if isinstance(value, list) and isinstance(step, int) and step < len(value):
@@ -57,6 +60,7 @@ class RecordPath(NamedTuple):
 
 
 def _is_plain(step: str | int) -> bool:
+    """Return whether a path step is a name that can be shown after a dot, without brackets."""
     return isinstance(step, str) and step.replace("-", "_").isidentifier()
 
 
@@ -126,7 +130,7 @@ def with_condition(expression: str, condition: str) -> str:
         return condition
     with parsing():
         body = ast.parse(expression, mode="eval").body
-    source = ast.get_source_segment(expression, body) or ""  # without a comment, which would hide the condition
+    source = ast.get_source_segment(expression, body) or ""  # drop any comment, which would swallow the condition
     is_or = isinstance(body, ast.BoolOp) and isinstance(body.op, ast.Or)
     terms = body.values if isinstance(body, ast.BoolOp) and not is_or else [body]
     if condition in (ast.get_source_segment(expression, term) for term in terms):

@@ -2,9 +2,12 @@
 
     value["status"] == "failed" and "eu" in headers["region"]
 
-A filter does not fail on unexpected data: a missing field is None, and an impossible comparison is false. Fields keep
-their types, and numbers keep all their digits, so a filter from a click on a value finds exactly that value. Headers,
-and keys or values without a schema, have no type. There, `3` equals both `3` and `"3"` (see `Readings`).
+A filter does not fail on unexpected data: a missing field is None, and a comparison of incompatible types is false.
+Fields keep their types and numbers keep all their digits, so a filter that is created by clicking a value matches
+exactly that value.
+
+Headers have no type, and neither do keys or values without a schema. A header with the text `3` therefore equals both
+the number `3` and the string `"3"` (see `Readings`).
 """
 
 from __future__ import annotations
@@ -36,13 +39,13 @@ class InvalidFilter(ValueError):
 class Readings:
     """Two interpretations of untyped data. For example, the header `3` is both a number and a string.
 
-    Comparisons and functions try both readings. Arithmetic, fields, truth and `is` use the first.
+    Comparisons and functions try both interpretations. Arithmetic, field access, truth tests and `is` use only `first`.
     """
 
     first: Any
     second: Any
 
-    def __eq__(self, other: object) -> bool:  # as an item of a list or of `headers`
+    def __eq__(self, other: object) -> bool:  # used when the value is inside a list or `headers`
         return any(_exact(mine) == _exact(theirs) for mine in _both(self) for theirs in _both(other))
 
     __hash__ = None  # type: ignore[assignment]
@@ -116,6 +119,7 @@ def _negative(value: Any) -> Any:
 
 
 def _whole(value: Any) -> int:
+    """Implement a filter's `int()`, without losing digits of a large number."""
     return int(_exact(value) if isinstance(value, ExactNumber) and math.isfinite(value) else value)
 
 
@@ -227,7 +231,7 @@ class _FilterCompiler(ExpressionCompiler):
             if type(one) is not Readings and type(other) is not Readings:
                 return holds(one, other)
             if is_order and isinstance(_first(one), int | float) and isinstance(_first(other), int | float):
-                return holds(one, other)  # as strings, 10 would be less than 9
+                return holds(one, other)  # compare only as numbers, because "10" sorts before "9"
             return combine(holds(left, right) for left in _both(one) for right in _both(other))
 
         return on_readings

@@ -7,8 +7,9 @@
     headers = ["token"]
     text = "hidden"                       # the replacement
 
-A field is a dotted path. `*` matches any name or item, and `**` any depth. List items need no path element, and a
-flattened field such as `bank.iban` is masked like a nested one. Data that cannot be decoded is hidden completely.
+A field is a dotted path. `*` matches any name or list item, and `**` matches any depth. A path may skip lists, so
+`cards.number` matches the number of every card. A field whose name contains a dot, such as `bank.iban`, is treated as
+nested fields. Data that cannot be decoded is hidden completely.
 
 Rules must be applied before any search, filter, column, export or download. Masking is not access control: any other
 client with READ on the topic sees everything.
@@ -31,7 +32,7 @@ from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 
 HIDDEN = "•••"
 UNDECODED = "Hidden: some fields of this topic are masked, and this cannot be decoded."
-_OPAQUE_FIELDS = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # undecoded data may contain a masked field
+_OPAQUE_FIELDS = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # always hidden, as they may contain masked data
 _KEYS = frozenset({"topics", "value", "key", "headers", "text"})
 
 FieldPath = tuple[str, ...]
@@ -67,7 +68,8 @@ class TopicMask:
     def header_text(self, name: str) -> str | None:
         """Return the text that replaces a header's value, or None if the header is shown.
 
-        A rule for values also hides the headers in which change data capture repeats column values.
+        Change data capture copies column values into two headers. These headers are hidden if the record's value has
+        any masking rule.
         """
         if name.lower() in self.headers:
             return self.headers[name.lower()]
@@ -201,7 +203,7 @@ def _paths_below(key: str, path: FieldPath) -> list[FieldPath]:
     if "." in key:
         flattened = {path}
         for name in key.split("."):
-            skipped = flattened if name.isdigit() else set()  # list items need no path element
+            skipped = flattened if name.isdigit() else set()  # a path may omit list indexes
             flattened = skipped | {rest for before in flattened for rest in _after(name, before)}
         remaining |= flattened
     return sorted(remaining)

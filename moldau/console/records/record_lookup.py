@@ -14,10 +14,10 @@ from moldau.console.records.display import DisplayRecord
 from moldau.console.records.record_query import bulk_reader, int_field, search
 from moldau.console.records.record_search import SearchEnd, SearchRequest, SearchRows
 
-ABORTED = "This record belongs to an aborted transaction. Consumers with read_committed skip it, and so does the list."
+ABORTED = "This record belongs to an aborted transaction. Consumers with read_committed and the record list skip it."
 UNCOMMITTED = (
     "This record is after the start of a transaction that is still open. Consumers with read_committed do not see it "
-    "yet, nor does the list."
+    "yet, and the record list does not show it."
 )
 SECONDS_MAX = 10.0
 
@@ -25,7 +25,8 @@ SECONDS_MAX = 10.0
 class FoundRecord(NamedTuple):
     """A record that was read by its offset.
 
-    `offsets` is its partition's offset range. `notice` says why record lists omit it, if they do.
+    `offsets` is the offset range of the record's partition. `notice` is set for an aborted or uncommitted record, and
+    explains why the record list does not show it.
     """
 
     record: DisplayRecord
@@ -72,6 +73,7 @@ def read_record(context: PageContext, topic: str, partition: int, offset: int) -
 
 
 def _check_range(partition: int, offset: int, offsets: range) -> None:
+    """Raise MissingRecord if `offset` is outside the partition's range, `offsets`."""
     if offset < offsets.start:
         raise MissingRecord(
             f"The record at offset {offset} was deleted, by retention or on request. Partition {partition} now begins "

@@ -118,7 +118,10 @@ def _decode(context: PageContext, topic: str, reader: BulkReader) -> Decode | No
 
     @cache  # runs once, at the first record, when the reader knows the topic's id
     def forget_replaced_topic() -> None:
-        """Drop the topic's cached schemas if its id changed. A shared name may now refer to another tenant's topic."""
+        """Drop the topic's cached schemas if its id has changed.
+
+        The name of a shared topic may now refer to the topic of a different tenant, which has different schemas.
+        """
         if topic_ids.get(topic) != (topic_id := reader.topic_id(topic)):
             decoder.forget(topic)
             topic_ids[topic] = topic_id

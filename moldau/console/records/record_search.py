@@ -26,12 +26,12 @@ NEWEST, OLDEST, OFFSET, TIME, LIVE = "newest", "oldest", "offset", "time", "live
 MORE = "there may be more"
 
 ROWS_PER_S = 50
-ROWS_PER_TURN = 12  # when records are being skipped: a steady flow is easier to read than bursts
-TAIL_READ_MAX = 2000  # the most records that a tail examines in one turn
+ROWS_PER_TURN = 12  # the most rows per update of an overloaded live tail, so that they arrive steadily
+TAIL_READ_MAX = 2000  # the most records that a live tail examines per update
 TAIL_TURN_S = 0.25
 TAIL_BYTES = 256 << 10
 WINDOW_MAX = 20_000
-HELD_BYTES = 8 << 20  # of records that wait to be sorted and shown
+HELD_BYTES = 8 << 20  # a scan hands over its matches once they exceed this size
 STEP_S = 0.5
 WAIT_S = 0.25
 
@@ -147,7 +147,10 @@ class RecordSearch:
                 return
 
     def _after(self, left: list[DisplayRecord]) -> dict[int, int]:
-        """Return the offsets at which a forward search continues. Unshown matches (`left`) are read again."""
+        """Return the offsets at which a forward search continues.
+
+        `left` has the matches that were found but not shown. The next search starts early enough to find them again.
+        """
         after = {partition: at for (_, partition), at in self._reached.items()}
         for record in left:
             after[record.partition] = min(after[record.partition], record.offset)
@@ -178,7 +181,7 @@ class RecordSearch:
         total = sum(max(0, ends[key] - first[key]) for key in keys)
         tops = {key: end for key, end in ends.items() if end > first[key]}  # offsets below these are still unread
         parts = dict.fromkeys(tops, max(2 * self.wanted.limit // max(len(tops), 2), 1))  # records to read at once
-        times: dict[Key, float] = dict.fromkeys(tops, math.inf)  # of the oldest record that was read
+        times: dict[Key, float] = dict.fromkeys(tops, math.inf)  # the oldest timestamp read, by partition
         matches: list[DisplayRecord] = []
         left: dict[int, int] = {}  # per partition, the offset after the newest match that is not shown
         room = self.wanted.limit
@@ -216,7 +219,11 @@ class RecordSearch:
             parts.update({key: min(parts[key] * 4, WINDOW_MAX) for key in chosen})
 
     def _below(self, tops: Mapping[Key, int], left: Mapping[int, int]) -> dict[int, int]:
-        """Return the offsets below which a backward search continues. Unshown matches (`left`) are read again."""
+        """Return the offsets below which a backward search continues.
+
+        `tops` has the offsets below which nothing was read yet. For partitions with matches that were not shown, `left`
+        has a higher offset, so that the next search finds those matches again.
+        """
         return {partition: top for (_, partition), top in tops.items()} | dict(left)
 
     def _scan(
@@ -267,13 +274,15 @@ class RecordSearch:
         yield matches, _ALL
 
     def _read(self, wait_s: float) -> list[FetchedPartition]:
+        """Fetch more records. If retention has deleted the next offset, continue at the start of the log."""
         try:
             return self.reader.read(wait_s)
-        except OffsetOutOfRange as gone:  # retention deleted those records meanwhile
+        except OffsetOutOfRange as gone:
             self.reader.seek(self.reader.offsets([gone.key], EARLIEST))
             return []
 
     def _limit_reached(self) -> str:
+        """Return why the search must stop, or an empty string if it may continue."""
         if self.ended.is_set():
             return "the session has ended"
         if self.now_s() - self._began_s > self.wanted.seconds_max:
@@ -298,7 +307,7 @@ class RecordSearch:
     def _tail(self, keys: list[Key]) -> Iterator[SearchEvent]:
         """Follow the partitions from their ends, and yield new matches at a limited rate until the session ends."""
         self.reader.seek(self.reader.offsets(keys, LATEST))
-        recent: deque[tuple[float, int]] = deque()  # rows of the last second
+        recent: deque[tuple[float, int]] = deque()  # (time, rows shown) of each update in the last second
         flooded = False
         while not self.ended.is_set():
             began_s = self.now_s()
@@ -319,7 +328,7 @@ class RecordSearch:
         """Return up to `room` of the newest matching records for a live tail, and count the rest as skipped."""
         rows: list[DisplayRecord] = []
         looked = 0
-        # Quiet partitions first, so that the busy ones share the remaining rows.
+        # Take the partitions with the fewest records first, so that the busier ones can use the rows that remain.
         for index, part in enumerate(sorted(parts, key=lambda fetched: sum(batch.count for batch in fetched.batches))):
             key, shares = (part.topic, part.partition), len(parts) - index
             most = len(rows) + -(-(room - len(rows)) // shares)
@@ -340,7 +349,7 @@ class RecordSearch:
                 self._skipped += dropped
                 self._matched -= dropped
                 rows += passing[-left:]
-            if part.end - part.next_position > TAIL_READ_MAX:  # too far behind to be live
+            if part.end - part.next_position > TAIL_READ_MAX:  # the tail has fallen behind, so skip to the end
                 self._skipped += part.end - part.next_position
                 self.reader.seek({key: part.end})
         return rows
@@ -354,7 +363,8 @@ class RecordSearch:
 def _newest(times: Mapping[Key, float], keys: list[Key]) -> list[Key]:
     """Choose the partitions that a backward search reads next, so that all go back in time at a similar pace.
 
-    Unread partitions come first. After that, the half that has reached the least far back is chosen.
+    `times` has the oldest timestamp read in each partition. Partitions that were not read yet are chosen first. After
+    that, the half of the partitions with the newest `times` is chosen.
     """
     unread = [key for key in keys if times[key] == math.inf]
     return unread or sorted(keys, key=lambda key: -times[key])[: (len(keys) + 1) // 2]
@@ -372,10 +382,12 @@ def filter_variables(record: DisplayRecord) -> FilterVariables:
 
 
 def _readings(content: DisplayContent) -> object:
+    """Return the value that a filter sees for a key, value or header. Untyped data may have two interpretations."""
     return content.value if content.string is None else Readings(content.value, content.string)
 
 
 def _age(record: DisplayRecord) -> tuple[int, int, int]:
+    """Return the key that sorts records from oldest to newest."""
     return record.timestamp, record.partition, record.offset
 
 

@@ -13,8 +13,8 @@ from moldau.console.services import registry
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.registry_client import RegistryRejected
 
-SCHEMAS_MAX = 20  # schemas that one page looks up
-USES_MAX = 5  # subjects that are shown for one schema
+SCHEMAS_MAX = 20  # the most schemas that one page looks up
+USES_MAX = 5  # the most subjects that are shown for one schema
 
 
 def versions_of(

@@ -22,6 +22,9 @@ class SubjectTopic(NamedTuple):
 
 
 def topic_of(subject: str) -> SubjectTopic | None:
-    """Return the topic that a subject's name contains, or None as with RecordNameStrategy. The topic need not exist."""
+    """Return the topic that a subject is named after, whether or not that topic exists.
+
+    Return None if the subject's name contains no topic, as with RecordNameStrategy.
+    """
     topic, _, part = _CONTEXT.sub("", subject).rpartition("-")
     return SubjectTopic(topic, part) if topic and (part in ("key", "value") or _RECORD_NAME.fullmatch(part)) else None

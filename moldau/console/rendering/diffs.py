@@ -6,7 +6,7 @@ import difflib
 import json
 from typing import NamedTuple
 
-LINES_MAX = 5000  # diffing takes quadratic time
+LINES_MAX = 5000  # only this many lines are compared, because diffing takes quadratic time
 CONTEXT = 3
 
 

@@ -14,11 +14,11 @@ from markupsafe import Markup
 from moldau.console.records.field_paths import LITERAL_MAX, literal, subscript
 from moldau.console.rendering.filters import plain
 
-TOKENS_MAX = 40_000  # in a tree: about 10,000 fields, which a browser still lays out quickly
-DEPTH_MAX = 64  # browsers flatten elements that are nested much deeper
+TOKENS_MAX = 40_000  # larger JSON is not shown as a tree, because the browser would be slow (about 10,000 fields)
+DEPTH_MAX = 64  # deeper JSON is not shown as a tree, because browsers limit the nesting of elements
 FOLD_LINES = 200  # a longer tree starts with its nested objects and lists folded
 
-# The last string of a preview may be truncated.
+# Matches a JSON scalar. A string may lack its closing quote, because previews are truncated.
 _SCALAR = r'(?P<string>"[^"\\]*(?:\\.[^"\\]*)*(?:"|\\?\Z))|(?P<number>-?[0-9][0-9.eE+-]*)|(?P<word>true|false|null)'
 _TOKEN = re.compile(rf"{_SCALAR}|(?P<mark>[\[\]{{}},:])", re.DOTALL)
 _PREVIEW_TOKEN = re.compile(rf"(?:{_SCALAR})(?P<colon>\s*:)?", re.DOTALL)
@@ -31,8 +31,8 @@ def highlighted(text: str) -> Markup:
     def coloured(match: re.Match[str]) -> str:
         return f'<span class="json-{"name" if match["colon"] else match.lastgroup}">{match[0]}</span>'
 
-    # Quotes are not escaped, which is safe outside of tags. The remaining HTML entities contain no digits or JSON
-    # words, so the pattern cannot match inside them.
+    # The text is escaped first and highlighted afterwards. Quotes are left unescaped, which is safe outside tags. The
+    # resulting HTML entities contain no digits or JSON keywords, so the pattern cannot match inside them.
     line = plain(text if text.isprintable() else re.sub(r"[\r\n\t]\s*", " ", text))
     return Markup(_PREVIEW_TOKEN.sub(coloured, escape(line, quote=False)))
 
@@ -50,8 +50,8 @@ class _OpenContainer:
 def tree(text: str) -> Markup | None:
     """Render a valid JSON object or list as foldable HTML. Return None if it is too large or too deep.
 
-    The `data-step` attributes of the elements around a value give its path in the filter language, and `data-literal`
-    gives the value.
+    For building filters by a click, each value has a `data-literal` attribute with its filter literal. The `data-step`
+    attributes of the enclosing elements together form the value's path.
     """
     tokens = [(token.lastgroup, token[0]) for token in islice(_TOKEN.finditer(text), TOKENS_MAX + 1)]
     if len(tokens) > TOKENS_MAX:

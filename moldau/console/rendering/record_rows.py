@@ -11,7 +11,7 @@ from moldau.console.records.record_view import cell_of
 from moldau.console.rendering.filters import plain
 from moldau.console.rendering.json_markup import highlighted
 
-VALUE_SHOWN = 400  # characters
+VALUE_SHOWN = 400  # the list shows this many characters of a record's value
 CELL_SHOWN = 100
 
 
@@ -38,5 +38,6 @@ def row_of(record: DisplayRecord, columns: Sequence[RecordPath]) -> RecordRow:
 
 
 def _preview(value: Any, text: str, most: int) -> str:
+    """Cut a value's text to `most` characters, and highlight it as JSON unless the value is a string."""
     start = f"{text[:most]}…" if len(text) > most else text
     return plain(start) if isinstance(value, str) else highlighted(start)

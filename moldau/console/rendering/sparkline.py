@@ -17,7 +17,7 @@ def polyline(points: Sequence[tuple[float, float]], since: float, until: float) 
     known = [(time, value) for time, value in points if time >= since and not math.isnan(value)]
     if len(known) < 2 or until <= since:
         return ""
-    # Keep only the peak of each bucket: 96 pixels cannot show more.
+    # Divide the time into buckets and keep only the peak of each, because the line is too small for more points.
     peaks: dict[int, tuple[float, float]] = {}
     for time, value in known:
         piece = int((time - since) / (until - since) * POINTS)

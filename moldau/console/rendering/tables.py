@@ -22,6 +22,7 @@ class TablePage:
 
     @property
     def until(self) -> int:
+        """The number of the last row on this page, counting from 1."""
         return self.first + len(self.rows) - 1
 
 
@@ -42,7 +43,7 @@ def paginate(
     if column not in columns:
         order, column = default, default.removeprefix("-")
     known = [row for row in rows if row[column] is not None]
-    unknown = [row for row in rows if row[column] is None]  # always last
+    unknown = [row for row in rows if row[column] is None]  # these come last in either sort direction
     ordered = sorted(known, key=lambda row: row[column], reverse=order.startswith("-")) + unknown
     last = max(1, -(-len(ordered) // size))
     asked = query.get("page", "1")

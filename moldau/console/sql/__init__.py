@@ -1,1 +1,4 @@
-"""Runs the SQL page's queries in child processes. Only they import DuckDB, so the console works without it."""
+"""Runs the SQL page's queries in child processes.
+
+Only the child processes import DuckDB, so the rest of the console works if DuckDB is not installed.
+"""

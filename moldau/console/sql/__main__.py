@@ -3,7 +3,7 @@
 from moldau.sql.startup import import_quickly
 
 if __name__ == "__main__":
-    import_quickly()  # before anything else imports pyarrow
+    import_quickly()  # must run before anything else imports pyarrow
 
     from moldau.console.sql.query_child import main
 

@@ -9,8 +9,8 @@ from itertools import pairwise
 
 from moldau.console.sql.messages import Chart, ResultColumn
 
-LINES_MAX = 8  # as many as there are colours
-LABELS_MAX = 2  # a result with more text columns is a list of records
+LINES_MAX = 8  # a chart has at most this many lines, one for each colour
+LABELS_MAX = 2  # a result with more text columns than this gets no chart
 _LABEL_CHARACTERS_MAX = 80
 _POSITIONS = ("_partition", "_offset")  # numeric columns that are not worth plotting
 
@@ -18,8 +18,9 @@ _POSITIONS = ("_partition", "_offset")  # numeric columns that are not worth plo
 def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None]]) -> Chart | None:
     """Return a line chart of a SQL result, or None if the result is not a time series.
 
-    The first time column is the axis. Each number column gets a line for each value of the other columns. There is no
-    chart if a line would have two values at one time, because only the query can say how to combine them.
+    The first time column is the x axis. Each numeric column gives one line for each combination of values in the text
+    columns. There is no chart if a line would have two values at the same time, because it is unknown how they should
+    be combined.
     """
     times = [at for at, column in enumerate(columns) if _is_time(column.type)]
     numbers = [at for at, column in enumerate(columns) if column.is_number and column.name not in _POSITIONS]
@@ -51,7 +52,10 @@ def chart_of(columns: Sequence[ResultColumn], rows: Sequence[Sequence[str | None
 
 
 def _with_gaps(times: list[float]) -> list[float]:
-    """Add a time at the start of each gap in evenly spaced times, so that the chart breaks its lines there."""
+    """Return the times with an extra time inserted into each gap, so that the chart interrupts its lines there.
+
+    For example, [0, 60, 240] becomes [0, 60, 120, 240]. Times that do not follow a regular step are returned unchanged.
+    """
     distances = [round(later - time, 3) for time, later in pairwise(times)]
     step = min(distances)
     if step < 1 or any(distance % step for distance in distances):

@@ -1,7 +1,7 @@
 """Starts and ends the child processes that run SQL queries.
 
-A process runs only one query, and gets the user's login only with that query. Imports take longer than most queries, so
-a spare process is started after each query, and is kept for a while.
+Each process runs a single query, and receives the user's login only together with that query. Starting a process takes
+longer than most queries, so a spare process is started after each query and kept for a few minutes.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class _Child:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             env={**os.environ, "TMPDIR": self._directory.name},
-            start_new_session=True,  # Ctrl-C is for the console
+            start_new_session=True,  # so that Ctrl-C in the terminal reaches only the console
         )
 
     def close(self) -> None:
@@ -42,18 +42,23 @@ class ChildProcesses:
 
     def __init__(self, command: Sequence[str] = COMMAND) -> None:
         self._command = command
-        self._starter = ThreadPoolExecutor(1, "sql starter")  # on Linux, a child ends with the thread that started it
+        # One long-lived thread starts all children, because on Linux a child is killed when its parent thread exits.
+        self._starter = ThreadPoolExecutor(1, "sql starter")
         self._spare: tuple[_Child, Timer] | None = None
         self._lock = Lock()
 
     @contextmanager
     def take(self) -> Iterator[subprocess.Popen[bytes]]:
-        """Yield a process that waits for its job, and kill it afterwards."""
+        """Yield a process that is ready for a query. Afterwards, kill it and start a spare for the next query.
+
+        A failure to start the spare is ignored. After an OSError, the next query tries again and reports the error. A
+        RuntimeError means that the console is shutting down.
+        """
         try:
             with closing(self._take_spare() or self._start()) as child:
                 yield child.process
         finally:
-            with suppress(OSError, RuntimeError):  # the next query reports it, or the console is stopping
+            with suppress(OSError, RuntimeError):
                 self._start_spare()
 
     def close(self) -> None:

@@ -1,7 +1,8 @@
 """The messages that the console and the child process of a SQL query exchange.
 
 The job is pickled to the child's standard input, so that no password is on a command line. The child responds with one
-JSON event on each line of its standard output: progress, and then a result or a failure. The browser gets the same.
+JSON event on each line of its standard output: progress, and then a result or a failure. The console forwards these
+events to the browser.
 """
 
 from __future__ import annotations

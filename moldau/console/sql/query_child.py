@@ -28,8 +28,8 @@ from moldau.sql.products.programs import ProgramTable, open_program_table
 
 THREADS = 2
 PROGRESS_EVERY_S = 0.2
-MESSAGE_MAX = 4000  # characters
-_TABLES_HINT = "the console needs --program for it, and you need the permissions of the table's page under Programs"
+MESSAGE_MAX = 4000  # error messages are cut to this many characters
+_TABLES_HINT = "start the console with --program URL, and check that you may open the table on the Programs page"
 
 
 @contextmanager
@@ -45,7 +45,7 @@ def open_database(job: QueryJob, executor: Executor) -> Iterator[Database]:
     memory_bytes = job.limits.memory_bytes // 2
     limits = Limits(memory_bytes=memory_bytes, rows_max=job.limits.rows_max, threads=THREADS, is_locked=True)
     database = Database(connection, registry, limits=limits, masks=cache(lambda topic: record_mask(masking.of(topic))))
-    database.duckdb.execute("SET arrow_lossless_conversion = true")  # for BIT and TIMETZ; only DuckDB reads the result
+    database.duckdb.execute("SET arrow_lossless_conversion = true")  # preserves the types BIT and TIMETZ in the result
     tables = [
         ProgramTable(program, url, report, partial(masked_row, table=report, masks=masks) if any(masks) else None)
         for program, url, report, masks in job.tables
@@ -73,14 +73,14 @@ def main() -> None:
     if not signal_when_orphaned(int(sys.argv[1]), signal.SIGKILL):
         return
     job: QueryJob = pickle.load(sys.stdin.buffer)
-    _lower_limit(resource.RLIMIT_CORE, 0)  # a core dump would contain the password
-    _lower_limit(resource.RLIMIT_FSIZE, job.limits.memory_bytes)  # the result is spooled to a file
+    _lower_limit(resource.RLIMIT_CORE, 0)  # disable core dumps, which would contain the password
+    _lower_limit(resource.RLIMIT_FSIZE, job.limits.memory_bytes)  # limits the file that holds the result
     with (
         os.fdopen(os.dup(1), "wb") as events,
         ThreadPoolExecutor() as executor,
         open_database(job, executor) as database,
     ):
-        os.dup2(2, 1)  # nothing that a library prints may get between the events
+        os.dup2(2, 1)  # redirect stdout to stderr, so that printed text cannot corrupt the events
         running = executor.submit(outcome_of, database, job)
         while not wait([running], PROGRESS_EVERY_S).done:
             progress = database.progress
@@ -91,6 +91,7 @@ def main() -> None:
 
 
 def _lower_limit(kind: int, most: int) -> None:
+    """Lower this process's resource limit `kind` to `most`, unless it is already lower."""
     current, _ = resource.getrlimit(kind)
     if current == resource.RLIM_INFINITY or most < current:
         resource.setrlimit(kind, (most, most))

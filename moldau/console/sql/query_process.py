@@ -36,7 +36,7 @@ class QuerySlots:
     """Limits the number of concurrent SQL queries. One user or tenant can take only half of the slots."""
 
     def __init__(self, queries_max: int, wait_s: float = 2.0) -> None:
-        self._wait_s = wait_s  # a query often replaces one whose process is still ending
+        self._wait_s = wait_s  # how long to wait for a slot, since a cancelled query may be about to free one
         self._queries_max = queries_max
         self._running = Counter[str]()
         self._changed = Condition()
@@ -118,6 +118,7 @@ class QueryProcess:
 
 
 def _require_within(limits: SqlLimits, elapsed_s: float, resident_bytes: int) -> None:
+    """Raise PageError if a query has exceeded its time or memory limit."""
     if elapsed_s > limits.timeout_s:
         raise PageError(
             f"The query was stopped after {limits.timeout_s:g} s (--sql-timeout). "

@@ -1,4 +1,4 @@
-"""Applies masking rules to records before SQL sees them, as on a topic's page."""
+"""Applies the console's masking rules to records before a SQL query sees them."""
 
 from __future__ import annotations
 

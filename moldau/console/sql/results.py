@@ -1,4 +1,4 @@
-"""Turns a query's result into the text that the page shows. DuckDB writes the values, as in a cast to VARCHAR."""
+"""Converts a query's result to the text that the page shows. DuckDB formats the values, by a cast to VARCHAR."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from moldau.console.sql.messages import QueryResult, ResultColumn
 from moldau.sql import Result
 
 CELL_CHARACTERS_MAX = 10_000
-RESULT_CHARACTERS_MAX = 8_000_000  # bounds the memory of the console and of the browser
-_CELL_OVERHEAD = 8  # so that empty cells count too
+RESULT_CHARACTERS_MAX = 8_000_000  # limits the memory that a result takes in the console and the browser
+_CELL_OVERHEAD = 8  # added to each cell's length, so that empty cells count towards that limit
 _NUMBER = re.compile(r"U?(TINYINT|SMALLINT|INTEGER|BIGINT|HUGEINT)|FLOAT|DOUBLE|DECIMAL\(\d+, ?\d+\)")
 
 
@@ -41,7 +41,10 @@ def displayed(result: Result) -> QueryResult:
 
 
 def _texts(result: Result) -> Iterator[tuple[str | None, ...]]:
-    """Yield the result's rows with every value cast to text by DuckDB, and cut just above the cell limit."""
+    """Yield the result's rows with every value cast to text by DuckDB.
+
+    Long values are cut to one character more than the cell limit, so that the caller can tell that they were too long.
+    """
     table = result.to_arrow().rename_columns([f"c{index}" for index in range(len(result.columns))])
     with duckdb.connect(config={"threads": 1}) as engine:
         engine.execute("SET TimeZone = 'UTC'").register("result", table)

@@ -63,7 +63,7 @@ def test_the_reported_commands_add_what_is_missing(tmp_path: Path) -> None:
 
         with pytest.raises(KafkaException, match="allow User:bob write,create,read on topic _moldau-applied-red`"):
             Ledger(bob, Admin(bob), "red").prepare()
-        with pytest.raises(KafkaException, match="if teams share this cluster, use --set NAME"):
+        with pytest.raises(KafkaException, match="If teams share this cluster, use --set NAME"):
             Ledger(bob, Admin(bob), "default").prepare()
         allow("read,write,create on topic _moldau-applied")
         assert Ledger(bob, Admin(bob), "red").topic == "_moldau-applied"

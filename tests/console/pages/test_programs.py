@@ -204,9 +204,9 @@ def test_acls_apply_although_the_program_has_no_login(shop: Shop) -> None:
     assert not [each for each in ("sales", "orders", "deposits") if each in nothing]
     shop.team.allow("describe on group sales", "describe on topic orders", "describe on topic sales-by-city-changelog")
     overview = as_bob("/programs/show?program=sales").text
-    assert ("that needs READ on its topic" in overview, "JSON is malformed" in overview) == (True, False)
+    assert ("record needs READ on its topic" in overview, "JSON is malformed" in overview) == (True, False)
     drawn = as_bob("/map").source
-    assert ("that needs READ on its topic" in drawn, "JSON is malformed" in drawn) == (True, False)
+    assert ("record needs READ on its topic" in drawn, "JSON is malformed" in drawn) == (True, False)
     assert as_bob(BY_CITY).status == 403
     with Web({"here": shop.team.admin}, shop.options()) as web:
         log_in(web, "bob", "b")

@@ -314,7 +314,7 @@ def test_a_schema_is_registered_changed_and_deleted_in_the_browser(world: World,
 def test_a_user_gets_a_password_rights_and_a_quota(world: World, user: Visitor) -> None:
     name = f"eve-{user.suffix}"
     user.open("users")
-    user.act("Create a user", "Save", "is shown this once", name=name)
+    user.act("Create a user", "Save", "is shown only once", name=name)
     user.open("acls")
     user.act("Grant access", "Create the ACLs", "Created", preset="consumer", principal=name, name="orders", group="g")
     check = user.page.get_by_role("form", name="Check access")

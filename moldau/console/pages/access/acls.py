@@ -104,7 +104,7 @@ def create(context: PageContext) -> Response:
 
     preset = form.get("preset", "")
     if preset and (not name or (preset == "consumer" and not group)):
-        raise PageError("A consumer needs a topic and a group, a producer a topic.")
+        raise PageError("A consumer needs a topic and a group. A producer needs a topic.")
     if preset == "consumer":
         wanted = allow(AclResourceType.TOPIC, name, AclOperation.READ, AclOperation.DESCRIBE)
         wanted += allow(AclResourceType.GROUP, group, AclOperation.READ)

@@ -19,7 +19,7 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 PAGE = ConsolePage("/tenants", "Tenants", needs=AclOperation.DESCRIBE_CONFIGS, audience=Audience.OPERATORS)
 OWN_PAGE = ConsolePage("/limits", "Limits", needs=AclOperation.DESCRIBE_CONFIGS, audience=Audience.TENANTS)
-NEAR = 0.8  # the fraction of a limit that is highlighted, as in the alert rules
+NEAR = 0.8  # usage above this fraction of a limit is highlighted; the alert rules use the same value
 TITLES = {
     "max.partitions": "Partitions",
     "max.storage.bytes": "Storage",
@@ -36,7 +36,10 @@ COLUMNS = ("name", "state", "fullest", "shares_in", "shares_out", *LISTED)
 
 
 class LimitUsage(NamedTuple):
-    """A tenant's usage of one limit. `limit` is None if unlimited. The counters restart with each broker."""
+    """A tenant's usage of one limit.
+
+    `limit` is None if there is no limit. A broker's share of `rejections` and `throttled_s` is reset when it restarts.
+    """
 
     setting: str
     title: str
@@ -44,7 +47,7 @@ class LimitUsage(NamedTuple):
     limit: int | None
     rejections: int
     throttled_s: float
-    is_known: bool = True  # otherwise `used` is 0
+    is_known: bool = True  # False if the brokers do not report this usage; `used` is then 0
 
     @property
     def fraction(self) -> float | None:

@@ -44,7 +44,7 @@ def change(context: PageContext) -> Response:
     set_password(context.login.connection, name, password or generated, [mechanism])
     text = f"{name} can log in by {mechanism.sasl_name}."
     if generated:
-        text = f"{text} The password is {generated} and is shown this once."
+        text = f"{text} The password is {generated} and is shown only once."
     return context.done(text, context.url("users"))
 
 

@@ -129,5 +129,6 @@ def show_correlation(context: PageContext) -> Response:
 
 
 def _optional(context: PageContext, name: str) -> int | None:
+    """Return a non-negative integer from the query string, or None if the parameter is absent."""
     value = int_field(context.query, name, -1, LONG_MAX)
     return None if value < 0 else value

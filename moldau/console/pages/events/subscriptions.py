@@ -43,8 +43,9 @@ def _lag(node: PipelineNode) -> dict[str, Any]:
 def _subscription_lag(offsets: int | None, group: PipelineNode | None, *, is_whole: bool) -> dict[str, Any]:
     """Return a subscription's lag for its table row, using the better of two measurements.
 
-    `offsets` is the lag in offsets, which is an upper bound. The pipeline node `group` counts records, but only in
-    partitions with a committed offset. `is_whole` says that this covers all non-empty partitions.
+    `offsets` is the lag as a difference of offsets, which is an upper bound. The pipeline node `group` has a count of
+    the unread records, but only for partitions with a committed offset. `is_whole` says whether every non-empty
+    partition has such an offset.
     """
     if offsets and group is not None and group.lag is not None and is_whole and group.lag < offsets:
         return _lag(group)
@@ -156,6 +157,6 @@ def _may_write(context: PageContext, topic: TopicDescription) -> bool:
     """Return whether the user may write to the topic that holds this store's parked events."""
     name = f"{topic.name}-{PARKED_SUFFIX}"
     if name not in context.login.cached_with_brokers("topics", load_topics).value.topics:
-        context.login.forget()  # it may be newer than the cached list
+        context.login.forget()  # reload the topics, in case this one was just created
     parking = context.login.cached_with_brokers("topics", load_topics).value.topics.get(name)
     return parking is not None and "WRITE" in parking.may

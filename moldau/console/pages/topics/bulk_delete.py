@@ -54,7 +54,7 @@ def delete(context: PageContext) -> Response:
     for topic in chosen:
         try:
             if warning := event_warning(context, topic):
-                refused.append(f"{topic.name} was kept. {warning} Delete it on its own page, which asks for its name.")
+                refused.append(f"{topic.name} was kept. {warning} To delete it, use the topic's own page.")
                 continue
             if what == TOPICS:
                 admin.delete_topic(topic.name)

@@ -26,7 +26,7 @@ def show(context: PageContext) -> Response:
         here = replace(lag, partitions=tuple(part for part in lag.partitions if part.topic == topic.name))
         if here.partitions:
             readers = {member.id for (of, _), member in lag.group.owners.items() if of == topic.name}
-            if lag.group.kind == SHARE:  # its members share partitions
+            if lag.group.kind == SHARE:  # several members can read one partition, so count all of them
                 readers = {member.id for member in lag.group.members for of, _ in member.assignment if of == topic.name}
             rows.append(
                 {

@@ -1,7 +1,8 @@
 """A topic's Messages tab: search, live tail, and exports as NDJSON or CSV.
 
-An export that hits the time or scan limit fails instead of ending silently. CSV cells are escaped for spreadsheets and
-terminals. If a cell then differs from the record's bytes, `key_base64` or `value_base64` holds the original.
+An export that hits the time or scan limit fails, so that the user does not get an incomplete file. CSV cells are
+escaped, so that spreadsheets and terminals do not interpret them. If a cell then differs from the record's bytes, the
+column `key_base64` or `value_base64` holds the original.
 """
 
 from __future__ import annotations
@@ -36,7 +37,8 @@ EXPORT_MAX = 100_000
 EXPORT_S = 300.0
 CSV_COLUMNS = ("partition", "offset", "timestamp", "key", "value", "headers", "key_base64", "value_base64")
 FORMULA = ("=", "+", "-", "@", "\t", "\r")  # spreadsheets treat these prefixes as a formula
-# Control characters that a terminal would execute, and halves of surrogate pairs, which UTF-8 cannot hold.
+# The characters to escape in CSV: control characters, which a terminal would interpret, and lone surrogates, which
+# UTF-8 cannot encode.
 UNSAFE = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
@@ -114,7 +116,10 @@ def _event(name: str, data: Any) -> str:
 
 
 async def _in_thread(items: Iterator[str], *first: str) -> AsyncIterator[str]:
-    """Yield `first`, then the items of a blocking iterator from the thread pool. Close it on a disconnect."""
+    """Yield the strings in `first`, then the items of a blocking iterator, which runs in the thread pool.
+
+    The iterator is closed at the end, or when the browser disconnects.
+    """
 
     def take() -> str | None:
         return next(items, None)
@@ -141,7 +146,7 @@ def export(context: PageContext) -> Response:
     asked = replace(asked, seconds_max=EXPORT_S)
     batches, columns = _found(context, asked), parse_view(context.lists).columns
     lines = _csv(batches, columns) if form == "csv" else _ndjson(batches, raw=form == "raw")
-    first = next(lines, "")  # so that a missing topic or a denial gives an error page, not a file
+    first = next(lines, "")  # start reading now, so that an early failure gives an error page instead of a file
     suffix = "csv" if form == "csv" else "ndjson"
     kind = "text/csv; charset=utf-8" if form == "csv" else "application/x-ndjson"
     headers = {"content-disposition": f'attachment; filename="{topic}.{suffix}"'}
@@ -183,7 +188,8 @@ def _csv(batches: Iterator[list[DisplayRecord]], columns: Sequence[RecordPath]) 
 
 
 def _field_cell(value: Any, text: str) -> str:
-    return text if isinstance(value, int | float) else as_cell(text)  # a negative number is not a formula
+    """Return a field's text as a CSV cell. Numbers are not escaped, because a leading minus is harmless in them."""
+    return text if isinstance(value, int | float) else as_cell(text)
 
 
 def _exact(content: DisplayContent, cell: str) -> str:
@@ -192,8 +198,12 @@ def _exact(content: DisplayContent, cell: str) -> str:
 
 
 def _as_base64(data: bytes) -> str:
+    """Encode bytes as Base64 for a CSV cell.
+
+    If a spreadsheet would take the text for a formula, a space is put in front. Base64 decoders ignore that space.
+    """
     text = b64encode(data).decode()
-    return f" {text}" if text.startswith(FORMULA) else text  # Base64 decoders skip the space
+    return f" {text}" if text.startswith(FORMULA) else text
 
 
 def _headers_cell(record: DisplayRecord) -> str:

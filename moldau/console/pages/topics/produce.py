@@ -99,7 +99,8 @@ def _form(
 
 def _field(content: DisplayContent) -> RecordField:
     """Return a form field that reproduces a key or value. Schema-encoded data becomes JSON with its schema id."""
-    # The form writes the id before the data, so it cannot reproduce a record that has the id in a header.
+    # Use the schema only if its id is at the start of the data. The form always writes the id there, so it could not
+    # reproduce a record that has the id in a header.
     framed = frame(content.raw or b"")
     if framed is not None and content.schema.isdigit() and framed.schema == int(content.schema) and not content.problem:
         text = pretty(content) if content.structured else exact_json.dumps(content.value).decode()
@@ -114,7 +115,8 @@ def _field(content: DisplayContent) -> RecordField:
 def _usual(context: PageContext, topic: str, part: str, usual: RecordField) -> RecordField:
     """Return the initial form field for a key or value.
 
-    If the query names a subject, or the topic has one, the field holds an example of it. Otherwise `usual` is used.
+    If the query names a subject, or the topic has a subject, the field holds an example value for that schema.
+    Otherwise the default field `usual` is returned.
     """
     requested = context.query.get(f"{part}_schema", "")
     subject = requested or f"{topic}-{part}"
@@ -167,7 +169,7 @@ def produce(context: PageContext) -> Response:
         if known is None or known[0] == 401:
             raise
         return _form(context, topic, key, value, headers, status=known[0], problem=known[1])
-    # A binary format cannot be detected from the bytes, so it is passed to the record's page.
+    # Pass binary formats on to the record's page, because it cannot detect them from the bytes.
     formats = {
         f"{name}_format": field.form for name, field in (("key", key), ("value", value)) if field.form in BINARY_FORMATS
     }
@@ -183,7 +185,10 @@ def _data(context: PageContext, name: str, field: RecordField) -> bytes | None:
 
 
 def _headers(text: str, key: RecordField, value: RecordField) -> produce_form.Headers:
-    """Parse the form's headers. Drop the old schema headers of a key or value that is encoded with a schema anew."""
+    """Parse the form's headers.
+
+    If the key or value is about to be encoded with a schema, the headers that refer to its previous schema are dropped.
+    """
     fields = ((True, key), (False, value))
     stale = {header_name(is_key=is_key) for is_key, field in fields if field.form == produce_form.SCHEMA}
     headers = [header for header in produce_form.headers_from(text) if header[0] not in stale]
@@ -199,7 +204,7 @@ def resend(context: PageContext) -> Response:
     record = _given(context, context.params["topic"])
     topic = context.form.get("to", "").strip() or record.topic
     with context.login.brokers() as brokers:
-        describe_topic(brokers, topic)  # fail here: a producer would auto-create a missing topic
+        describe_topic(brokers, topic)  # raises for a missing topic, which the producer would create
     headers = [(name, _bytes(content)) for name, content in record.headers]
     connection, key, value = context.login.connection, _bytes(record.key), _bytes(record.value)
     if topic != record.topic:

@@ -63,7 +63,7 @@ def _part(name: str, content: DisplayContent, most: int) -> dict[str, Any]:
     tree = json_markup.tree(content.text) if content.structured and fits else None
     text = pretty(content) if fits and tree is None else content.text
     if len(text) > most:
-        text = content.text  # it may fit without indentation
+        text = content.text  # drop the indentation to make the text shorter
     return {
         "name": name,
         "content": content,

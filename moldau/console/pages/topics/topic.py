@@ -21,10 +21,13 @@ COLUMNS = ("id", "leader", "start", "end", "records", "local_start", "local_byte
 
 
 def find(context: PageContext) -> tuple[TopicDescription, TopicListing, float, str]:
-    """Return the topic in the URL, and the topic listing with its age and problem, or raise NotFound."""
+    """Look up the topic that the URL names, or raise NotFound.
+
+    Return the topic, the listing of all topics, the listing's age in seconds, and the error of its last refresh.
+    """
     name = context.params["topic"]
     listing, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
-    if name not in listing.topics:  # it may be newer than the cached list
+    if name not in listing.topics:  # reload the topics, in case this one was just created
         context.login.forget()
         listing, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     if name not in listing.topics:
@@ -32,7 +35,7 @@ def find(context: PageContext) -> tuple[TopicDescription, TopicListing, float, s
     return listing.topics[name], listing, age_s, problem
 
 
-# key, title, path suffix, and the operation that the user must be allowed
+# The tabs of a topic's page, as (key, title, path suffix, required permission).
 TABS = (
     ("messages", "Messages", "", "READ"),
     ("streams", "Streams", "streams", "READ"),
@@ -49,7 +52,7 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
     """Render a topic's tab, adding the values that all tabs share."""
     listing, sum_age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     hidden = set() if context.registry else {"schemas"}
-    has_events = not problem and _has_events(context, topic)  # do not wait again for a cluster that does not respond
+    has_events = not problem and _has_events(context, topic)  # skip the lookup if the cluster is not responding
     if not has_events:
         hidden |= {"streams", "subscriptions"}
     if context.options.masking.of(topic.name).key:
@@ -80,7 +83,7 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
 def _has_events(context: PageContext, topic: TopicDescription) -> bool:
     try:
         return is_event_topic(context.login, topic)
-    except MoldauError:  # the other tabs work without the answer
+    except MoldauError:  # treat it as an ordinary topic, so that the other tabs still work
         return False
 
 

@@ -19,7 +19,7 @@ from moldau.serialization.registry_client import RegistryRejected
 
 PAGE = ConsolePage("/topics")
 RECORDS = 50  # the number of newest records whose schemas are looked up
-SUBJECTS_MAX = 50  # each needs a request
+SUBJECTS_MAX = 50  # the most subjects that are shown, because each needs a request to the registry
 
 
 @PAGE.get("/topics/{topic}/schemas")
@@ -30,13 +30,14 @@ def show(context: PageContext) -> Response:
     parts = {name: named.part for name in listing.subjects if (named := topic_of(name)) and named.topic == topic.name}
     of_other_tenant = not context.login.tenant and context.login.other_name(topic.name) != topic.name
     if of_other_tenant:
-        parts |= {f"{topic.name}-{part}": part for part in ("key", "value")}  # a tenant's subjects are not listed
+        # Guessed; the listing omits tenants' subjects.
+        parts |= {f"{topic.name}-{part}": part for part in ("key", "value")}
     used = _used_versions(context, topic.name) if "READ" in topic.may else {}
     names = sorted(parts.keys() | used.keys())
     rows = []
     with registry(context) as client:
         for name in names[:SUBJECTS_MAX]:
-            with suppress(RegistryRejected):  # it was deleted meanwhile, or the user may not read it
+            with suppress(RegistryRejected):  # skip a subject that does not exist or that the user may not read
                 latest = client.version(name)
                 rows.append({"name": name, "part": parts.get(name, ""), "latest": latest, "used": used.get(name, [])})
     return topic_page(

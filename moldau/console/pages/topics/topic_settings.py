@@ -42,7 +42,7 @@ def review(context: PageContext) -> Response:
     current = _settings(context, topic.name)
     setting, removing = _changes(context, current)
     if not setting and not removing:
-        raise PageError("Nothing was changed: give a setting another value, or empty it for the default.")
+        raise PageError("Nothing was changed: give a setting another value, or clear its field to use the default.")
     before = {config.name: config for config in current}
     context.login.admin().alter_topic(topic.name, setting, removing, validate_only=True)
     changes = [(before[name], setting.get(name)) for name in sorted({*setting, *removing})]
@@ -85,7 +85,7 @@ def increase_partitions(context: PageContext) -> Response:
     name, total = context.params["topic"], int_field(context.form, "total", 0, 100_000)
     with context.login.brokers() as brokers:
         topic = all_topics(brokers).get(name)
-    if topic is not None and is_event_topic(context.login, topic):  # Apache Kafka would allow it
+    if topic is not None and is_event_topic(context.login, topic):  # checked here, as Apache Kafka does not reject it
         raise PageError(
             f"Nothing was changed: {name} is an event topic, and its streams must stay in their partitions."
         )

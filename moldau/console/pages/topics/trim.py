@@ -56,7 +56,7 @@ def trim(context: PageContext) -> Response:
         if error.args[0].code() != ErrorCode.POLICY_VIOLATION:
             raise
         raise PageError(
-            "Nothing was deleted: records of a compacted topic can be deleted only while its cleanup.policy has delete."
+            "Nothing was deleted: to delete records of a compacted topic, first add delete to its cleanup.policy."
         ) from None
     text = f"{count} record{'' if count == 1 else 's'} of {topic.name} {'was' if count == 1 else 'were'} deleted."
     return context.done(text if is_exact else f"Up to {text}", context.url("topics", topic.name, "partitions"))

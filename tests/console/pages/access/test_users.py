@@ -12,7 +12,7 @@ from tests.console.pages.conftest import Full
 def test_a_user_is_created_changed_and_deleted(full: Full) -> None:
     form = {"name": "alice", "password": "", "mechanism": "SCRAM-SHA-512"}
     made = full.web.post("/users", form)
-    assert re.search(r"The password is [\w-]{24} and is shown this once\.", made.text)
+    assert re.search(r"The password is [\w-]{24} and is shown only once\.", made.text)
     again = full.web.post("/users", {**form, "password": "typed", "mechanism": "SCRAM-SHA-256"})
     assert "typed" not in again.source
     assert "alice SCRAM-SHA-256 8 192 iterations SCRAM-SHA-512" in again.text

@@ -30,7 +30,7 @@ def test_a_compacted_topic_keeps_its_records(web: Web) -> None:
     web.post("/topics", {"name": "compacted", "partitions": "1", "cleanup": "compact"})
     web.post("/topics/compacted/produce", {"key": "k", "value": "x"})
     refused = web.post("/topics/compacted/trim", {})
-    assert (refused.status, "while its cleanup.policy has delete" in refused.text) == (400, True)
+    assert (refused.status, "add delete to its cleanup.policy" in refused.text) == (400, True)
 
 
 def test_an_invalid_trim_is_rejected(web: Web) -> None:
