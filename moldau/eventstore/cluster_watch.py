@@ -21,7 +21,7 @@ from moldau.eventstore.parts import StoreParts
 from moldau.worker.failures import reported_error
 
 CHECK_EVERY_S = 1.0
-TOLERATED_CHECKS = 5  # a count, not a duration, so that a blocked event loop does not look like an outage
+TOLERATED_CHECKS = 5  # Checks are counted, not timed, so that a blocked event loop does not look like an outage.
 
 logger = logging.getLogger("moldau.eventstore")
 
@@ -71,14 +71,14 @@ async def watch(log: EventLog, topic: str, reader: str, report: OutageListener) 
 
 async def _wait_for_leader(log: EventLog, partition: int, watcher: asyncio.Task[None] | None) -> None:
     """Request the partition's end offset repeatedly until the leader responds or `watcher` is cancelled."""
-    # Cancelling the watcher cancels this task one loop iteration later. A request in between would reconnect a closed
-    # log.
+    # This task is cancelled one loop iteration later than the watcher. Check the watcher too, because a request in that
+    # gap would reconnect a log that was just closed.
     while watcher is None or not watcher.cancelling():
         try:
             await log.end(partition)
         except MoldauError as error:
             if not is_outage(error):
-                return  # the reader raises it
+                return  # Ignore other errors, because the reader gets and raises them too.
             await asyncio.sleep(CHECK_EVERY_S)
         else:
             return

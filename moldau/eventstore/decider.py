@@ -26,8 +26,8 @@ class Decider(Generic[C, S]):
         initial: `initial()` returns the state of a stream without events.
         decide: `decide(command, state)` returns a list of new events, which may be empty. To reject the command, it
             raises an exception, which reaches the caller of `Store.handle`.
-        evolve: `evolve(state, event)` returns the state after an event. A result of None raises TypeError, unless
-            `initial` returns None, or the state is declared like `Account | None`: in the annotations of these
+        evolve: `evolve(state, event)` returns the state after an event. Returning None raises TypeError, unless None
+            is the initial state or the state's type is optional. Declare an optional type in the annotations of these
             functions, in `snapshots`, or as `Decider[Command, Account | None](...)`.
         snapshots: The settings for snapshots, which make long streams faster to load. By default, there are none.
 

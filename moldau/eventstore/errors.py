@@ -30,7 +30,7 @@ class EventsDeleted(StoreError):
 
 
 class EventsLost(StoreError):
-    """Events that a reader has seen no longer exist, as after a restore. What was built from them is not valid."""
+    """Events that a reader has seen are gone, for example after a restore. Data built from them is invalid."""
 
 
 class StreamDeleted(StoreError):
@@ -46,7 +46,7 @@ class StreamDeleted(StoreError):
 
 
 class StreamCorrupt(StoreError):
-    """A client other than an event store wrote a record that does not continue its stream."""
+    """A record does not have the next version of its stream. A client other than an event store wrote it."""
 
 
 class InvalidEvent(StoreError):

@@ -48,13 +48,15 @@ class EventFeed:
     async def require_reachable(self, position: Position, end: Position) -> None:
         """Raise EventsLost if the log no longer has the events that lead up to `position`.
 
-        A reader that stops at `end` would otherwise miss the loss. `end` may be outdated.
+        `end` is a recent end position of the log. Without this check, a reader that stops at `end` would not notice the
+        loss.
         """
         for reader in self._readers(self._parts.log, position):
             if reader.anchor is not None or reader.offset > end.offsets[reader.partition]:
                 await reader.verify()
 
     def _readers(self, log: EventLog, position: Position) -> list[PartitionReader]:
+        """Return a reader for each partition, starting at `position`."""
         places = enumerate(zip(position.offsets, position.anchors, strict=True))
         return [PartitionReader(self._parts, log, partition, *place) for partition, place in places]
 
@@ -98,13 +100,13 @@ class EventFeed:
                 task.cancel()
             try:
                 await asyncio.gather(*polls, return_exceptions=True)
-            finally:  # closing the store may cancel it a second time
+            finally:  # Close the log even if this task is cancelled again while it waits.
                 await log.close()
 
     async def _decode(
         self, reader: PartitionReader, page: EventPage, start: Position, needed: Collection[type] | None = None
     ) -> Batch:
-        """Decode the reader's latest page, which begins at `start`, into a batch without receipts.
+        """Decode the reader's latest page, which begins at `start`, into a batch. Omit internal records.
 
         Raise UnknownEvent for an undecodable event, unless it cannot be of a `needed` type.
         """
@@ -134,6 +136,7 @@ class EventFeed:
         return batch
 
     def _deleted(self, partition: int, offset: int, page: EventPage) -> str:
+        """Return the message for records that were deleted before they were read."""
         offsets = f"offsets {offset} to {page.start_offset - 1}"
         return f"{self._parts.topic}-{partition}: {offsets} were deleted before they were read"
 
@@ -154,4 +157,4 @@ async def _acknowledged_end(log: EventLog, partition: int) -> int:
     except KafkaError as error:
         if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise
-        return stable  # a program that may only append
+        return stable  # Without read permission, only the last stable offset is available.

@@ -28,7 +28,8 @@ class StoreParts:
     privacy: FieldEncryption | None = None
     tracer: Tracer | None = None
     is_open: bool = False
-    unreadable: dict[object, str] = field(default_factory=dict)  # why a reader keeps retrying, by reader
+    # The error message of each reader that is stuck retrying.
+    unreadable: dict[object, str] = field(default_factory=dict)
 
     def require_open(self) -> None:
         if not self.is_open:
@@ -75,7 +76,8 @@ class StoreParts:
     def recorded(self, revealed: StoredEvent, position: Position) -> list[Recorded]:
         """Decode a decrypted record into one `Recorded` event, or into several if an upcaster splits it.
 
-        The record also becomes the anchor of `position`. Raise UnknownEvent if it cannot be decoded.
+        The record is also attached to `position`, to detect a later loss of data. Raise UnknownEvent if the record
+        cannot be decoded.
         """
         stream, version, partition, offset, time_ms, _, id, _, metadata = revealed
         event = self.codec.decode(revealed)

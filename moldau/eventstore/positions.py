@@ -57,7 +57,7 @@ class Anchor(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Anchor:
-        """Return the anchor that `str(anchor)` has written. For internal use.
+        """Parse the text form of an anchor, as returned by `str(anchor)`. For internal use.
 
         Args:
             text: The offset, a dot, and both checksums in hex.
@@ -72,7 +72,10 @@ class Anchor(NamedTuple):
 
 
 def newer(one: Anchor | None, other: Anchor) -> Anchor:
-    """Return the anchor with the higher offset. If its record still exists, the earlier record was not lost either."""
+    """Return the anchor with the higher offset.
+
+    Only that anchor needs checking, because a log always loses its newest records first.
+    """
     return one if one is not None and one.offset > other.offset else other
 
 
@@ -100,7 +103,8 @@ class Position(_Offsets):
     topic_id: str = ""
     write_checksum: str = ""
     _anchors: tuple[Anchor | None, ...] = ()
-    _record: StoredEvent | None = None  # the anchor is computed on demand, because few positions are ever stored
+    # The last record that was read. Its anchor is computed only on demand, because few positions are ever stored.
+    _record: StoredEvent | None = None
 
     def __new__(cls, offsets: tuple[int, ...], topic_id: str = "", anchors: tuple[Anchor | None, ...] = ()) -> Self:
         position = tuple.__new__(cls, (offsets,))
@@ -113,7 +117,7 @@ class Position(_Offsets):
 
     @property
     def anchors(self) -> tuple[Anchor | None, ...]:
-        """For each partition, the record by which a reader notices a restore, or None if the position has none."""
+        """The last record read in each partition, or None. A reader uses these records to detect a restore."""
         anchors = list(self._anchors or (None,) * len(self.offsets))
         if (record := self._record) is not None:
             anchors[record.partition] = newer(anchors[record.partition], Anchor.of(record))
@@ -132,7 +136,7 @@ class Position(_Offsets):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Return the position that `str(position)` has written.
+        """Parse the text form of a position, as returned by `str(position)`.
 
         Args:
             text: The offsets separated by commas, optionally followed by "@" and the topic id, by "!" and a
@@ -155,7 +159,7 @@ class Position(_Offsets):
         """Return these offsets as the position of a write. For internal use.
 
         Args:
-            id: The id of the write, which the record before each offset has.
+            id: The id of the write that ends at these offsets.
         """
         position = Position(self.offsets, self.topic_id)
         position.write_checksum = id_checksum(id)
@@ -190,7 +194,7 @@ class Position(_Offsets):
         """Return the number of offsets that are left until another position, summed over all partitions.
 
         Args:
-            end: A position of the same topic. A partition in which it is earlier counts as 0.
+            end: A position of the same topic. Partitions that are already past `end` count as 0.
 
         Raises:
             ValueError: The positions have different numbers of partitions.

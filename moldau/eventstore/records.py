@@ -21,7 +21,7 @@ class Appended(NamedTuple):
 
     Attributes:
         version: The stream's version after the write.
-        position: The position after the events. A reader of all events that has reached it has seen them.
+        position: The position after the events. A reader at this position has seen these events.
     """
 
     version: int
@@ -80,8 +80,8 @@ class Recorded(_RecordedFields):
             An id of more than 36 bytes is stored as its hash.
         position: The position after the event. If it came from `read_all` or `subscribe`, reading can resume there. If
             it came from `read`, it covers only the stream's partition.
-        part: Its index among the events that an upcaster has made of one stored event; otherwise 0.
-        is_last_part: Whether it is the last of these. The position of the others is before the stored event.
+        part: If an upcaster has split a stored event into several, the index of this part. Otherwise 0.
+        is_last_part: Whether this is the last part. Earlier parts have the position before the stored event.
     """
 
     stored_metadata: bytes = b""
@@ -97,7 +97,7 @@ class Recorded(_RecordedFields):
     def event_id(self) -> str:
         """The text STREAM@VERSION, which identifies the event in its store. It can serve as an idempotency key.
 
-        The further parts of a split event have STREAM@VERSION.PART.
+        If an upcaster splits an event, each part after the first has the id STREAM@VERSION.PART.
         """
         return f"{self.stream}@{self.version}.{self.part}" if self.part else f"{self.stream}@{self.version}"
 
@@ -113,14 +113,14 @@ class Recorded(_RecordedFields):
         default_id = self.id or self.event_id
         try:
             stored = msgspec.json.decode(self.stored_metadata or b"{}", type=dict[str, Any])
-        except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:  # written by another producer
+        except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
             raise UnknownEvent(f"the metadata of event {self.event_id} is not a JSON object: {error}") from None
         stored.pop(IMPORT_KEY, None)
         return {CORRELATION_ID: default_id, CAUSATION_ID: default_id, **stored}
 
     @property
     def correlation_id(self) -> str:
-        """The id that is shared by all events that follow from the same first command."""
+        """The id that a command's events share with all events that they cause, directly or indirectly."""
         return str(self.metadata[CORRELATION_ID])
 
     @property

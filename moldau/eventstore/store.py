@@ -69,11 +69,11 @@ class Store:
             the whole topic.
         partitions: The number of partitions of a new topic. It can never be changed. Events of different streams are
             ordered only with one partition.
-        replication_factor: The replication factor of a new topic, and of those that the store creates beside it. By
+        replication_factor: The replication factor of a new event topic and of the store's auxiliary topics. By
             default, it is chosen automatically.
         conflict_timeout: For how many seconds a call retries after conflicts, before it raises `Conflict`.
-        command_receipts: Whether a command with an id but without events writes a receipt record, so that it is not
-            decided again. Turn it off if other consumers of the topic cannot skip these records.
+        command_receipts: Whether to write a receipt record for a command that has an id but produces no events, so
+            that a repeat is recognized. Turn it off if other consumers of the topic cannot skip these records.
         concurrent_commits: The number of transactions across partitions that may commit at the same time.
         cache_bytes: The memory for cached events of mutable states. Snapshots get the same amount again.
         log: A `MemoryLog` to use instead of a broker, in tests.
@@ -140,7 +140,7 @@ class Store:
             self._uses_default_address = not (bootstrap_servers or overrides.get("bootstrap.servers"))
             log = self._topic_log(Connection.build(bootstrap_servers, DEFAULT_SERVER, overrides=overrides), topic)
         privacy = privacy_for(codec, keys, topic, cache_size=keys_cache_size, timeout_s=keys_timeout)
-        self.parts = StoreParts(topic, log, codec, privacy)  # not for users
+        self.parts = StoreParts(topic, log, codec, privacy)  # for internal use
         self._feed = EventFeed(self.parts)
         self._start_empty()
 
@@ -198,7 +198,7 @@ class Store:
     async def __aexit__(self, *_: object) -> None:
         parts = self.parts
         parts.is_open = False
-        async with AsyncExitStack() as closing:  # in reverse order, and each even if another fails
+        async with AsyncExitStack() as closing:  # Close the parts in reverse order, even if closing one fails.
             closing.push_async_callback(parts.log.close)
             if parts.privacy is not None:
                 closing.push_async_callback(parts.privacy.keyring.close)
@@ -231,7 +231,7 @@ class Store:
 
         Raises:
             Conflict: The stream's version is not `expected`. Nothing was appended.
-            InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
+            InvalidEvent: An event would change when stored, or the metadata is not JSON. Nothing was appended.
             StreamDeleted: The stream was deleted. Nothing was appended.
             ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
@@ -279,11 +279,11 @@ class Store:
                 never encrypted.
 
         Returns:
-            The stream's version and the position after the command, also if it led to no events.
+            The stream's version and the position after the command, even if it produced no events.
 
         Raises:
             Conflict: Other writers kept changing the stream for `conflict_timeout` seconds.
-            InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
+            InvalidEvent: An event would change when stored, or the metadata is not JSON. Nothing was appended.
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             StreamDeleted: The stream was deleted. Nothing was appended.
             ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
@@ -307,9 +307,9 @@ class Store:
     ) -> Committed:
         """Call a function that reads and writes several streams, and commit its events all or nothing.
 
-        If a stream that the function read or wrote has changed meanwhile, it is called again, so it must have no other
-        effects. An exception from it reaches the caller, and nothing is appended. Committed transactions are
-        serializable.
+        If another writer changes a stream that the function has read or written, the function is called again. It must
+        therefore have no side effects. If it raises an exception, the caller gets that exception, and nothing is
+        appended. Committed transactions are serializable.
 
         Args:
             function: An `async def` that takes a `Transaction`.
@@ -319,7 +319,7 @@ class Store:
 
         Returns:
             The new versions of the changed streams, the position after their events, and the function's result. If the
-            id was committed before, the result has the versions of that time, and `repeated` is true.
+            id was committed before, the result has the versions of that commit, and `repeated` is true.
 
         Raises:
             Conflict: Other writers kept changing the streams for `conflict_timeout` seconds. Nothing was appended.
@@ -373,7 +373,7 @@ class Store:
         Args:
             stream: The name of the stream. It need not have events.
             expected: The version that the stream must have, or None for any version.
-            metadata: Values that are stored as JSON with the marker, which stays.
+            metadata: Values that are stored as JSON with the deletion marker, which is kept permanently.
 
         Returns:
             The position after the marker, and whether the brokers will remove the events from their files. On a tiered
@@ -397,18 +397,18 @@ class Store:
     async def import_history(self, events: Iterable[PastEvent]) -> Imported:
         """Store the events of another store with their original times and ids, in the given order.
 
-        It is not atomic. Events that are stored already are compared and skipped, so after an error or an interruption,
-        or when the other store has grown, repeat the call.
+        The import is not atomic, but it is safe to repeat: events that are already stored are compared and skipped.
+        Repeat the call after an error or an interruption, or to import events that the other store has gained.
 
         Args:
-            events: Any number of events. Each stream's versions must follow each other, from 1 or from a stored one.
+            events: Any number of events. The versions of each stream must be consecutive, and leave no gap.
 
         Returns:
             How many events were written, and how many were left out.
 
         Raises:
             StoreError: A stream has a gap or another event at that version, or the topic has `LogAppendTime`.
-            InvalidEvent: An event would not read back as it is, or its metadata is not JSON.
+            InvalidEvent: An event would change when stored, or its metadata is not JSON.
             ValueError: A name, version, time or id is not valid.
         """
         run = ImportRun()
@@ -527,7 +527,7 @@ class Store:
             generation = parts.generation
             for stored in await parts.reveal(page.events):
                 if parts.privacy is not None and await parts.forgot_since(generation):
-                    break  # read the rest again
+                    break  # A subject was forgotten, so read and decrypt the remaining events again.
                 events = parts.recorded(stored, parts.position_after(stream, stored.offset + 1))
                 for recorded in reversed(events) if backwards else events:
                     yield recorded
@@ -550,7 +550,7 @@ class Store:
         Raises:
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             ForeignPosition: The position belongs to another topic, or the topic was recreated.
-            EventsLost: Events before the position no longer exist, as after a restore.
+            EventsLost: Events before the position no longer exist, for example after a restore.
         """
         return self._never_outdated(self._feed.read_all, after)
 
@@ -569,7 +569,7 @@ class Store:
         Raises:
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             ForeignPosition: The position belongs to another topic, or the topic was recreated.
-            EventsLost: Events before the position no longer exist, as after a restore.
+            EventsLost: Events before the position no longer exist, for example after a restore.
         """
         return self._never_outdated(self._follow, after)
 
@@ -601,7 +601,7 @@ class Store:
     def batches(
         self, *, after: Position | None = None, needed: Collection[type] | None = None, skip_deleted: bool = True
     ) -> AsyncGenerator[Batch]:
-        """Iterate over the events of all streams without end, like `subscribe`, but a fetch at a time.
+        """Follow the events of all streams like `subscribe`, but yield one batch per fetch.
 
         Args:
             after: The position after which to start, such as `Batch.position` from an earlier call. By default, reading
@@ -617,7 +617,7 @@ class Store:
             EventsDeleted: The next events of a partition that is being read were deleted, and `skip_deleted` is false.
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             ForeignPosition: The position belongs to another topic, or the topic was recreated.
-            EventsLost: Events before the position no longer exist, as after a restore.
+            EventsLost: Events before the position no longer exist, for example after a restore.
         """
         return self._feed.batches(after, needed, skip_deleted=skip_deleted)
 

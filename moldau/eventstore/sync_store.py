@@ -82,11 +82,11 @@ class SyncStore:
             the whole topic.
         partitions: The number of partitions of a new topic. It can never be changed. Events of different streams are
             ordered only with one partition.
-        replication_factor: The replication factor of a new topic, and of those that the store creates beside it. By
+        replication_factor: The replication factor of a new event topic and of the store's auxiliary topics. By
             default, it is chosen automatically.
         conflict_timeout: For how many seconds a call retries after conflicts, before it raises `Conflict`.
-        command_receipts: Whether a command with an id but without events writes a receipt record, so that it is not
-            decided again. Turn it off if other consumers of the topic cannot skip these records.
+        command_receipts: Whether to write a receipt record for a command that has an id but produces no events, so
+            that a repeat is recognized. Turn it off if other consumers of the topic cannot skip these records.
         concurrent_commits: The number of transactions across partitions that may commit at the same time.
         cache_bytes: The memory for cached events of mutable states. Snapshots get the same amount again.
         log: A `MemoryLog` to use instead of a broker, in tests.
@@ -143,8 +143,10 @@ class SyncStore:
                 "log": log,
             }
         )
-        self._chunk = CHUNK if keys is None else 1  # a buffered event would keep its values after a `forget`
-        self._recipe.build()  # rejects wrong arguments now
+        # With personal data, iterators do not buffer events, because a buffered event would still show its values after
+        # `forget`.
+        self._chunk = CHUNK if keys is None else 1
+        self._recipe.build()  # Build a store once now, only to validate the arguments.
         self._lifecycle = Lifecycle(self._recipe.build)
         weakref.finalize(self, self._lifecycle.release).atexit = False
 
@@ -236,6 +238,8 @@ class SyncStore:
         return Background(self, self._lifecycle, lambda store, _: function(store, *args, **kwargs), name)
 
     def _get(self, function: Callable[[Store], T]) -> T:
+        """Call a synchronous function with the underlying `Store` in the store's thread, and return its result."""
+
         async def get(store: Store) -> T:
             return function(store)
 
@@ -268,14 +272,14 @@ class SyncStore:
 
         Raises:
             Conflict: The stream's version is not `expected`. Nothing was appended.
-            InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
+            InvalidEvent: An event would change when stored, or the metadata is not JSON. Nothing was appended.
             StreamDeleted: The stream was deleted. Nothing was appended.
             ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
             Unreachable: The broker did not respond, so the outcome is unknown. Repeat the call with the same `id`.
             ValueError: There are no events, or the stream name, `expected` or `id` is not valid.
             TypeError: An event is not of one of the store's types.
         """
-        events = list(events)  # a lazy sequence, such as a query, belongs to this thread
+        events = list(events)  # Evaluate a lazy sequence, such as a database query, in the caller's thread.
         return self.run(Store.append, stream, events, expected=expected, id=id, metadata=metadata)
 
     def handle(
@@ -302,11 +306,11 @@ class SyncStore:
                 never encrypted.
 
         Returns:
-            The stream's version and the position after the command, also if it led to no events.
+            The stream's version and the position after the command, even if it produced no events.
 
         Raises:
             Conflict: Other writers kept changing the stream for `conflict_timeout` seconds.
-            InvalidEvent: An event would not read back as it is, or the metadata is not JSON. Nothing was appended.
+            InvalidEvent: An event would change when stored, or the metadata is not JSON. Nothing was appended.
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             StreamDeleted: The stream was deleted. Nothing was appended.
             ProduceError: The broker has rejected the events, for example because they exceed `max.message.bytes`.
@@ -323,9 +327,9 @@ class SyncStore:
     ) -> Committed:
         """Call a function that reads and writes several streams, and commit its events all or nothing.
 
-        If a stream that the function read or wrote has changed meanwhile, it is called again, so it must have no other
-        effects. An exception from it reaches the caller, and nothing is appended. Committed transactions are
-        serializable.
+        If another writer changes a stream that the function has read or written, the function is called again. It must
+        therefore have no side effects. If it raises an exception, the caller gets that exception, and nothing is
+        appended. Committed transactions are serializable.
 
         Args:
             function: A synchronous function that takes a `SyncTransaction`. It runs in the caller's thread.
@@ -335,7 +339,7 @@ class SyncStore:
 
         Returns:
             The new versions of the changed streams, the position after their events, and the function's result. If the
-            id was committed before, the result has the versions of that time, and `repeated` is true.
+            id was committed before, the result has the versions of that commit, and `repeated` is true.
 
         Raises:
             Conflict: Other writers kept changing the streams for `conflict_timeout` seconds. Nothing was appended.
@@ -397,7 +401,7 @@ class SyncStore:
         Args:
             stream: The name of the stream. It need not have events.
             expected: The version that the stream must have, or None for any version.
-            metadata: Values that are stored as JSON with the marker, which stays.
+            metadata: Values that are stored as JSON with the deletion marker, which is kept permanently.
 
         Returns:
             The position after the marker, and whether the brokers will remove the events from their files. On a tiered
@@ -412,18 +416,18 @@ class SyncStore:
     def import_history(self, events: Iterable[PastEvent]) -> Imported:
         """Store the events of another store with their original times and ids, in the given order.
 
-        It is not atomic. Events that are stored already are compared and skipped, so after an error or an interruption,
-        or when the other store has grown, repeat the call.
+        The import is not atomic, but it is safe to repeat: events that are already stored are compared and skipped.
+        Repeat the call after an error or an interruption, or to import events that the other store has gained.
 
         Args:
-            events: Any number of events. Each stream's versions must follow each other, from 1 or from a stored one.
+            events: Any number of events. The versions of each stream must be consecutive, and leave no gap.
 
         Returns:
             How many events were written, and how many were left out.
 
         Raises:
             StoreError: A stream has a gap or another event at that version, or the topic has `LogAppendTime`.
-            InvalidEvent: An event would not read back as it is, or its metadata is not JSON.
+            InvalidEvent: An event would change when stored, or its metadata is not JSON.
             ValueError: A name, version, time or id is not valid.
         """
         run = ImportRun()
@@ -502,7 +506,7 @@ class SyncStore:
         Raises:
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             ForeignPosition: The position belongs to another topic, or the topic was recreated.
-            EventsLost: Events before the position no longer exist, as after a restore.
+            EventsLost: Events before the position no longer exist, for example after a restore.
         """
         return self._iterate(lambda store: store.read_all(after=after), self._chunk)
 
@@ -521,7 +525,7 @@ class SyncStore:
         Raises:
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             ForeignPosition: The position belongs to another topic, or the topic was recreated.
-            EventsLost: Events before the position no longer exist, as after a restore.
+            EventsLost: Events before the position no longer exist, for example after a restore.
         """
         if self._chunk == 1:
             yield from self._follow(lambda store: store.subscribe(after=after))
@@ -533,7 +537,7 @@ class SyncStore:
     def batches(
         self, *, after: Position | None = None, needed: Collection[type] | None = None, skip_deleted: bool = True
     ) -> Generator[Batch]:
-        """Iterate over the events of all streams, like `subscribe`, but a fetch at a time.
+        """Follow the events of all streams like `subscribe`, but yield one batch per fetch.
 
         Args:
             after: The position after which to start, such as `Batch.position` from an earlier call. By default, reading
@@ -549,7 +553,7 @@ class SyncStore:
             EventsDeleted: The next events of a partition that is being read were deleted, and `skip_deleted` is false.
             UnknownEvent: A stored event matches neither `events` nor `upcast`.
             ForeignPosition: The position belongs to another topic, or the topic was recreated.
-            EventsLost: Events before the position no longer exist, as after a restore.
+            EventsLost: Events before the position no longer exist, for example after a restore.
         """
         return self._follow(lambda store: store.batches(after=after, needed=needed, skip_deleted=skip_deleted))
 
@@ -578,7 +582,7 @@ class SyncStore:
                             await call.ask(chunk)
                             chunk = []
                 except Exception:
-                    await call.ask(chunk)  # the events before the error
+                    await call.ask(chunk)  # Deliver the items that were read before the error.
                     raise
             await call.ask(chunk)
 
@@ -627,7 +631,7 @@ class SyncTransaction:
             The stream's version including the new events.
 
         Raises:
-            InvalidEvent: An event would not read back as it is, or the metadata is not JSON.
+            InvalidEvent: An event would change when stored, or the metadata is not JSON.
         """
         return self._run(lambda: self._transaction.handle(decider, stream, command, metadata=metadata))
 
@@ -651,7 +655,7 @@ class SyncTransaction:
             The stream's version including the new events.
 
         Raises:
-            InvalidEvent: An event would not read back as it is, or the metadata is not JSON.
+            InvalidEvent: An event would change when stored, or the metadata is not JSON.
             Conflict: The stream's version is not `expected`.
         """
         events = list(events)

@@ -23,7 +23,7 @@ class Background:
 
     def __init__(self, owner: object, lifecycle: Lifecycle, work: Work, name: str) -> None:
         require_background_threads(name)
-        self._owner = owner  # keeps the store alive: garbage collection would close it
+        self._owner = owner  # This reference prevents garbage collection, which would close the store.
         self._name = name
         self._pid = os.getpid()
         self._ended = Latch()
@@ -60,7 +60,7 @@ class Background:
         Raises:
             TimeoutError: The job is still running after the timeout.
         """
-        if not self._call.abandoned:  # a second cancellation would interrupt its cleanup
+        if not self._call.abandoned:  # Cancel only once, so that the job's cleanup is not interrupted.
             self._call.abandon()
         self.wait(timeout)
 

@@ -99,14 +99,14 @@ class Call:
                 self.on_return()
 
     def abandon(self) -> None:
-        """Cancel the task. It takes no lock, because the garbage collector may call it."""
+        """Cancel the task. This method must take no lock, because the garbage collector may call it."""
         self.abandoned = True
         self._on_loop(self._cancel)
 
     def _on_loop(self, function: Callable[..., None], *arguments: Any) -> None:
         """Schedule a function on the event loop. Do nothing in a forked child."""
         if self._pid == os.getpid():
-            with contextlib.suppress(RuntimeError):  # the loop is closed, so the task has ended
+            with contextlib.suppress(RuntimeError):  # If the loop is closed, the task has already ended.
                 self._loop.call_soon_threadsafe(function, *arguments)
 
 

@@ -46,7 +46,7 @@ class NativeExecutor(ThreadPoolExecutor):  # asyncio accepts no other base class
         while (job := self._jobs.get()) is not None:
             run_into(*job)
             self._unfinished.discard(job[0])
-            del job  # an idle thread must not keep its arguments alive
+            del job  # Otherwise an idle thread would keep the last job's arguments in memory.
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         for future in self._unfinished.copy() if cancel_futures else ():

@@ -29,8 +29,8 @@ class _Process:
     """The store threads of one process."""
 
     def __init__(self) -> None:
-        # Reentrant for signal handlers and the garbage collector. gevent does not patch this class, so no other
-        # greenlet may run while it is held.
+        # The lock is reentrant, because signal handlers and the garbage collector may take it too. gevent does not
+        # patch this lock class, so the holder must not switch to another greenlet.
         self.lock = _thread.RLock()
         self.running: dict[Lifecycle, StoreThread] = {}
         self.stopping: set[StoreThread] = set()
@@ -40,14 +40,15 @@ _processes: dict[int, _Process] = {}
 
 
 def _this_process() -> _Process:
-    """Return the registry of this process's store threads, and abandon any that a fork has inherited.
+    """Return the registry of this process's store threads. After a fork, discard the parent's registry.
 
     The registry is looked up by process id, because a fork from C code runs no Python hooks.
     """
     pid = os.getpid()
     if pid not in _processes:
         for parent in _processes.copy().keys() - {pid}:
-            ctypes.pythonapi.Py_IncRef(ctypes.py_object(_processes.pop(parent, None)))  # not finalized even at exit
+            # Leak it, so it is never finalized.
+            ctypes.pythonapi.Py_IncRef(ctypes.py_object(_processes.pop(parent, None)))
         _processes.setdefault(pid, _Process())
     return _processes[pid]
 
@@ -65,7 +66,7 @@ class Lifecycle:
 
     def submit(self, work: Work, done: Callable[[Outcome], None] | None = None) -> Call:
         """Run `work` in the store's thread, and start that thread first if necessary."""
-        main_hub()  # caches the hub for the store's thread
+        main_hub()  # Cache gevent's main hub now, because the store's thread cannot look it up.
         process = _this_process()
         with process.lock:
             if self.closed:

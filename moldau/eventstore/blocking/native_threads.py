@@ -18,7 +18,7 @@ from typing import Any, Generic, TypeVar
 
 T = TypeVar("T")
 
-_WAIT_MAX_S = 3600.0  # without a timeout, gevent mistakes a wait for another thread for a deadlock
+_WAIT_MAX_S = 3600.0  # Waits need a timeout, or gevent reports a wait for another thread as a deadlock.
 
 _main_hub: Any = None
 
@@ -59,8 +59,9 @@ class Inbox(Generic[T]):
         self._wake_one()
 
     def _wake_one(self) -> None:
+        """Wake one of the greenlets that are waiting for an item."""
         if self._wakers:
-            with contextlib.suppress(KeyError, ValueError):  # the waiter has just left, or even destroyed its hub
+            with contextlib.suppress(KeyError, ValueError):  # The waiter may have left, or destroyed its hub.
                 self._wakers.pop()()
 
     def get(self, timeout: float | None = None, *, cooperative: bool = True) -> T:
@@ -107,7 +108,7 @@ class Latch:
         if not self.is_set:
             with contextlib.suppress(queue.Empty):
                 self._token.get(None if timeout_s is None else max(timeout_s, 0), cooperative=cooperative)
-                self._token.put(None)  # for the next waiter
+                self._token.put(None)  # Put the token back, to wake the next waiter.
         return self.is_set
 
 
@@ -137,6 +138,6 @@ class NativeThread:
         try:
             target()
             if gevent := active_gevent():
-                gevent.get_hub().destroy(destroy_loop=True)  # its file descriptors would outlive the thread
+                gevent.get_hub().destroy(destroy_loop=True)  # Otherwise the hub's file descriptors would leak.
         finally:
             self._ended.set()

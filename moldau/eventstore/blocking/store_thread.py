@@ -31,7 +31,8 @@ class StoreThread:
         self._uses_gevent = bool(active_gevent())
         started: Inbox[Outcome] = Inbox()
         self._thread = NativeThread(partial(self._run, started), "moldau-store")
-        self._loop: asyncio.AbstractEventLoop = started.get(cooperative=False).unwrap()  # the owner holds a lock
+        # Do not switch to other greenlets while waiting, because the caller holds a lock.
+        self._loop: asyncio.AbstractEventLoop = started.get(cooperative=False).unwrap()
 
     @property
     def is_current(self) -> bool:
@@ -70,7 +71,7 @@ class StoreThread:
 
     def stop(self) -> None:
         """Cancel the calls and close the store, without waiting."""
-        with contextlib.suppress(RuntimeError):  # the loop is closed
+        with contextlib.suppress(RuntimeError):  # If the loop is closed, there is nothing to stop.
             self._loop.call_soon_threadsafe(self._stopping.set)
 
     def join(self, timeout_s: float, *, cooperative: bool) -> None:
@@ -82,6 +83,7 @@ class StoreThread:
         call.task.add_done_callback(partial(self._finish, call, done))
 
     async def _perform(self, call: Call, work: Work) -> Outcome:
+        """Run `work`, opening the store first if necessary. Return its result or exception as an `Outcome`."""
         try:
             return Outcome(await work(self._store or await self._opened(), call))
         except asyncio.CancelledError:
@@ -90,6 +92,7 @@ class StoreThread:
             return Outcome(error=error)
 
     def _finish(self, call: Call, done: Callable[[Outcome], None], task: asyncio.Task[Outcome]) -> None:
+        """Pass the outcome of a finished task to `done`. Report a cancellation as `StoreClosed`."""
         self._calls.discard(call)
         call.task = None
         if task.cancelled():
@@ -115,7 +118,8 @@ class StoreThread:
     def _run(self, started: Inbox[Outcome]) -> None:
         """Create the event loop, pass it to `started`, and run it until `stop` is called."""
         try:
-            # gevent's sockets belong to the thread that creates them. Its locks need its selector, which uvloop lacks.
+            # Create the loop in this thread, because gevent's sockets belong to the thread that creates them. Avoid
+            # uvloop under gevent, because gevent's locks work only with gevent's selector.
             loop = asyncio.SelectorEventLoop() if self._uses_gevent else asyncio.new_event_loop()
         except Exception as error:  # noqa: BLE001 - the caller raises it
             started.put(Outcome(error=error))

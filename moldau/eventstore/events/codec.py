@@ -29,18 +29,20 @@ from moldau.worker.renamed_fields import RenamedFields, sampling
 
 __all__ = ["EventCodec", "EventTypes", "MaskedUpcast", "Upcast", "check_depth", "is_encrypted", "place_of"]
 
-# msgspec raises the last two for invalid UTF-8 and for deep nesting.
+# The errors that mean that an event cannot be decoded. msgspec raises UnicodeError for invalid UTF-8, and
+# RecursionError for deep nesting.
 _UNREADABLE = (msgspec.MsgspecError, JsonMismatch, CodecFailed, UnicodeError, RecursionError)
 _ENCRYPTED = f'{{"{ENVELOPE}":'.encode()
 _ENCRYPTED_BYTES = len(_ENCRYPTED)
-_SAMPLED_EVENTS = 200  # at the beginning of a read
+_SAMPLED_EVENTS = 200  # how many events at the start of a read are checked for renamed fields
 _BUILT_IN: dict[str, type] = {FORGOTTEN_TYPE: Forgotten, DELETED_TYPE: Deleted}
 
 
 class MaskedUpcast(bytes):
-    """A stand-in for a retired event's JSON that carries the upcast event with its personal values masked.
+    """A placeholder for the JSON of an event that has already been upcast and masked.
 
-    It exists only in memory. The bytes are empty, so a copy of them reveals nothing.
+    `result` holds the upcast event, with masks in place of its personal values. The placeholder exists only in memory.
+    Its bytes are empty, so a copy of them reveals nothing.
     """
 
     result: Any
@@ -72,7 +74,7 @@ class EventCodec:
             if kind not in self._tagged:
                 self._named[name] = NamedType(kind, name, self._tag_field, discreet=self.discreet)
                 tag = tag_of(kind)
-                if tag is not None and tag not in self._classes and tag not in upcast:  # stored before it got a name
+                if tag is not None and tag not in self._classes and tag not in upcast:  # Older events may use the tag.
                     self._named[tag], self._classes[tag] = self._named[name], kind
         self._tags = frozenset(self._tagged.values())
         self._with_factories = frozenset(filter(has_factories, self.names))
@@ -124,7 +126,7 @@ class EventCodec:
         return EncodedEvent(name, data), decoded
 
     def _named_round_trip(self, event: Any) -> tuple[EncodedEvent, Any]:
-        """Encode and read back an event whose stored name is not a struct's own tag."""
+        """Encode and read back an event that is not stored under a msgspec tag, such as a dataclass."""
         name = self.names.get(type(event))
         if name is None:
             raise TypeError(f"{type(event).__name__} is not an event type of this store: add it to `events`")
@@ -242,8 +244,8 @@ class EventCodec:
                     for event, record in zip(events, stored, strict=False):
                         self._require_stable(event, record.data)
             except _UNREADABLE:
-                events = []  # `decode` finds the event and says why
-        # Joined with others, an empty value or one with two objects can pass for valid JSON.
+                events = []  # Decode them one by one below, to report which event is invalid.
+        # Check the count: an empty record, or a record with two objects, can still give a valid JSON array.
         if len(events) == len(stored):
             return events
         events = [self.decode(event) for event in stored]
@@ -262,6 +264,7 @@ class EventCodec:
         return ""
 
     def _why(self, error: Exception) -> str:
+        """Describe a decoding error. Omit values if the store has personal data."""
         return describe(error, discreet=self.discreet)
 
     def _problem(self, stored: StoredEvent, name: str, why: str) -> str:
@@ -278,6 +281,7 @@ def is_encrypted(data: bytes) -> bool:
 
 
 def place_of(stored: StoredEvent) -> str:
+    """Describe where an event is stored, for error messages."""
     return f"stream {stored.stream!r}, version {stored.version} (partition {stored.partition}, offset {stored.offset})"
 
 

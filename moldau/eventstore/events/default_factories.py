@@ -24,7 +24,8 @@ from moldau.eventstore.events.read_back import difference
 from moldau.worker.class_fields import ATOMS, annotation_parts, is_pydantic, resolved_fields
 
 _CONSTANT = (list, dict, set, frozenset, tuple, bytearray, *ATOMS)
-# A factory that uses one of these varies, even if two consecutive calls agree, as with `date.today`.
+# A factory that uses one of these methods or modules counts as varying, even if two calls return the same value, as
+# they do for `date.today`.
 _CLOCK_METHODS = frozenset({"now", "utcnow", "today"})
 _VARYING_MODULES = frozenset({"time", "random", "secrets", "os", "posix", "socket", "_socket", "getpass", "platform"})
 
@@ -152,7 +153,7 @@ def _varies(owner: Any, name: str, factory: Callable[..., Any]) -> bool:
     kind = owner.__class__
     if (kind, name) not in _VERDICTS:
         call = factory
-        if is_pydantic(kind):  # its factories may take the other fields
+        if is_pydantic(kind):  # pydantic's factories may take the other fields as an argument.
             fields = {field: getattr(owner, field, None) for field in kind.__pydantic_fields__}
             default = kind.__pydantic_fields__[name].get_default
             call = functools.partial(default, call_default_factory=True, validated_data=fields)
@@ -163,14 +164,15 @@ def _varies(owner: Any, name: str, factory: Callable[..., Any]) -> bool:
 def _has_generated(value: Any) -> bool:
     """Return whether an object has, at any depth, a field that seems to come from a varying default factory."""
     for name, factory in _factories(type(value)).items():
-        with contextlib.suppress(TypeError):  # the factory needs the other fields as an argument
+        with contextlib.suppress(TypeError):  # Skip factories that need an argument.
             if _uses_environment(factory, {}) and getattr(value, name, None) == factory():
                 return True
     return any(_has_generated(getattr(value, field.name, None)) for field in resolved_fields(value.__class__) or ())
 
 
 def _differ(first: Any, second: Any) -> bool:
-    return difference(first, second) is not None and first == first  # NaN is a constant
+    """Return whether two default values differ. A NaN does not count as a difference."""
+    return difference(first, second) is not None and first == first
 
 
 def _uses_environment(target: Any, seen: dict[int, Any]) -> bool:
@@ -189,7 +191,8 @@ def _uses_environment(target: Any, seen: dict[int, Any]) -> bool:
         return False
     if getattr(target, "__name__", "") in _CLOCK_METHODS or getattr(target, "__module__", "") in _VARYING_MODULES:
         return True
-    if _CLOCK_METHODS.intersection(getattr(getattr(target, "__code__", None), "co_names", ())):  # a local import
+    # Check names too, to detect a clock that is imported inside the function.
+    if _CLOCK_METHODS.intersection(getattr(getattr(target, "__code__", None), "co_names", ())):
         return True
     # Skip classes: the function may pass explicit values for the fields that have factories.
     return any(not isinstance(used, type) and _uses_environment(used, seen) for used in _referenced(target))
@@ -201,7 +204,7 @@ def _referenced(function: Any) -> Iterator[Any]:
         return
     variables = dict(function.__globals__)
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
-        with contextlib.suppress(ValueError):  # not assigned yet
+        with contextlib.suppress(ValueError):  # Skip closure variables that are not assigned yet.
             variables[name] = cell.cell_contents
     loaded: Any = None
     for instruction in _instructions(code):

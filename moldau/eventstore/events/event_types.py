@@ -113,7 +113,7 @@ class NamedType:
         try:
             return self.json.decode(fields)
         except JsonMismatch as mismatch:
-            try:  # the class may declare the tag as a field, and another producer has written it only once
+            try:  # If the class has the tag as a field, another producer may have used one key for both.
                 return self.json.decode(whole)
             except JsonMismatch:
                 raise mismatch from None

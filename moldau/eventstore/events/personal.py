@@ -40,8 +40,8 @@ class Personal:
 class Forgotten(msgspec.Struct, frozen=True, tag=FORGOTTEN_TYPE):
     """The event that `Store.forget` appends after it has destroyed a subject's key.
 
-    Handle it in projections and subscriptions, to delete your own copies of the subject's personal values. Every store
-    can read it without listing it in `events`.
+    Handle it in projections and subscriptions, to delete your own copies of the subject's personal values. You do not
+    need to list this class in `events`.
 
     Attributes:
         subject: The subject that was forgotten.

@@ -45,7 +45,7 @@ class _Items(NamedTuple):
     rules: tuple[_Rule, ...]
 
 
-_Rule = _Marked | _Items | None  # None: only the classes of the objects inside can have markers
+_Rule = _Marked | _Items | None  # None means no marker here, although nested classes may have markers.
 
 
 def check_markers(kind: type) -> bool:
@@ -70,6 +70,7 @@ def personal_values(
 
 
 def _markers(annotation: Any, seen: set[Any], *, deep: bool) -> Iterator[Personal]:
+    """Yield the `Personal` markers in an annotation. With `deep`, also search the fields of its classes."""
     for part in annotation_parts(annotation, seen, deep=deep):
         if part is Personal:
             raise TypeError("Personal needs a mask: Annotated[str, Personal(mask='...')]")
@@ -134,7 +135,7 @@ def _run_field_validators(owner: Any, name: str, mask: bytes) -> None:
     """Raise JsonMismatch if a pydantic model's validators reject `mask` for the field `name`."""
     try:
         owner.__pydantic_validator__.validate_json(msgspec.json.encode({name: msgspec.Raw(mask)}), by_name=True)
-    except Exception as error:  # noqa: BLE001 - validators may need the other fields; each append checks those
+    except Exception as error:  # noqa: BLE001 - errors about other fields are ignored here
         for problem in error.errors() if hasattr(error, "errors") else ():
             if problem["loc"][:1] == (name,):
                 raise JsonMismatch(problem["msg"]) from None
@@ -191,13 +192,14 @@ class _Search:
     def _visit_fields(
         self, rules: tuple[tuple[Field, _Rule], ...], value: Any, tree: Any, path: Path, owners: tuple[Any, ...]
     ) -> None:
+        """Collect the personal values in each field of an object, including pydantic's extra fields."""
         for (name, key, _), rule in rules:
             inner = getattr(value, name, None)
             if key is None:
                 self.visit(rule, inner, tree, path, owners)
             elif key in (tree if isinstance(tree, dict) else range(len(tree)) if isinstance(tree, list) else ()):
                 self.visit(rule, inner, tree[key], (*path, key), owners)
-            elif not isinstance(value, msgspec.Struct):  # a struct omits only defaults
+            elif not isinstance(value, msgspec.Struct):  # A struct omits only default values, which is safe.
                 self._require_none(rule, inner, owners)
         for name, extra in (getattr(value, "__pydantic_extra__", None) or {}).items():
             if isinstance(tree, dict) and name in tree:
@@ -223,4 +225,4 @@ class _Search:
             if self._stored:
                 return self._stream
             raise JsonMismatch(f"the subject field {name!r} must hold a non-empty str, a UUID or an int")
-        return subject[:] if isinstance(subject, str) else str(subject)  # a slice of a str enum is its value
+        return subject[:] if isinstance(subject, str) else str(subject)  # Slicing turns a str enum into a str.

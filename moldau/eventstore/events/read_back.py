@@ -1,7 +1,8 @@
 """Compares a value with its decoded copy, to reject values that would lose data when they are stored.
 
-A struct that is stored under its own tag may come back converted to its declared types, such as a `UUID` in a `str`
-field. `loss` accepts such conversions. Any other event must come back equal, which `difference` checks.
+There are two levels of strictness. For a tagged struct, decoding may convert a value to its declared type: a `UUID` in
+a `str` field becomes a string. `loss` accepts such conversions. Any other event must equal its decoded copy, which
+`difference` checks.
 
 Error messages name classes and fields but never values, which may be personal.
 """
@@ -36,7 +37,8 @@ def difference(given: Any, read: Any, path: str = "$") -> str | None:
         return None
     if type(given) is not type(read):
         return path
-    if isinstance(given, datetime):  # `==` across zones is false in an hour that daylight saving repeats or skips
+    # Compare datetimes by their parts. With different time zones, `==` is always false during a daylight saving change.
+    if isinstance(given, datetime):
         same = given.utcoffset() == read.utcoffset() and given.replace(tzinfo=None) == read.replace(tzinfo=None)
         return None if same else path
     if (names := _compared_attributes(given)) is not None:
@@ -161,8 +163,8 @@ def _field_pairs(given: Any, read: Any) -> list[tuple[Any, Any]]:
 def _loss_in_set(given: Iterable[Any], read: Iterable[Any]) -> str | None:
     """Describe the data that items lose when they are decoded into a set, or return None.
 
-    A set has no order. An item without an equal counterpart is therefore compared with all candidates, and is reported
-    only if every comparison shows a loss.
+    The items of a set cannot be paired by position. If an item has no equal item in `read`, it is compared with all
+    candidates. A loss is reported only if every comparison shows one.
     """
     twins = {item: item for item in read}
     for item in given:
@@ -176,10 +178,14 @@ def _loss_in_set(given: Iterable[Any], read: Iterable[Any]) -> str | None:
 
 
 def _class_change(given: Any, read: Any) -> str | None:
-    """Describe the field or encryption that an object loses by being decoded as another class, or return None."""
+    """Describe what an object loses when it is decoded as another class, or return None.
+
+    The object can lose a field, or the encryption of a personal field.
+    """
     kind, declared = given.__class__, read.__class__
     fields = resolved_fields(kind)
-    if isinstance(given, dict) and not hasattr(read, "__pydantic_fields__"):  # a model may have aliases and extras
+    # Skip this check for pydantic models, which can accept other keys as aliases or extra fields.
+    if isinstance(given, dict) and not hasattr(read, "__pydantic_fields__"):
         tag_field = getattr(getattr(read, "__struct_config__", None), "tag_field", None)
         if given.keys() - {tag_field, *(field.key for field in resolved_fields(declared) or ())}:
             return _LOST_KEYS
@@ -188,7 +194,8 @@ def _class_change(given: Any, read: Any) -> str | None:
         names, keys = {field.name for field in kept} | _undeclared(read), {field.key for field in kept}
         for name in [*(field.name for field in fields if field.key not in keys), *sorted(_undeclared(given))]:
             if name not in names:
-                shown = "(an extra field)" if name in _extras(given) else name  # its name is data
+                # Hide the name of an extra field, because the name itself may be personal data.
+                shown = "(an extra field)" if name in _extras(given) else name
                 return f"`{kind.__name__}.{shown}` would be lost, since its object is decoded as {declared.__name__}"
     # Encryption follows the markers of the original object's class, not of the declared class.
     for deep in (False, True):
@@ -201,6 +208,7 @@ def _class_change(given: Any, read: Any) -> str | None:
 
 @functools.lru_cache(maxsize=4096)
 def _warn_once(kind: type, declared: type) -> None:
+    """Warn, once per pair of classes, that an object is decoded as a different class."""
     logger.warning(
         "A %s is read back as %s, with all its fields. To keep its class, declare a union of tagged classes",
         *(kind.__name__, declared.__name__),
@@ -252,6 +260,7 @@ _hides_markers = functools.lru_cache(maxsize=4096)(has_personal_attributes)
 
 @functools.lru_cache(maxsize=4096)
 def _personal_fields(kind: Any, *, deep: bool) -> tuple[str, ...]:
+    """Return the names of a class's personal fields. With `deep`, include fields with nested markers."""
     return tuple(
         field.name
         for field in resolved_fields(kind) or ()

@@ -21,10 +21,11 @@ from moldau.worker.class_fields import is_pydantic
 
 T = TypeVar("T")
 
-# Python's recursion limit counts the caller's frames too, and a reader's stack may be deeper than the writer's.
+# The nesting levels kept in reserve when writing. Python's recursion limit counts the caller's frames too, and a
+# reader's stack may be deeper than the writer's.
 _SPARE_DEPTH = 200
 _HIDDEN_SECRET = "**********"  # what pydantic writes for a SecretStr
-# The messages of msgspec that name only types, declared fields and constraints.
+# Matches the msgspec error messages that are safe to show, because they quote no values.
 _WITHOUT_VALUES = re.compile(r"Expected `[^`]+`(, got `\w+`| of length [<>=]+ \d+)|Object missing required field `\w+`")
 _ABOUT_CODECS = re.compile(
     r"the codec of \w+ failed to \w+ a value \([\w ]+\)|objects of type \w+ have no JSON form: use register_codec"
@@ -78,7 +79,7 @@ class TypedJson(Generic[T]):
             return self._dump(value)
         except (msgspec.MsgspecError, TypeError, ValueError, RecursionError) as error:
             reason = describe(error, discreet=self._discreet)
-        raise JsonMismatch(reason)  # outside `except`, because the chained error could quote the value
+        raise JsonMismatch(reason)  # Raise outside `except`, because a chained error could quote the value.
 
     def decode(self, data: bytes) -> T:
         """Decode JSON. Raise JsonMismatch if it does not fit the type."""
@@ -98,13 +99,15 @@ def describe(error: Exception, *, discreet: bool) -> str:
     """
     if isinstance(error, JsonMismatch):
         return str(error)
-    if about_codec := _ABOUT_CODECS.search(str(error)):  # msgspec and pydantic wrap it
+    # Extract a codec's own error message, which msgspec and pydantic wrap in their messages.
+    if about_codec := _ABOUT_CODECS.search(str(error)):
         return about_codec[0]
     if isinstance(error, RecursionError):
         return "it is nested too deeply"
     if type(error).__module__.startswith("pydantic") and hasattr(error, "errors"):
         first = error.errors()[0]
-        path = first["loc"][:1] if discreet else first["loc"]  # later parts can be keys of a mapping
+        # If `discreet`, show only the start of the path, because later parts can be personal mapping keys.
+        path = first["loc"][:1] if discreet else first["loc"]
         return f"{first['type' if discreet else 'msg']} - at `{'.'.join(map(str, ('$', *path)))}`"
     text = str(error)
     if not discreet:
@@ -137,7 +140,8 @@ class _PydanticJson:
         self._adapter = pydantic.TypeAdapter(kind)
 
     def dump(self, value: Any) -> bytes:
-        options: dict[str, Any] = {"by_alias": False, "round_trip": True, "warnings": False}  # warnings quote values
+        # Turn off pydantic's warnings, because they quote values, which may be personal.
+        options: dict[str, Any] = {"by_alias": False, "round_trip": True, "warnings": False}
         data = self._adapter.dump_json(value, fallback=encode_with_codec, **options)
         if _HIDDEN_SECRET.encode() not in data:
             return data
@@ -161,6 +165,7 @@ def _with_secrets(tree: Any, original: Any) -> Any:
 
 @functools.lru_cache(maxsize=1024)
 def _nested(kind: Any) -> _PydanticJson:
+    """Return the cached converter for a pydantic type that is nested in a struct or dataclass."""
     return _PydanticJson(kind)
 
 
@@ -172,6 +177,7 @@ def encode_with_codec(value: Any) -> Any:
 
 
 def _encode_hook(value: Any) -> Any:
+    """Encode the types that msgspec does not know: pydantic types and classes with a codec."""
     kind = value.__class__
     if hasattr(kind, "__get_pydantic_core_schema__") and codec_of(kind) is None:
         return msgspec.Raw(_nested(kind).dump(value))
@@ -185,7 +191,7 @@ def decode_hook(kind: Any, tree: Any) -> Any:
     if isinstance(kind, type) and issubclass(kind, UUID) and isinstance(tree, str):  # msgspec cannot decode subclasses
         return kind(tree)
     if kind is object or not hasattr(kind, "__get_pydantic_core_schema__"):
-        return tree  # msgspec checks that it is an instance
+        return tree  # msgspec rejects this value if it is not an instance of `kind`.
     try:
         return _nested(kind).load(ENCODER.encode(tree))
     except ValueError as error:

@@ -77,7 +77,7 @@ class Upcasters:
                 converted += event if type(event) is Split else [event]
         else:
             converted = self._event(result, chain, discreet)
-        # Only a second call shows that an id or a time was generated, by the function or by a default factory.
+        # Call the upcaster again and compare the results, to detect generated values such as ids and timestamps.
         again = self._call(name, data, discreet)
         if not _same_json(result, again):
             raise _varying(name, difference(result, again) or "$")
@@ -181,6 +181,7 @@ def _same_json(first: Any, second: Any) -> bool:
 
 
 def _varying(name: str, field: str) -> UpcastFailed:
+    """Return the error for an upcaster whose result differs between calls."""
     return UpcastFailed(
         name,
         f"gives `{field}` another value at each read. Derive the value from the old fields or use a constant, "

@@ -20,7 +20,8 @@ from moldau.worker.class_fields import annotation_parts, is_pydantic, resolved_f
 T = TypeVar("T")
 
 _PYDANTIC_HOOK = "__get_pydantic_core_schema__"
-_ENCODED_AS_BASE = (list, tuple, set, frozenset, dict, UUID)  # msgspec calls no hook for their subclasses
+# These types and their subclasses cannot have a codec, because msgspec encodes them without calling a hook.
+_ENCODED_AS_BASE = (list, tuple, set, frozenset, dict, UUID)
 
 
 class CodecFailed(ValueError):
@@ -68,7 +69,7 @@ def register_codec(
         frozen: A promise that the values are small and never change in place, so that states with them can be cached.
 
     Raises:
-        TypeError: The class has a JSON form already, as a dataclass has, or it has `Personal` attributes.
+        TypeError: The class has `Personal` attributes, or can already be stored as JSON (a dataclass, for example).
 
     Example:
         >>> from fractions import Fraction
@@ -94,11 +95,12 @@ def register_codec(
     if has_personal_attributes(kind):
         raise TypeError(f"a codec would hide the Personal markers in {kind.__name__}: mark the field that holds it")
     _CODECS[kind] = ValueCodec(kind, encode, decode, frozen)
-    with contextlib.suppress(TypeError):  # a class that is written in C
+    with contextlib.suppress(TypeError):  # A class that is written in C cannot get the pydantic hook.
         setattr(kind, _PYDANTIC_HOOK, staticmethod(_pydantic_schema))
 
 
 def codec_of(kind: Any) -> ValueCodec | None:
+    """Return the codec that is registered for a class or its nearest base class, or None."""
     if _CODECS:
         for base in getattr(kind if type(kind) is type else get_origin(kind) or kind, "__mro__", ()):
             if base in _CODECS:
@@ -115,7 +117,10 @@ def has_personal_attributes(kind: type) -> bool:
 
 
 def apply_to_models(annotation: Any, seen: set[Any]) -> None:
-    """Rebuild the pydantic models in a type that were defined before their codecs, innermost first."""
+    """Rebuild the pydantic models within a type, so that they use codecs registered after their definition.
+
+    Inner models are rebuilt first.
+    """
     for kind in annotation_parts(annotation, set(), deep=False) if _CODECS else ():
         if not isinstance(kind, type) or kind in seen:
             continue
@@ -151,7 +156,7 @@ def _pydantic_schema(source: Any, handler: Any) -> Any:
 
     with contextlib.suppress(PydanticSchemaGenerationError):
         if (schema := handler(source))["type"] != "is-instance":
-            return schema  # pydantic knows the class, and the program's other models rely on that
+            return schema  # Keep pydantic's own schema, because other models may rely on it.
     kind = get_origin(source) or source
     registered = next(base for base in kind.__mro__ if base in _CODECS)
 
@@ -159,7 +164,7 @@ def _pydantic_schema(source: Any, handler: Any) -> Any:
         return value if isinstance(value, kind) else _CODECS[registered].load(value)
 
     def dump(value: Any) -> Any:
-        if not isinstance(value, kind):  # another member of a union
+        if not isinstance(value, kind):  # Make pydantic try the other members of a union.
             raise PydanticSerializationUnexpectedValue(f"expected {kind.__name__}")
         return _CODECS[registered].dump(value)
 

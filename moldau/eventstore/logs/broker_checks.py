@@ -25,7 +25,8 @@ class BrokerChecks:
     def __init__(self, topic: AsyncTopic) -> None:
         self._topic = topic
         self.checks_versions = False
-        # A cluster has both releases during an upgrade, so each new leader is asked.
+        # Whether each partition's leader supports `moldau.expect`. Each new leader is tested again, because old and new
+        # brokers coexist during an upgrade.
         self._checks_expect: dict[int, tuple[LeaderAndEpoch | None, bool]] = {}
 
     async def require_versions(self, partition: int) -> None:

@@ -30,12 +30,13 @@ from moldau.eventstore.logs.log import EventLog, IdMatch, StoredEvent, StreamPag
 from moldau.eventstore.logs.loss_watch import LossWatch
 from moldau.eventstore.logs.outages import with_retries
 
-QUERIES_MAX = 256  # a request takes no further callers once it has this many
+QUERIES_MAX = 256  # No more calls are added to a shared request once it has this many queries.
 WAIT_S = 0.5  # how long one request waits for a blocked stream
-WAITING_MAX = 16  # connections per broker for such requests; further callers poll
+WAITING_MAX = 16  # the maximum number of waiting connections per broker; further callers poll instead
 POLL_S = 0.02
 
-_REMOTE = (ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE, ErrorCode.KAFKA_STORAGE_ERROR)  # a download runs, or has failed
+# These errors mean that a download from remote storage is in progress or has failed.
+_REMOTE = (ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE, ErrorCode.KAFKA_STORAGE_ERROR)
 
 
 class StreamBlocked(StoreError, ReadStalled):
@@ -74,8 +75,11 @@ class BrokerStreams:
         self._connection = connection
         self._index_path = index
         self._local: LocalStreams | None = None
-        self._earlier_release: dict[int, LeaderAndEpoch | None] = {}  # an upgrade changes the leader epoch
-        self._queued: dict[int, deque[_Call]] = {}  # has a partition while its sender runs
+        # The leaders that do not support stream queries, by partition. An entry no longer matches after an upgrade,
+        # which changes the leader epoch.
+        self._earlier_release: dict[int, LeaderAndEpoch | None] = {}
+        # The waiting calls by partition. A partition has an entry only while its sender task runs.
+        self._queued: dict[int, deque[_Call]] = {}
         self._senders: dict[int, asyncio.Task[None]] = {}
         self._free_lanes = list(range(WAITING_MAX, 0, -1))
 
@@ -125,6 +129,7 @@ class BrokerStreams:
         return known is not None and known == self._topic.leaders[partition]
 
     def _still_blocked(self, partition: int, stream: str, code: int) -> StreamBlocked:
+        """Return the error that explains why a stream is still unreadable at the timeout."""
         where = f"stream {stream!r} in {self._topic.name}-{partition}"
         after = f"after {self._connection.timeout_s:g} s"
         if code == ErrorCode.CONCURRENT_TRANSACTIONS:
@@ -226,7 +231,8 @@ class BrokerStreams:
     def close(self) -> None:
         for sender in self._senders.values():
             sender.cancel()
-        for queue in self._queued.values():  # a sender that has not started yet never runs
+        # Fail the queued calls here, because a sender that is cancelled before it starts runs no cleanup.
+        for queue in self._queued.values():
             _fail(queue, self._closed())
         self._senders, self._queued = {}, {}
         local, self._local = self._local, None
@@ -277,7 +283,8 @@ def _events_of(partition: int, fetched: FetchedStreams, queries: Sequence[Stream
         for offset, time_ms, stream, version, type, id, data, _, metadata in read_events(batch, keys):
             if offset >= fetched.start_offset:
                 kept = events[stream]
-                # The stream restarted after a deletion that this leader missed.
+                # A version that does not increase means that the stream was started again, after a deletion that this
+                # leader missed. Discard the older events.
                 if kept and version <= kept[-1].version:
                     kept.clear()
                 kept.append(StoredEvent(stream, version, partition, offset, time_ms, type, id, data, metadata))

@@ -90,8 +90,8 @@ def plan_commit(
 
     The last item of `writes` is the commit's receipt. `partition_of` is None if the topic has one partition.
 
-    Batches are ordered by partition, so that one of two competing transactions locks all the streams. The last batch
-    also carries the checks for its partition, because all written streams are locked by then.
+    Batches are sorted by partition, so that all transactions lock streams in the same order and one of them can finish.
+    The last batch also carries the checks for its partition, because all written streams are locked by then.
     """
     *events, receipt = writes
     nonce = secrets.token_hex(8)

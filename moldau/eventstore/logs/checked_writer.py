@@ -57,7 +57,7 @@ class _CommitInDoubt(MoldauError):
 class CheckedWriter:
     """Implements `EventLog.append` and `EventLog.commit` for brokers that check versions.
 
-    `admit` is passed on to the transactional producers.
+    `admit` checks a broker connection before a transactional producer uses it.
     """
 
     log: EventLog
@@ -78,7 +78,7 @@ class CheckedWriter:
         data = encode_append(stream, expected, events, id, time.time_ns() // 1_000_000, trace)
         losses = self.watch.losses
         if self._broker.checks_versions and self.watch.is_verified(partition):
-            try:  # the usual case, without the cost of the retry wrappers
+            try:  # Fast path: try once without the overhead of the retry wrappers.
                 offset = await self.topic.append(partition, data)
                 self.watch.wrote(partition, offset, data)
                 return offset
@@ -104,9 +104,10 @@ class CheckedWriter:
         return await self._with_retries(attempt, spent_s)
 
     async def _require_history(self, batches: Sequence[CheckedBatch], losses: int | None) -> None:
-        """Raise HistoryChanged if the log has lost records since the write was decided.
+        """Raise HistoryChanged if the log has lost records since the write began.
 
-        `losses` is the loss count at that time, or None if the write depends on no earlier event.
+        `losses` is the value of the loss counter when the write began. It is None if the write depends on no earlier
+        event.
         """
         await self.watch.verify([batch.partition for batch in batches])
         if losses not in (None, self.watch.losses):
@@ -125,7 +126,8 @@ class CheckedWriter:
             partition = plan.writes[0].partition
             if len(writes) > 1 or plan.receipt == receipt_name(partition, id):
                 raise
-        # The only write is the receipt of a command without events, which old brokers never stored.
+        # The command produced no events, so the only write is the receipt that records its id. Skip the write, because
+        # old brokers never stored such receipts.
         self._warnings.warn("Until the brokers are upgraded, the ids of commands without events are not remembered")
         return {partition: await self.log.end(partition)}
 
@@ -149,7 +151,8 @@ class CheckedWriter:
             try:
                 return await self._send(batch, self.topic.append)
             except Conflict as conflict:
-                # An earlier copy that is still on its way could be accepted once the stream is released.
+                # This conflict is not final: an earlier attempt may still be in flight, and could succeed once the
+                # stream is unlocked.
                 if sent > 1 and isinstance(conflict, PendingConflict):
                     raise Unreachable(f"the outcome of a transaction is unknown: {conflict.stream!r} is held") from None
                 return conflict

@@ -2,8 +2,8 @@
 
 The list lets a reader hide a stream's events before the reader has reached the stream's deletion marker.
 
-The list is the stream `moldau.receipt.PARTITION:deleted`, so readers of earlier releases skip it. An entry is written
-in one batch with its marker.
+The list is stored as the stream `moldau.receipt.PARTITION:deleted`. Earlier releases skip all streams with this prefix.
+A list entry and the stream's deletion marker are written in the same batch.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ _DIGEST = struct.Struct(">I")
 class _Entry(msgspec.Struct, tag=DELETION_TYPE, omit_defaults=True):
     """An entry in the list of deleted streams.
 
-    `digests` identify the stream's records from the offset `since`, even after the log cleaner has removed them.
+    `digests` holds a hash of each record that the stream had at or after the offset `since`. The hashes identify the
+    records even after the log cleaner has removed them.
     """
 
     stream: str
@@ -58,6 +59,7 @@ def list_entry(stream: str, anchors: Iterable[Anchor], since: int) -> EncodedEve
 
 
 def _by_stream(records: Sequence[StoredEvent]) -> dict[str, StoredEvent]:
+    """Map the name of each deleted stream to its entry in the deletion list."""
     return {_decode(record.data).stream: record for record in records}
 
 
@@ -81,7 +83,8 @@ class ListScanner:
     def __init__(self, topic: AsyncTopic, partition: int) -> None:
         self._topic = topic
         self._partition = partition
-        self._known = -1, 0, Deletions({}, 0)  # the topic's `interruptions`, the first offset, and the result
+        # The cached scan: the topic's `interruptions` counter at that time, the first scanned offset, and the result.
+        self._known = -1, 0, Deletions({}, 0)
 
     async def read(self, offset: int) -> Deletions:
         """Return the streams that were deleted at `offset` or later.

@@ -1,12 +1,12 @@
 """The local index of a store: an SQLite file with the events of each stream.
 
-It avoids scanning a partition for one stream. It is derived from the log and may be deleted at any time. Without a path
-it is a temporary file; with one, several processes may share it.
+The index avoids scanning a whole partition to read one stream. It is derived from the log and may be deleted at any
+time. By default, it is a temporary file. If it has a path, several processes may share it. The tables are:
 
     events       stream, version -> partition, offset, time, type, id, data
     metadata     stream, version -> the metadata of events that have some
     positions    partition -> the next offset to index
-    faults       stream -> the first record that does not continue it; its later records are not indexed
+    faults       stream -> its first record with a wrong version or partition; later records are not indexed
     trimmed      topic id, stream -> its last version before the log start offset
 
 SQLite's `user_version` counts the times that a partition was removed because its log had lost records.
@@ -24,7 +24,7 @@ from moldau.eventstore.logs.log import EventPage, StoredEvent, StreamQuery
 from moldau.eventstore.positions import Anchor
 
 FORMAT = "2"
-CACHE_KIB = 32 << 10  # writes to many streams are interleaved
+CACHE_KIB = 32 << 10  # SQLite's page cache is large, because interleaved writes to many streams touch many pages.
 
 _TABLES = """
 CREATE TABLE IF NOT EXISTS about (name TEXT PRIMARY KEY, value TEXT);
@@ -41,8 +41,8 @@ _KEEP_VERSIONS = f"""
 INSERT OR REPLACE INTO trimmed SELECT ?, stream, partition, max(version) FROM events
 WHERE partition = ? AND offset < ? AND stream NOT GLOB '{RECEIPT_PREFIX}*' GROUP BY stream
 """
-# Ids are found by scanning a stream until one has more events than this. An SQL index on ids doubles the time to fill
-# this file, and most streams are short.
+# An SQL index on ids is created only when an id is looked up in a stream with more events than this. Short streams are
+# scanned instead, because that index doubles the time to fill the file.
 ID_INDEX_THRESHOLD = 1000
 _VERSION_MAX = 2**63 - 1
 
@@ -60,7 +60,7 @@ class StreamIndex:
         run = self._database.execute
         self._path, self._identity = path, identity
         self._has_ids = False  # whether ids have an index
-        run("PRAGMA fullfsync=ON")  # for macOS
+        run("PRAGMA fullfsync=ON")  # On macOS, a plain fsync does not flush the drive's cache.
         run("PRAGMA journal_mode=WAL")
         run("PRAGMA synchronous=OFF" if not path else "PRAGMA synchronous=NORMAL")
         run(f"PRAGMA cache_size=-{CACHE_KIB}")
@@ -143,7 +143,7 @@ class StreamIndex:
             run("INSERT OR REPLACE INTO positions VALUES (?, ?, ?)", values)
 
     def _continuing(self, events: list[StoredEvent], partition_of: Callable[[str], int] | None) -> list[StoredEvent]:
-        """Return the events that continue their streams, and mark streams with a wrong version as corrupt.
+        """Return the events that have their stream's next version. Mark streams with a wrong one as corrupt.
 
         Exact duplicates are skipped, because mirrors deliver at least once.
         """
@@ -160,7 +160,8 @@ class StreamIndex:
                     problem = f"belongs in partition {home}"
             if current < 0 or current == DELETED_VERSION:
                 continue
-            # The first version is not checked: earlier ones may have been deleted, which a load reports.
+            # Accept any version for a stream's first event, because retention may have deleted earlier events. Loading
+            # the stream reports such a gap.
             if not problem and (
                 version in (current + 1, DELETED_VERSION) or (not current and 0 < version < _VERSION_MAX)
             ):
@@ -173,11 +174,15 @@ class StreamIndex:
         return list(accepted.values())
 
     def _is_copy(self, event: StoredEvent, unsaved: StoredEvent | None) -> bool:
-        """Return whether an event duplicates `unsaved`, or else the indexed event with the same version."""
+        """Return whether an event is a duplicate of the earlier event with the same version.
+
+        The earlier event is `unsaved` if that is given. Otherwise it is read from the index.
+        """
         originals = [unsaved] if unsaved else self.select(StreamQuery(event.stream, event.version - 1, event.version))
         return any(other._replace(offset=event.offset, time_ms=event.time_ms) == event for other in originals)
 
     def _fault(self, stream: str) -> tuple[int, int, str] | None:
+        """Return the partition, offset and problem of the record that corrupted a stream, or None."""
         query = "SELECT partition, offset, problem FROM faults WHERE stream = ?"
         row: tuple[int, int, str] | None = self._database.execute(query, (stream,)).fetchone()
         return row
@@ -217,7 +222,8 @@ class StreamIndex:
     def _stored_version(self, stream: str) -> int:
         """Return the highest version among a stream's indexed events, or 0.
 
-        Trimmed versions are ignored, because a process with another index may have restarted the stream.
+        Events that retention has deleted do not count, because a process with another index may have started the stream
+        again at version 1.
         """
         row = self._database.execute("SELECT max(version) FROM events WHERE stream = ?", (stream,)).fetchone()
         return row[0] or 0

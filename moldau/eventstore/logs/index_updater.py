@@ -16,13 +16,13 @@ from moldau.eventstore.logs.index import StreamIndex
 from moldau.eventstore.logs.log import EventPage
 from moldau.eventstore.reading.loss_check import Pages, has_history
 
-# How long another client's open transaction may block a reader.
+# A reader that is blocked by another client's open transaction polls at this interval, and this many times.
 BLOCKED_PAUSE_S = 0.02
 BLOCKED_TRIES = 500
 
 logger = logging.getLogger("moldau.eventstore")
 
-# Returns the page at (partition, offset) once the open transaction there has ended. It replaces polling.
+# A function that waits for the open transaction at (partition, offset) to end, and returns the page there.
 WaitPast = Callable[[int, int], Awaitable[EventPage]]
 
 
@@ -46,7 +46,8 @@ class IndexUpdater:
         self._locks = [asyncio.Lock() for _ in range(log.partitions)]
         self._verified: dict[int, int] = {}  # the log's `interruptions` when a partition's history was checked
         self._begun = [0] * log.partitions
-        # The number of the last catch-up that ran to its end, and its error. A cancelled one does not count.
+        # For each partition, the sequence number and the error of the last finished catch-up. Cancelled catch-ups are
+        # not recorded.
         self._ended: list[tuple[int, Exception | None]] = [(0, None)] * log.partitions
 
     async def catch_up(self, partition: int) -> None:
@@ -54,7 +55,7 @@ class IndexUpdater:
         asked = self._begun[partition]
         async with self._locks[partition]:
             number, failure = self._ended[partition]
-            if number > asked:  # it began after this call, so its outcome is this call's too
+            if number > asked:  # Another catch-up started after this call and has finished, so reuse its outcome.
                 if failure is not None:
                     raise failure
                 return
@@ -71,7 +72,8 @@ class IndexUpdater:
         interruptions, history = self._log.interruptions, self._index.history
         position, anchor = self._index.place(partition)
         if position and not await has_history(self._log, partition, position, anchor):
-            if history != self._index.history:  # another process may have cleared it
+            # Start over, because another process has cleared a partition of the index.
+            if history != self._index.history:
                 return await self._verify(partition)
             logger.warning("The local index differs from partition %d, as after a restore; it is rebuilt", partition)
             self._index.clear(partition)
@@ -97,7 +99,7 @@ class IndexUpdater:
                 continue
             if page.next_offset > position or page.start_offset:
                 index.add(partition, page, self._log.partition_of if self._log.partitions > 1 else None, history)
-            if history != index.history:  # another process has cleared it
+            if history != index.history:  # Read again, because another process has cleared a partition of the index.
                 continue
             if page.next_offset >= end:
                 return

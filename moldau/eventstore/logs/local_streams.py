@@ -35,10 +35,11 @@ class LocalStreams:
             history = self.history
             await self._updater.catch_up(partition)
             with self.index.consistent_read():
-                if history == self.history:  # else another process may just have cleared the index
+                if history == self.history:  # Retry if another process has cleared the index meanwhile.
                     return [self._answer(partition, query) for query in queries]
 
     def _answer(self, partition: int, query: StreamQuery) -> StreamPage:
+        """Return the page for a query from the index. Raise StreamCorrupt for a corrupt stream."""
         index = self.index
         index.require_intact(query.stream)
         if (version := index.version(query.stream)) == DELETED_VERSION:

@@ -93,7 +93,7 @@ class StreamPage(NamedTuple):
     start_offset: int
     end_offset: int
     found: IdMatch | None = None
-    history: int = 0  # as in `EventLog`
+    history: int = 0  # the value of `EventLog.history`, which counts losses of records
 
     @property
     def basis(self) -> object:
@@ -163,9 +163,11 @@ class EventLog(Protocol):
     ) -> Mapping[int, int]:
         """Append to several streams, all or nothing, while each stream in `checks` is at its version.
 
-        The last write must be a receipt. A stream that gets a deletion marker must also be in `checks`. Return the
-        offset after the events for each written partition. A Conflict can follow a lost response, so the caller should
-        then look for the receipt.
+        The last write must be the receipt, the record that proves the commit. A stream that gets a deletion marker must
+        also be in `checks`. Return the offset after the events for each written partition.
+
+        If a response is lost, a successful commit can raise Conflict. After a Conflict, the caller should therefore
+        look for the receipt.
         """
 
     async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:

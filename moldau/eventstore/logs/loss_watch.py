@@ -1,7 +1,7 @@
 """Notices that a partition has lost records which this client has read or written.
 
-A log loses records only while its connections break or its leader changes. After that, the newest batch that the client
-knows is looked up once. If it is still there, so is everything before it.
+A log can lose records only when connections break or the leader changes. After such an interruption, the client looks
+up the newest batch that it has seen. If that batch still exists, no earlier record was lost.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ class LossWatch:
     def __init__(self, topic: AsyncTopic) -> None:
         self.losses = 0
         self._topic = topic
-        self._newest: dict[int, tuple[int, int | bytes]] = {}  # the base offset, and the timestamp or the whole batch
-        self._verified: dict[int, int] = {}  # the topic's `interruptions` at that time
+        # The newest known batch of each partition: its base offset, and either its timestamp or its bytes.
+        self._newest: dict[int, tuple[int, int | bytes]] = {}
+        self._verified: dict[int, int] = {}  # the topic's `interruptions` counter at each partition's last check
         self._checks: dict[int, asyncio.Task[None]] = {}
 
     def is_verified(self, partition: int) -> bool:
@@ -58,8 +59,9 @@ class LossWatch:
                 check = self._checks.get(partition)
                 if check is None or check.done():
                     check = self._checks[partition] = asyncio.create_task(self._check(partition))
-                    check.add_done_callback(lambda done: done.cancelled() or done.exception())  # callers may have left
-                await asyncio.wait([check])  # shared: a caller that is cancelled must not cancel it
+                    # Retrieve the exception, so that asyncio does not log it if all callers were cancelled.
+                    check.add_done_callback(lambda done: done.cancelled() or done.exception())
+                await asyncio.wait([check])  # With `wait`, cancelling one caller does not cancel the shared check.
                 if check.cancelled():
                     raise Unreachable(f"the log of {self._topic.name} was closed")
                 check.result()
@@ -84,11 +86,13 @@ class LossWatch:
 
     async def _has(self, partition: int, offset: int, time_ms: int) -> bool:
         """Return whether the batch with this offset and timestamp still exists, or is before the log start."""
-        await self._topic.end(partition)  # it fails until a new leader's high watermark is current
+        # This request fails while a new leader's high watermark is outdated, which prevents a false alarm.
+        await self._topic.end(partition)
         try:
             batches = (await self._topic.fetch(partition, offset, one_batch=True)).batches
         except KafkaError as error:
             if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE:
                 raise
-            return offset < await self._topic.start(partition)  # caches compare the log start offset themselves
+            # Deletion by retention does not count as a loss, because caches check the log start offset themselves.
+            return offset < await self._topic.start(partition)
         return bool(batches) and (batches[0].base_offset, batches[0].base_timestamp) == (offset, time_ms)

@@ -95,7 +95,7 @@ class MemoryLog:
             stored = self._streams.get(stream, [])
             if (actual := self._version(stream)) != expected:
                 if id and actual == expected + len(events) and stored[-1].id == id:
-                    return stored[-1].offset - len(events) + 1  # a retry
+                    return stored[-1].offset - len(events) + 1  # The call repeats the latest append.
                 raise Conflict(stream, expected, actual)
             return self._write(stream, events, id, trace)
 
@@ -150,7 +150,7 @@ class MemoryLog:
                 self._ids[stream, write_id] = IdMatch(version, event.offset)
         waiting, self._waiting = self._waiting, {}
         for more, loop in waiting.items():
-            with contextlib.suppress(RuntimeError):  # its loop is closed
+            with contextlib.suppress(RuntimeError):  # Ignore a reader whose event loop is closed.
                 loop.call_soon_threadsafe(more.set)
         return first
 
@@ -164,7 +164,7 @@ class MemoryLog:
         """
         with self._lock:
             pages = [self._answer(query) for query in queries]
-        await asyncio.sleep(0)  # as with a broker, other writers can act before the caller does
+        await asyncio.sleep(0)  # Let other writers run now, as they could during a request to a real broker.
         return pages
 
     def _answer(self, query: StreamQuery) -> StreamPage:
@@ -207,6 +207,7 @@ class MemoryLog:
             return EventPage(events, offset + len(events), len(log), traces=traces)
 
     async def _wait_for(self, log: Sequence[StoredEvent], offset: int) -> None:
+        """Wait until the partition `log` has an event at `offset`."""
         while True:
             with self._lock:
                 if offset < len(log):

@@ -12,7 +12,7 @@ from moldau.core.base.errors import KafkaError
 from moldau.eventstore.errors import Conflict, KeysUnavailable
 
 _FIRST_PAUSE_S = 0.02
-_LONGEST_PAUSE_S = 0.25  # adds to the time that an election takes
+_LONGEST_PAUSE_S = 0.25  # kept short, because a pause prolongs the outage after a leader election
 
 T = TypeVar("T")
 
@@ -22,7 +22,7 @@ class PendingConflict(Conflict):
 
 
 class HistoryChanged(Conflict):
-    """The log has lost events since the write was decided, so an equal version proves nothing."""
+    """The log lost events while a write was being prepared, so its version check cannot be trusted."""
 
     def __init__(self, stream: str, expected: int) -> None:
         super().__init__(stream, expected, expected)

@@ -10,7 +10,8 @@ from moldau.eventstore.logs.log import EventLog
 SCAN_OFFSETS = 20_000
 SCAN_BYTES = 64 << 20
 
-# A log can only be fetched forwards, so it is read in windows that grow towards its start.
+# The sizes of the scan windows, in offsets. A log can only be fetched forwards, so a backward scan reads a series of
+# windows, each earlier and larger than the last.
 _FIRST_WINDOW, _LARGEST_WINDOW, _GROWTH = 64, 4096, 4
 
 
@@ -54,7 +55,7 @@ async def recent_streams(
     for partition in range(log.partitions):
         scan = _PartitionScan(log, partition, prefix, receipts, scan_bytes // log.partitions)
         scan_limited |= not await scan.run(limit + 1, max(1, scan_offsets // log.partitions))
-        # Within a partition the offsets decide, because the clocks of writers differ.
+        # Within a partition, sort by offset instead of time, because the writers' clocks differ.
         streams += sorted(scan.found.values(), key=lambda summary: -summary.offset)[: limit + 1]
     if log.partitions > 1:
         streams.sort(key=lambda summary: -summary.time_ms)

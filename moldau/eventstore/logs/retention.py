@@ -1,4 +1,4 @@
-"""Keeps the brokers' default retention from deleting events, in a topic that the store did not create."""
+"""Turns off the retention limits that an existing event topic inherits from the brokers' defaults."""
 
 from __future__ import annotations
 

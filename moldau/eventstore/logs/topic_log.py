@@ -1,7 +1,8 @@
 """Implements the event log on a topic: creates the topic, fetches from it, and selects a reader and a writer.
 
 Moldau brokers check stream versions and answer queries for single streams. For Apache Kafka, `logs.kafka` does both in
-the client. Each writer rejects a leader of the other kind, and the write then goes to the other writer.
+the client. Each kind of broker has its own writer class. If a writer finds a leader of the wrong kind, the write is
+repeated with the other writer.
 
 The topic must keep all its events. It is therefore created with unlimited retention, and a compacted topic is rejected
 on Apache Kafka.
@@ -63,7 +64,7 @@ class TopicLog:
 
     `partitions` applies only when the topic is created. With 0, the topic must already exist and is not altered.
 
-    `operations` are the ACL operations to recommend to a user who may not open the topic.
+    `operations` are the ACL operations that the error message suggests if access to the topic is denied.
     """
 
     def __init__(
@@ -94,7 +95,8 @@ class TopicLog:
         )
         self._streams = BrokerStreams(self, self._topic, connection, self._losses, index)
         self._is_checked = True  # whether the brokers check versions
-        self._came_from_kafka = False  # known even if the topic is empty
+        # Set on an auxiliary topic if the store's main topic has no version checks. An empty topic does not show that.
+        self._came_from_kafka = False
         self._kafka: KafkaStreams | None = None
         self._watch: VersionWatch | None = None
 
@@ -149,7 +151,7 @@ class TopicLog:
     async def _describe(self) -> DescribeConfigsResponse:
         async def describe() -> DescribeConfigsResponse:
             response = await self._topic.ask_any(settings_request(self._topic.name), DescribeConfigsResponse)
-            settings_in(response)  # raises the response's error here, where it is retried
+            settings_in(response)  # Raise the response's error inside the retry loop.
             return response
 
         return await self._with_retries(describe)
@@ -222,6 +224,7 @@ class TopicLog:
         return log
 
     def _fork(self, *, checked: bool) -> TopicLog:
+        """Return a copy of this log with its own connections. `checked` says whether its brokers check versions."""
         log = TopicLog(self.connection, self._topic.name, self.partitions)
         log.identity = self.identity
         log._is_checked = log._topic.checked = checked
@@ -290,7 +293,9 @@ class TopicLog:
 
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
         """Return a page of events from `offset`, or from the log start if that offset was deleted."""
-        waits_ms = [int(wait_s * 1000)]  # only the first attempt waits, so that the reader soon checks for losses
+        # Only the first attempt waits for new events. A retry returns at once, so that the reader can check for lost
+        # records.
+        waits_ms = [int(wait_s * 1000)]
 
         async def fetch() -> EventPage:
             first = offset

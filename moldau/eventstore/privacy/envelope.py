@@ -2,13 +2,15 @@
 
 Encrypted data describes itself, so decrypting it needs no event classes.
 
-An event has one entry per subject in its first member, and a placeholder where each value was:
+The first JSON member of an encrypted event has one entry per subject (the person whose data it is). A placeholder
+replaces each personal value:
 
     {"moldau.personal": [{"subject": "acc-1", "key": KEY_ID, "masks": [[["owner"], "(forgotten)"]], "values": BASE64}],
      "type": "account-opened", "owner": "(encrypted)"}
 
-`values` is a nonce of 12 bytes, then AES-256-GCM of the JSON array of the values, padded with spaces to a multiple of
-16 bytes. The stream, the type, the subject, the key id, the paths and the masks are authenticated with it.
+`values` is a 12-byte nonce followed by an AES-256-GCM ciphertext. The plaintext is a JSON array of the values, padded
+with spaces to a multiple of 16 bytes. The stream, the type, the subject, the key id, the paths and the masks are the
+authenticated associated data.
 
 Snapshots and process states are "sealed": a line `{"SUBJECT": KEY_ID, ...}` is followed by a nonce and the ciphertext.
 The key is derived from the keys of all those subjects. Without subjects, the data follows the line unencrypted.
@@ -129,6 +131,7 @@ def unseal(sealed: bytes, keys: Mapping[str, Key]) -> bytes:
 
 
 def _derived(keys: Mapping[str, Key]) -> bytes:
+    """Derive one encryption key from the keys of several subjects."""
     return hmac.digest(b"moldau.sealed", b"".join(keys[subject].secret for subject in sorted(keys)), "sha256")
 
 

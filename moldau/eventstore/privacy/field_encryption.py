@@ -1,8 +1,8 @@
 """Encrypts the personal fields of new events, and decrypts or masks them in stored events.
 
-Each record lists its own encrypted fields and masks, so fields can be renamed. A field that becomes personal later is
-masked when old events are read, but their records keep the plain value. For a forgotten subject, only the mask or
-`None` can be appended.
+Each record lists its own encrypted fields and masks, so fields can be renamed. If a field is marked as personal later,
+its existing records stay unencrypted, but readers still get the mask once the subject is forgotten. In new events of a
+forgotten subject, a personal field may hold only its mask or `None`.
 
 Errors name fields but never values, and omit the messages of validators and upcasters.
 """
@@ -30,7 +30,7 @@ from moldau.eventstore.privacy.keyring import SUBJECT_RULE, Keyring, is_subject
 
 
 class _PersonalPart(NamedTuple):
-    """An event with personal values: its number among the events of its record, its stored name, and its JSON."""
+    """An event with personal values. `number` is its index among the events decoded from the same record."""
 
     number: int
     name: str
@@ -68,7 +68,9 @@ class FieldEncryption:
                 raise InvalidEvent(f"{name} was not appended: {SUBJECT_RULE}")
             key = await self.keyring.key_for_writing(subject)
             if key is not None:
-                keys[subject] = key  # encrypt values that equal the mask too: a plain False would reveal every True
+                # Encrypt values that equal the mask too. If only False were left unencrypted, every encrypted boolean
+                # would be known to be True.
+                keys[subject] = key
             elif any(item.subject == subject and item.value != item.mask for item in values):
                 raise SubjectForgotten(
                     f"{name} was not appended: it has a personal value of {subject!r}, which was forgotten. "
@@ -120,7 +122,8 @@ class FieldEncryption:
 
     def _is_news(self, stored: StoredEvent) -> bool:
         """Return whether a `Forgotten` event names a subject that the key cache does not yet know as forgotten."""
-        with contextlib.suppress(msgspec.MsgspecError, UnicodeError):  # decoding it will say what is wrong
+        # Ignore a malformed event here, because the reader reports it when decoding it.
+        with contextlib.suppress(msgspec.MsgspecError, UnicodeError):
             return not self.keyring.knows_forgotten(msgspec.json.decode(stored.data, type=prepared(Forgotten)).subject)
         return False
 
@@ -137,7 +140,7 @@ class FieldEncryption:
             try:
                 event = codec.decode(stored)
             except UnknownEvent:
-                continue  # a receipt, or the reader's own decoding will raise it
+                continue  # Skip it. It is either an internal record, or the reader will report the error.
             decoded[at] = event, self._personal_parts(stored, event)
         values = (value for _, parts in decoded.values() for part in parts for value in part.values)
         subjects = set(filter(is_subject, {value.subject for value in values if value.value != value.mask}))
@@ -176,14 +179,14 @@ class FieldEncryption:
             try:
                 events[number] = self._codec.decode(record)
             except UnknownEvent:
-                return record  # the reader's own decoding will raise it
+                return record  # The reader reports the error when it decodes this record.
         data = MaskedUpcast()
         data.result = events if type(decoded) is Split else events[0]
         return stored._replace(data=data)
 
     async def seal(self, subjects: Collection[str], data: bytes) -> bytes | None:
         """Encrypt data so that reading it needs the keys of all `subjects`. Return None if any is forgotten."""
-        await self.keyring.rows(subjects)  # one query for all
+        await self.keyring.rows(subjects)  # Load all the keys into the cache with one query.
         keys: dict[str, Key] = {}
         for subject in subjects:
             key = await self.keyring.key_for_writing(subject)
@@ -223,6 +226,7 @@ def _located(event: Any, data: bytes, stream: str, *, stored: bool = False) -> t
 
 
 def _masked(tree: Any, values: Sequence[PersonalValue], subjects: Collection[str]) -> bytes:
+    """Replace the personal values of `subjects` with their masks in `tree`, and return the JSON."""
     envelope.replace(tree, ((value.path, value.mask) for value in values if value.subject in subjects))
     return msgspec.json.encode(tree)
 

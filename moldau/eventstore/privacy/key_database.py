@@ -117,19 +117,22 @@ class KeyDatabase:
             raise ValueError(f"keys: {error}") from None
         if self._engine.dialect.is_async:
             raise ValueError(f"keys: {parsed.drivername} is not supported. Use {backend}://, which runs in threads")
-        if self.is_sqlite:  # without this, a new key is not durable on macOS
+        if self.is_sqlite:  # On macOS, a new key is durable only with `fullfsync`.
             sql.event.listen(self._engine, "connect", lambda driver, _: driver.execute("PRAGMA fullfsync = ON"))
         if self.in_memory:
-            # The keys live in the connection, so it outlasts `disconnect`. At exit, other threads may still use it.
+            # An in-memory database lives in its connection, so close the connection only when this object is garbage
+            # collected. Do not close it at exit, when other threads may still use it.
             weakref.finalize(self, self._engine.pool.dispose).atexit = False
 
     def create_tables(self) -> None:
         if self._file is not None:
-            with contextlib.suppress(OSError):  # it exists, or connecting will say what is wrong
+            # Ignore errors: either the file already exists, or connecting will report the problem.
+            with contextlib.suppress(OSError):
                 os.close(os.open(self._file, os.O_CREAT | os.O_EXCL, 0o600))
         with self._transaction() as connection:
             missing = [table for table in (_KEYS, _TOPICS) if not sql.inspect(connection).has_table(table.name)]
-            if missing and not self.is_sqlite:  # concurrent CREATE TABLE fails there, even with IF NOT EXISTS
+            # Take a lock, because concurrent CREATE TABLE statements fail on PostgreSQL, even with IF NOT EXISTS.
+            if missing and not self.is_sqlite:
                 connection.exec_driver_sql("SELECT pg_advisory_xact_lock(hashtext('moldau_keys'))")
             for table in missing:
                 connection.execute(sql.schema.CreateTable(table, if_not_exists=True))
@@ -142,7 +145,7 @@ class KeyDatabase:
         return None if row is None else Status(*row)
 
     def add_topic(self) -> str:
-        """Register the topic if necessary, and return the id by which it knows this database."""
+        """Register the topic if necessary, and return the random id that identifies this database for the topic."""
         row = {"topic": self._topic, "id": secrets.token_hex(8), "changes": 0, "ledger": "", "applied": 0}
         with self._transaction() as connection:
             connection.execute(self._insert(_TOPICS).on_conflict_do_nothing(), row)
@@ -176,7 +179,8 @@ class KeyDatabase:
         with self._transaction() as connection:
             if self.is_sqlite:
                 connection.exec_driver_sql("PRAGMA secure_delete = ON")
-            connection.execute(_TOPICS.update().where(_TOPICS.c.topic == self._topic).values(changes))  # also a lock
+            # This update also locks the topic's row against concurrent calls.
+            connection.execute(_TOPICS.update().where(_TOPICS.c.topic == self._topic).values(changes))
             had_keys = any(row.secret is not None for row in self._rows(connection, subjects).values())
             if subjects:
                 connection.execute(forget, [{"topic": self._topic, "subject": name, "key_id": ""} for name in subjects])
@@ -194,7 +198,8 @@ class KeyDatabase:
                         "has an open transaction. End it, and forget the subject again"
                     )
                 return
-            connection.exec_driver_sql("SET lock_timeout = '2s'")  # while it waits, it blocks all readers of keys
+            # Keep the lock timeout short, because a waiting VACUUM FULL blocks all readers of keys.
+            connection.exec_driver_sql("SET lock_timeout = '2s'")
             try:
                 connection.exec_driver_sql("VACUUM FULL moldau_keys")
             except DBAPIError as error:
@@ -227,6 +232,7 @@ class KeyDatabase:
 
     @contextlib.contextmanager
     def _errors(self) -> Iterator[None]:
+        """Convert SQLAlchemy errors in the block to KeysUnavailable."""
         try:
             yield
         except SQLAlchemyError as error:
@@ -234,5 +240,5 @@ class KeyDatabase:
 
 
 def _reason(error: SQLAlchemyError) -> str:
-    """Return the first line of a database error. Further lines can quote a row with a key."""
+    """Return only the first line of a database error, because further lines may quote an encryption key."""
     return str(getattr(error, "orig", None) or error).partition("\n")[0]

@@ -5,8 +5,8 @@ The ledger is the topic `TOPIC-keys`, which records key ids and forgotten subjec
 - A new key is stored in the database, then recorded in the ledger, and only then used.
 - `forget` records the subject in the ledger, destroys its key, appends `Forgotten`, and vacuums the database.
 
-A store that finds the database behind the ledger destroys the outstanding keys. This completes an interrupted `forget`,
-and repairs a restored backup.
+If the ledger lists forgotten subjects whose keys are still in the database, the store destroys those keys. This
+completes an interrupted `forget`, and repairs a restored backup.
 
 While the cache is in use, it is checked against the database once a second. Cached keys are not used while the database
 is unavailable. A missing key raises `KeyMissing`, and is never replaced by a new one.
@@ -37,8 +37,10 @@ T = TypeVar("T")
 logger = logging.getLogger("moldau.eventstore")
 
 REFRESH_S = 1.0  # how often the database is checked for destroyed keys
-STALE_S = 4.0  # the maximum age of a check that is still trusted
-_LOCK_SHARE = 2 / 3  # connections and locks time out first, because the database's error is more informative
+STALE_S = 4.0  # A check for destroyed keys is repeated if its result is older than this when it arrives.
+# The fraction of the timeout that applies to connections and locks. They time out first, because the database's error
+# is more informative.
+_LOCK_SHARE = 2 / 3
 _SCRUB_TIMEOUTS = 40  # a vacuum rewrites all keys, so it gets this many times the timeout
 
 _SUBJECT_BYTES_MAX = 1000
@@ -48,7 +50,7 @@ SUBJECT_RULE = f"a subject must have 1 to {_SUBJECT_BYTES_MAX} bytes and no NUL 
 def is_subject(text: str) -> bool:
     """Return whether every supported key database can store `text` as a subject.
 
-    A subject that cannot be stored would prevent all later subjects from being forgotten.
+    Subjects are forgotten in order, so one that cannot be stored would block all later ones.
     """
     return 0 < len(text.encode()) <= _SUBJECT_BYTES_MAX and "\0" not in text
 
@@ -78,7 +80,7 @@ class Keyring:
         self._recorded: set[str] = set()  # cached subjects whose key is known to be in the ledger
         self._status: Status | None = None
         self._checked_at = -float("inf")
-        self._bound = False  # the ledger is known to name this database
+        self._bound = False  # whether the ledger has confirmed that this is the right key database
 
     async def open(self, log: EventLog) -> None:
         if self._database.in_memory and not isinstance(log, MemoryLog):
@@ -121,7 +123,7 @@ class Keyring:
                 age_max_s = REFRESH_S
                 while force or self._now() - self._checked_at >= age_max_s:
                     asked_at, status = await self._call(lambda: (self._now(), self._database.status()))
-                    # Only a change drops the cache: a reader starts again when the generation rises.
+                    # Drop the cache only if the status has changed, because that makes running reads start over.
                     if is_changed := status != self._status:
                         self._drop_cache()
                     if force or is_changed:
@@ -144,7 +146,7 @@ class Keyring:
             loaded = await self._call(self._database.rows, [subject for subject in subjects if subject not in known])
             if known and (generation != self.generation or self._now() - asked_at > REFRESH_S):
                 known = await self._call(self._database.rows, list(known))
-            if generation == self.generation:  # otherwise, one of these keys may have been destroyed since
+            if generation == self.generation:  # Do not cache the rows if keys may have been destroyed during the query.
                 self._remember(loaded)
             return known | loaded
         for subject in subjects:
@@ -182,7 +184,7 @@ class Keyring:
         id = await self._ledger.key_id(subject)
         if row is None and id is None:
             row = await self._call(self._database.add_key, subject)
-        elif row is None:  # another process may have created it just now
+        elif row is None:  # Read again, because another process may have just created the key.
             row = (await self.rows([subject])).get(subject)
         if id is None and row is not None and row.secret is not None:
             id = await self._ledger.claim_key(subject, row.id)
@@ -206,7 +208,8 @@ class Keyring:
             row = (await self._call(self._database.rows, [subject])).get(subject)
             if row is None or (row.id != id and row.secret is not None):
                 raise self._missing(subject)
-        await self.refresh(force=True)  # a new entry would hide that the ledger has lost one
+        # Check for lost ledger entries first. They are detected by their count, so a new entry would hide a loss.
+        await self.refresh(force=True)
         await self._ledger.record_forgotten(subject)
         await self._call(self._database.destroy, [subject])
         await self.refresh(force=True)
@@ -238,7 +241,8 @@ class Keyring:
     async def _catch_up(self, status: Status | None) -> Status | None:
         """Destroy the keys of all subjects that the ledger lists as forgotten, and return the new status."""
         if status is None or status.id != await self._ledger.database_id():
-            return status  # its keys may belong to a topic of the same name on another cluster
+            # Destroy nothing, because the keys may belong to a topic of the same name on another cluster.
+            return status
         identity = self._ledger.log.identity
         applied, had_keys = status.applied if status.ledger == identity else 0, False
         while True:
@@ -271,6 +275,7 @@ class Keyring:
             logger.error("%s has lost `Forgotten` events: repeat `forget` for their subjects. %s", self._topic, error)
 
     def _remember(self, rows: dict[str, KeyRow]) -> None:
+        """Add key rows to the cache, and evict the least recently used rows if it is full."""
         self._rows.update(rows)
         while len(self._rows) > self._cache_size:
             self._recorded.discard(self._rows.popitem(last=False)[0])

@@ -2,7 +2,7 @@
 
 The ledger reveals when the key database is the wrong one or an old backup. It has these streams:
 
-    database       the id of the key database; the last one counts
+    database       the id of the key database; the latest entry is the valid one
     key:SUBJECT    the id of the subject's only key
     forgotten      the forgotten subjects, in order
 """
@@ -64,6 +64,7 @@ class Ledger:
         return subjects, page.events[-1].version if page.events else page.version, page.version
 
     async def record_forgotten(self, subject: str) -> None:
+        """Add a subject to the list of forgotten subjects, unless it is already listed."""
         id, retries = hashlib.sha256(subject.encode()).hexdigest()[:32], ConflictRetries(_CONFLICT_TIMEOUT_S)
         while (head := await _read(self.log, StreamQuery(_FORGOTTEN, limit=0, id=id))).found is None:
             try:
@@ -74,6 +75,7 @@ class Ledger:
                 return
 
     async def is_announced(self, subject: str) -> bool:
+        """Return whether the store already has a `Forgotten` event for the subject."""
         return (await _read(self._events, StreamQuery(self._announcement(subject), limit=0))).version > 0
 
     async def announce(self, subject: str) -> None:
@@ -88,14 +90,15 @@ class Ledger:
     def _announcement(self, subject: str) -> str:
         """Return the name of the stream for a subject's `Forgotten` event.
 
-        A separate stream hides the event from deciders. It shares a partition with the stream named after the subject,
-        so that their events stay in order.
+        The event has its own stream so that deciders never see it. The name is chosen to map to the same partition as
+        the subject's own stream, which keeps their events in order.
         """
         partition = self._events.partition_of(subject)
         names = (f"{FORGOTTEN_TYPE}.{number}:{subject}" for number in itertools.count())
         return next(name for name in names if self._events.partition_of(name) == partition)
 
     async def _last_id(self, stream: str) -> tuple[str | None, int]:
+        """Return the latest id in a ledger stream (None if the stream is empty), and the stream's version."""
         page = await _read(self.log, StreamQuery(stream, limit=1, backwards=True))
         return (msgspec.json.decode(page.events[0].data, type=prepared(_Id)).id if page.events else None), page.version
 

@@ -28,11 +28,13 @@ def privacy_for(
     from moldau.eventstore.privacy.field_encryption import FieldEncryption
     from moldau.eventstore.privacy.keyring import Keyring
 
-    codec.discreet = True  # retired types may have personal fields, even if no current one has
+    # Keep values out of error messages. Retired event types may have personal fields, even if no current type does.
+    codec.discreet = True
     return FieldEncryption(codec, Keyring(keys, topic, cache_size=cache_size, timeout_s=timeout_s))
 
 
 def require_extra() -> None:
+    """Raise StoreError if the optional packages for encryption are not installed."""
     try:
         import cryptography  # noqa: F401
         import sqlalchemy  # noqa: F401

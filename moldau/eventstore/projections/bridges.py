@@ -44,7 +44,7 @@ class Bridge(Protocol):
 
 @asynccontextmanager
 async def bridge_for(database: Database, name: str) -> AsyncIterator[Bridge]:
-    """Yield the bridge that suits the database's driver, and close both afterwards."""
+    """Yield the bridge that suits the database's driver. Close the bridge and the database afterwards."""
     bridge: Bridge = GreenletBridge(database.engine) if database.engine.dialect.is_async else ThreadBridge(name)
     with closing(bridge):
         try:
@@ -54,8 +54,10 @@ async def bridge_for(database: Database, name: str) -> AsyncIterator[Bridge]:
 
 
 class GreenletBridge:
+    """Runs database code on the event loop in SQLAlchemy's greenlets, for asyncio drivers."""
+
     def __init__(self, engine: Engine) -> None:
-        from sqlalchemy.ext.asyncio import AsyncEngine  # needs greenlet
+        from sqlalchemy.ext.asyncio import AsyncEngine  # imported late, because it requires greenlet
 
         self._engine = AsyncEngine(engine)
 
@@ -84,7 +86,7 @@ class ThreadBridge:
     def __init__(self, name: str) -> None:
         self._loop = asyncio.get_running_loop()
         self._thread = NativeExecutor(f"view-{name}", 1)
-        self._requests: Inbox[Callable[[], None] | None] = Inbox()  # None: the coroutine has ended
+        self._requests: Inbox[Callable[[], None] | None] = Inbox()  # None signals that the coroutine has ended.
         self._task: asyncio.Future[Any] | None = None
         self._cancelled = False
 
@@ -122,7 +124,7 @@ class ThreadBridge:
             request()
         assert self._task is not None
         result: T = self._task.result()
-        if self._cancelled:  # a handler that caught the cancellation may have done half of its work
+        if self._cancelled:  # Raise even if the handler caught the cancellation, because its work may be incomplete.
             raise asyncio.CancelledError
         return result
 

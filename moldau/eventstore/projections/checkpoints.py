@@ -6,10 +6,11 @@
     moldau_projection_parked     name | version | the event's place | ...     see `parked_rows.py`
 
 `topic` holds the topic's id. In `moldau_projections`, the topic and the position end in `/VERSION` for versions above
-1. The suffix also stops Moldau releases that predate versions, because they compare the topic at startup and the
-position before each write.
+1. Moldau releases without support for versions do not recognize this suffix, so they stop instead of writing. They
+check the topic at startup, and the position before each write.
 
-In `moldau_projection_versions`, `tables` is a JSON list of names, parents first. `position` is set only during a build.
+In `moldau_projection_versions`, `tables` is a JSON list of names, with referenced tables first. `position` is set only
+during a build.
 
 Two special values can replace the topic's id, and both make releases before 0.4 stop. `events-lost` means that the
 version must be rebuilt. `see-lineage` means that it has several stores or parked events. With either value, the
@@ -25,7 +26,7 @@ from sqlalchemy import BigInteger, Column, Connection, Integer, MetaData, String
 from moldau.eventstore.errors import EventsLost, StoreError
 from moldau.eventstore.positions import Position
 
-REBUILDING = ""  # the position while the tables must be recreated
+REBUILDING = ""  # stored as the position until the view's tables have been recreated
 LOST = "events-lost"
 REBUILD_COMMAND = "`moldau eventstore project MODULE:PROJECTION MODULE:STORE --database URL --rebuild --once`"
 HOW_TO_REBUILD = f"rebuild it with {REBUILD_COMMAND} or run(rebuild=True), or without downtime as a higher version"
@@ -109,6 +110,7 @@ def lost_events(view: str, cause: object = "its store has lost events, as after 
 
 
 def versioned(text: str, version: int) -> str:
+    """Append `/VERSION` to a checkpoint value, except for version 1."""
     return text if version == 1 else f"{text}/{version}"
 
 

@@ -12,7 +12,8 @@ from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Batch, Recorded
 
-Record = tuple[StoredEvent, Sequence[Recorded] | None]  # with its events, or None if its type is not known
+# A stored record and its decoded events. The events are None if the record's type is unknown.
+Record = tuple[StoredEvent, Sequence[Recorded] | None]
 
 
 class Chunk(NamedTuple):
@@ -43,7 +44,7 @@ class Chunk(NamedTuple):
         return [events for _, events in self.records if events]
 
     def split(self, size: int) -> Iterator[Chunk]:
-        """Yield smaller chunks, each with at most `size` records that have events."""
+        """Yield smaller chunks of at most `size` records. Records without events do not count."""
         start = 0
         for index in [index for index, (_, events) in enumerate(self.records) if events][size - 1 : -1 : size]:
             _, events = self.records[index]

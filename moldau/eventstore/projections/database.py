@@ -16,8 +16,10 @@ from moldau.eventstore.poolers import detect_poolers
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine
 
-_CONFLICTS = ("40001", "40P01", "55P03")  # serialization failure, deadlock, lock timeout
-_PREPARED_ELSEWHERE = ("26000", "42P05")  # a prepared statement does not exist, or exists already
+# PostgreSQL's error codes for a serialization failure, a deadlock and a lock timeout.
+_CONFLICTS = ("40001", "40P01", "55P03")
+# PostgreSQL's error codes for a missing and for a duplicate prepared statement.
+_PREPARED_ELSEWHERE = ("26000", "42P05")
 _POOLER_ADVICE = (
     "a pooler such as PgBouncer may not support prepared statements: pass a postgresql+psycopg:// URL, "
     'or create a psycopg engine with connect_args={"prepare_threshold": None}'
@@ -55,7 +57,7 @@ class Database:
             except DBAPIError as error:
                 if error.connection_invalidated:
                     raise DatabaseUnavailable(f"the connection to the database broke: {reason(error)}") from None
-                if connection.dialect.name == "sqlite":  # its transaction stays open after a COMMIT has failed
+                if connection.dialect.name == "sqlite":  # SQLite leaves the transaction open after a failed COMMIT.
                     connection.connection.rollback()
                 if _is_conflict(error.orig):
                     raise DatabaseUnavailable(f"conflict with another transaction: {reason(error)}") from None
@@ -146,7 +148,8 @@ def _atomic(connection: Connection) -> Iterator[None]:
             connection.exec_driver_sql("COMMIT")
         except BaseException:
             if not connection.invalidated:
-                # The database may have rolled back already. SQLAlchemy rejects statements after a handler's rollback.
+                # Use the driver's cursor, because SQLAlchemy rejects statements after a handler's rollback. Ignore
+                # errors, because the database may have rolled back already.
                 with suppress(connection.dialect.loaded_dbapi.Error), closing(connection.connection.cursor()) as cursor:
                     cursor.execute("ROLLBACK")
             raise

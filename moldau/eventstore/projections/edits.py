@@ -3,7 +3,8 @@
 The fingerprints cover the columns of the view's tables, and the handler and upcaster of each event type that it has
 applied. A function's fingerprint includes the user's helpers and constants, but not library objects.
 
-A view that an earlier release of Moldau has advanced has no fingerprints, and adopts those of the current code.
+If an earlier release of Moldau last updated the view, no fingerprints are stored. The current code is then assumed to
+have built the view.
 """
 
 from __future__ import annotations
@@ -18,12 +19,14 @@ from moldau.eventstore.projections.handlers import Handlers
 from moldau.eventstore.projections.lineage import Source
 from moldau.worker.fingerprints.code_fingerprints import function_fingerprint
 
-_MIXED = "mixed"  # in place of a fingerprint: different code has applied events
-_DIGITS = 12  # short, because each transaction writes all fingerprints
+_MIXED = "mixed"  # stored instead of a fingerprint if several versions of the code have applied events
+_DIGITS = 12  # Fingerprints are kept short, because each transaction writes all of them.
 
 
 class ViewCode:
-    """Holds the fingerprints of a view's code for one store. They are computed before any handler changes a value.
+    """Holds the fingerprints of a view's code for one store.
+
+    They are computed at startup, because running handlers could change the global values that they cover.
 
     Their keys are stored, and appear in messages: `table NAME`, `handler of TYPE` and `upcaster of TYPE`.
     """
@@ -65,9 +68,10 @@ class ViewCode:
 
 
 def _fingerprint(code: object, *takes: type) -> str:
+    """Return a short fingerprint of a function or value. If that fails, warn and return an empty string."""
     try:
         return function_fingerprint(code, takes)[:_DIGITS]
-    except Exception as error:  # noqa: BLE001 - it inspects the user's objects, and a view can run without it
+    except Exception as error:  # noqa: BLE001 - inspecting the user's objects can raise anything
         name = getattr(code, "__name__", type(code).__name__)
         logging.getLogger("moldau.eventstore").warning("edits of %s cannot be detected: %s", name, type(error).__name__)
         return ""

@@ -82,4 +82,5 @@ class Handlers:
 
 
 def _members(kind: type) -> Sequence[type]:
+    """Return the members of a union type, or a list with just `kind` for any other type."""
     return get_args(kind) if get_origin(kind) in (Union, UnionType) else [kind]

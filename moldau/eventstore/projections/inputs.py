@@ -94,6 +94,7 @@ class Input:
         return chunk._replace(records=records)
 
     def _needed(self) -> set[type]:
+        """Return the event types that must be decodable: all handled types, and `Deleted`."""
         return {*self._handlers.by_type, *filter(self.handles, self._names), Deleted}
 
 

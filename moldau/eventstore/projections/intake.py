@@ -1,4 +1,7 @@
-"""Decides whether a view applies, skips or parks each record, and records the decision in the view's lineage."""
+"""Decides whether a view applies, skips or parks (sets aside) each record.
+
+The decisions are stored in the view's lineage, its record of what it was built from.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +83,8 @@ class Intake:
     def require_unaffected(self, input: Input, source: Source, marker: StoredEvent, deleted: Deleted) -> None:
         """Raise StoreError if the view may have applied an event of a deleted stream."""
         partition, first = marker.partition, deleted.first_offset
-        if first < source.unrecorded.get(partition, 0):  # read by an old release, which does not hide deleted streams
+        # An earlier release, which did not record the applied types, may have read the stream.
+        if first < source.unrecorded.get(partition, 0):
             is_affected = any(map(input.may_handle, deleted.types))
         elif marker.offset < source.began.get(partition, 0) or (
             input.start.offsets[partition] <= first and marker.offset < input.end.offsets[partition]
@@ -88,7 +92,8 @@ class Intake:
             return
         else:
             is_affected = False
-        names = source.applied if "" in deleted.types else deleted.types  # other producers may omit the header
+        # An empty name stands for an event without a type header, which could be of any applied type.
+        names = source.applied if "" in deleted.types else deleted.types
         applied = [offsets for name in names for offsets in source.applied.get(name, {}).values()]
         if is_affected or any(offsets.get(partition, -1) >= first for offsets in applied):
             raise StoreError(
@@ -97,7 +102,9 @@ class Intake:
             )
 
     def require_live_types(self, live: Lineage, built: Lineage | None) -> None:
-        """Raise StoreError if a new version skips a type that the live one has applied, unless `skips` names it.
+        """Raise StoreError if a new version skips an event type that the live version has applied.
+
+        Types that are listed in `skips` are allowed.
 
         `built` is None if the new version replaces the live one in place, before it has read any event.
         """
@@ -126,7 +133,7 @@ class Intake:
         source, streams = lineage.sources[topic_id], self.parked.streams(connection, topic_id)
         passed, parked = [], []
         for stored, events in chunk.records:
-            if stored.type in (DELETED_TYPE, FORGOTTEN_TYPE):  # erasure must not wait
+            if stored.type in (DELETED_TYPE, FORGOTTEN_TYPE):  # Never park these: erasure must not be delayed.
                 if stored.type == DELETED_TYPE and stored.stream in streams:
                     lineage.parked -= self.parked.remove_stream(connection, topic_id, stored.stream)
                 passed.append((stored, events))

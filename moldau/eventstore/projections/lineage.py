@@ -15,9 +15,9 @@ from moldau.core.protocol.event_records import id_in_receipt
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.positions import CHECKSUM_LENGTH, Position, id_checksum
 
-EXTENDED = "see-lineage"  # in place of a checkpoint's topic id
+EXTENDED = "see-lineage"  # stored instead of the topic id if a view has several stores or parked events
 
-# In place of the name of a decoded type.
+# These placeholders are stored instead of a type name if a record was not decoded to any event.
 UNKNOWN = "moldau.unknown"
 DROPPED = "moldau.dropped"  # an upcaster returned no event
 
@@ -25,7 +25,7 @@ DROPPED = "moldau.dropped"  # an upcaster returned no event
 # writes the whole lineage.
 RECENT_OFFSETS = 400
 _RECENT_OFFSETS_MIN = 25  # for each partition
-_NOT_READ = "-" * CHECKSUM_LENGTH  # a transaction marker, or an event of a deleted stream
+_NOT_READ = "-" * CHECKSUM_LENGTH  # the placeholder checksum for a transaction marker or a deleted stream's event
 
 Offsets = dict[int, int]  # by partition
 TypeOffsets = dict[str, dict[str, Offsets]]  # by stored name, then by the name of the type that it was decoded to
@@ -37,13 +37,13 @@ class Source(msgspec.Struct, omit_defaults=True):
     Attributes:
         topic: The topic's name, for messages.
         place: The text of the position, with the topic's id and the anchors.
-        began: The end of the topic when the view began to read it. Earlier deletions were hidden from the start.
+        began: The topic's end offsets when the view first ran. The view never saw streams deleted before then.
         applied: The last offset of each type that was passed to a handler.
         skipped: The first offset of each type that was skipped.
         settled: The offset before which events may have been applied or parked. A rewind must not go further back.
         unrecorded: The offset up to which an earlier release of Moldau may have read without recording types.
         undelivered: The offset from which no `Deleted` was passed to a handler.
-        recent: For each partition, an offset and the joined `id_checksum` of each of the last offsets before it.
+        recent: For each partition, an end offset and the concatenated write checksums of the preceding records.
         code: The fingerprints of the tables, handlers and upcasters that have built the view; see `edits.py`.
     """
 
@@ -88,13 +88,16 @@ class Source(msgspec.Struct, omit_defaults=True):
         end = min(position.offsets[partition], records[-1].offset + 1)
         start = max(noted_end, end - kept)
         first, stop = (bisect_left(records, offset, key=lambda stored: stored.offset) for offset in (start, end))
-        # The id header of a receipt may name the attempt instead of the write.
+        # For a receipt, take the write's id from the stream name, because its id header may identify only one attempt.
         ids = {stored.offset: id_in_receipt(stored.stream) or stored.id for stored in records[first:stop]}
         text += "".join([id_checksum(ids[offset]) if offset in ids else _NOT_READ for offset in range(start, end)])
         self.recent[partition] = max(noted_end, end), text[-kept * CHECKSUM_LENGTH :]
 
     def has_other_write(self, write: Position) -> bool:
-        """Return whether the view has read a different write at the last offset of `write`, which implies a loss."""
+        """Return whether the view read a different write at the offset where `write` ends.
+
+        Two writes can have the same offset only if the log has lost one of them.
+        """
         for partition, (end, text) in self.recent.items() if write.write_checksum else ():
             index = len(text) - (end - write.offsets[partition] + 1) * CHECKSUM_LENGTH
             if index >= 0 and text[index : index + CHECKSUM_LENGTH] not in ("", _NOT_READ, write.write_checksum):

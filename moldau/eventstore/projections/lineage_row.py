@@ -56,6 +56,7 @@ class LineageRow:
         return True
 
     def reset(self, connection: Connection, lineage: Lineage) -> None:
+        """Replace the stored lineage, and delete the version's parked events."""
         self.delete(connection)
         self.revision = uuid.uuid4().hex
         values = {"revision": self.revision, "lineage": msgspec.json.encode(lineage).decode()}

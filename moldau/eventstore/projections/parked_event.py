@@ -16,7 +16,7 @@ class ParkedEvent(NamedTuple):
         offset: Its offset.
         type: The stored name of its type.
         error: The class of the last exception. The message is not stored, because it may quote personal values.
-        attempts: How often it was parked: once, and once more for each replay that failed.
+        attempts: The number of failures, including failed replays.
         time_ms: When it was last parked, in epoch milliseconds.
         requested: "replay" or "discard" if that was requested and is not yet done, or else "".
         held: The number of later events of its stream that wait for it.

@@ -36,6 +36,7 @@ class ParkedRows:
         self._mine = (_C.name == view) & (_C.version == version)
 
     def streams(self, connection: Connection, topic_id: str) -> set[str]:
+        """Return the names of a topic's streams that have parked events."""
         return set(connection.scalars(select(_C.stream).where(self._mine, _C.topic_id == topic_id).distinct()))
 
     def add(self, connection: Connection, topic: str, topic_id: str, events: Sequence[tuple[StoredEvent, str]]) -> None:
@@ -117,9 +118,11 @@ class ParkedRows:
         return None
 
     def _in_order(self, *conditions: Any) -> Any:
+        """Return a query for this view's parked events that match the conditions, in log order."""
         return select(PARKED).where(self._mine, *conditions).order_by(_C.topic_id, _C.event_partition, _C.event_offset)
 
     def _at(self, row: Any) -> Any:
+        """Return a WHERE condition that matches exactly this row."""
         place = (_C.event_partition == row.event_partition) & (_C.event_offset == row.event_offset)
         return self._mine & (_C.topic_id == row.topic_id) & place
 

@@ -22,8 +22,8 @@ from moldau.eventstore.errors import StoreError
 from moldau.eventstore.projections.database import quoted, run_sql
 from moldau.eventstore.projections.staging import by_metadata
 
-# Readers queue behind a switch that waits for a lock, so the wait is short. It is below `deadlock_timeout`, so that a
-# deadlock aborts the switch and not the reader.
+# How long the switch waits for a lock. The wait is short, because it blocks new readers. It is also below
+# `deadlock_timeout`, so that a deadlock aborts the switch and not a reader.
 _LOCK_TIMEOUT = "300ms"
 
 _IN_SCHEMA = "(SELECT oid FROM pg_namespace WHERE nspname = :schema)"
@@ -61,7 +61,8 @@ class PostgreSQLStaging:
         if len(schemas) > 1:
             raise StoreError(f"a new version needs all its tables in one schema, not in {', '.join(sorted(schemas))}")
         self._live_schema: str = schemas.pop()
-        # Only qualified names need translating. The others can still refer to tables outside the view.
+        # Translate only schema-qualified tables. Unqualified names use the search path, so they can still refer to
+        # tables outside the view.
         self._translated = {table.schema: name for table in tables if connection.schema_for_object(table)}
 
     def create(self, live: Sequence[str]) -> None:
@@ -75,7 +76,8 @@ class PostgreSQLStaging:
             event.listen(self._connection, "before_execute", skip_shared, retval=True)
             for metadata, tables in by_metadata(self._tables):
                 metadata.create_all(self._connection, tables, checkfirst=False)
-        for (name,) in self._query(_UNUSED_TYPES, schema=self._schema):  # of the MetaData's other tables
+        # Drop the types that `create_all` has created for other tables of the same MetaData.
+        for (name,) in self._query(_UNUSED_TYPES, schema=self._schema):
             self._run(f"DROP TYPE {quoted(self._schema, name)}")
         self._require_row_security(live)
 
@@ -110,7 +112,7 @@ class PostgreSQLStaging:
             self._run(f"ALTER {kind} {quoted(home, name)} SET SCHEMA {quoted(old)}")
         for kind, name in new:
             self._run(f"ALTER {kind} {quoted(staged, name)} SET SCHEMA {quoted(home)}")
-        for name, options, query in views:  # the views still refer to the old tables
+        for name, options, query in views:  # Redefine the SQL views, because they still refer to the old tables.
             self._run(f"CREATE OR REPLACE VIEW {name} {f'WITH ({options})' if options else ''} AS {query}")
         # Without CASCADE, any other dependent object makes the switch fail instead of being dropped silently.
         for dropped in ("TABLE", "SEQUENCE", "TYPE"):

@@ -1,4 +1,4 @@
-"""Finds changes that others have made to a view's tables in PostgreSQL."""
+"""Inspects the row-level security and the column types of a view's tables in PostgreSQL."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def with_row_security(connection: Connection, tables: Sequence[Table]) -> set[st
 def require_same_types(connection: Connection, tables: Sequence[Table], owner: Hashable) -> None:
     """Discard the connection and raise DatabaseUnavailable if the columns have changed since `owner` last used it.
 
-    A prepared statement keeps the types of its parameters, so it would store "007" as 7 in a former integer column.
-    Call this after the writes, whose locks keep the types as they are until the commit.
+    A prepared statement keeps the old types of its parameters. After a column changed from integer to text, it would
+    store "007" as 7. Call this after the writes, because their locks prevent further type changes until the commit.
     """
     if connection.dialect.name != "postgresql":
         return

@@ -44,14 +44,14 @@ class Projection:
     Args:
         name: The name that identifies the view and its checkpoint in the database.
         tables: The SQLAlchemy tables that the projection owns. Its first run creates them, and replaces empty
-            tables of the same names with a warning. It stops if one would lose its row-level security.
+            tables of the same names with a warning. The run stops if a table would lose its row-level security.
         version: A number that you increase when the tables or handlers change. On PostgreSQL and SQLite, the new
             version is then built beside the live one, and replaces it when it has caught up. An edit without
             a higher version is reported in the log and the status.
         skips: The stored names of event types that the previous version has applied, and that this one may skip.
-            Without that, a version that skips such a type does not go live.
-        max_parked: Above 0, an event on which a handler fails is parked, and the view continues with the other streams.
-            The run ends if more events than this would be parked, or wait for a parked event of their stream.
+            A version does not go live if it skips a previously applied type that is not listed here.
+        max_parked: How many events may be parked (set aside) before the run ends. If a handler fails, its event
+            and the later events of that stream are parked, and other streams continue. 0 disables parking.
         max_pipelined: Has no effect. It is accepted for programs of version 0.4.
         max_pipelined_bytes: Has no effect either.
 
@@ -115,8 +115,8 @@ class Projection:
     def on_batch(self, *events: type) -> Callable[[H], H]:
         """Register the decorated function as a handler that gets many events at once.
 
-        It is called as `handler(database, events)`, with a list of `Recorded`, and otherwise like a handler of `on`. To
-        keep the order, a list ends before the next event that has another handler, and with the transaction.
+        It is called as `handler(database, events)`, with a list of `Recorded`. The other rules of `on` apply. A list
+        holds only consecutive events for this handler, and never spans two database transactions.
 
         Args:
             *events: The event types that the function handles. Each type can have only one handler.
@@ -294,7 +294,7 @@ class Projection:
         return await self._with_view(database, lambda view: view.discard_build())
 
     async def parked(self, database: str | Engine | AsyncEngine) -> list[ParkedEvent]:
-        """Return this version's parked events, of which a stream has at most one.
+        """Return this version's parked events. Each stream has at most one.
 
         Args:
             database: The view's database, as an SQLAlchemy URL or engine.
@@ -304,10 +304,10 @@ class Projection:
     async def replay(
         self, database: str | Engine | AsyncEngine, stream: str | None = None, *, topic: str | None = None
     ) -> int:
-        """Request that parked events are applied, each followed by the events that wait for it.
+        """Request a retry of parked events. After each one, the later events of its stream are applied.
 
-        A running projection does it within about a second, and otherwise the next run. An event that fails again stays
-        parked.
+        A running projection retries them within about a second, and a stopped one when it next starts. An event that
+        fails again stays parked.
 
         Args:
             database: The view's database, as an SQLAlchemy URL or engine.
@@ -323,7 +323,7 @@ class Projection:
     async def discard(
         self, database: str | Engine | AsyncEngine, stream: str | None, *, topic: str | None = None
     ) -> int:
-        """Request that parked events are skipped for good. The events that wait for them are applied, as by `replay`.
+        """Request that parked events are skipped permanently. Later events of their streams are then applied.
 
         Args:
             database: The view's database, as an SQLAlchemy URL or engine.

@@ -1,7 +1,7 @@
 """Tracks a running projection's position, lag and errors, and serves them over HTTP.
 
 The lag counts events rather than offsets, and is measured once a second. It is only an upper bound if the checkpoint
-has moved since, or if the backlog is too large to count.
+has moved since the last measurement, or if the backlog is too large to count.
 
 The warning about an edited view appears among the errors, but does not affect the state or the health check.
 """
@@ -29,7 +29,8 @@ from moldau.worker.failures import LastFailure, reported_error
 from moldau.worker.rest import RestRoute
 
 _END_EVERY_S = 1.0
-_COUNTED_OFFSETS_MAX = 5000  # counting reads the backlog a second time, which must not slow down a rebuild
+# A larger backlog is not counted exactly, because reading it a second time would slow down a rebuild.
+_COUNTED_OFFSETS_MAX = 5000
 _COUNTED_PAGES_MAX = 8
 
 
@@ -45,7 +46,8 @@ class _Backlog(NamedTuple):
 class ProjectionStatus:
     """The status of a running projection. The event loop updates it, and the HTTP listener's threads read it.
 
-    With several stores, `topic` is the first, and positions list the partitions of one store after the other.
+    If the projection reads several stores, `topic` is the first store's topic, and a position is the concatenation of
+    all stores' offsets.
     """
 
     def __init__(self, name: str, topic: str, tables: Sequence[str], other_topics: Sequence[str] = ()) -> None:
@@ -53,10 +55,10 @@ class ProjectionStatus:
         self._position: Sequence[int] = ()
         self._backlog = _Backlog()
         self._events = self._parked = 0
-        self._first_partitions: dict[str, int] = {}  # by topic, as an index into positions
+        self._first_partitions: dict[str, int] = {}  # the index of each topic's first partition in a position
         self._rate: float | None = None
         self._retried: PipelineError | None = None
-        self.edits = ""  # the warning that other code has built the view
+        self.edits = ""  # a warning if the view's code has changed since the view was built
         self._outages: dict[str, PipelineError | None] = {}
         self.last_failure = LastFailure(0, ProjectionReport)  # replaced once the port is known
 
@@ -119,6 +121,7 @@ class ProjectionStatus:
         )
 
     def _with_last_failure(self) -> ProjectionReport:
+        """Return the status report, with the previous run's error if that is still relevant."""
         return self.last_failure.added_to(self.report(), self._is_past)
 
     def _is_past(self, record: RecordPosition | None) -> bool:
@@ -151,7 +154,7 @@ async def _backlog(log: EventLog, position: Sequence[int], end: Sequence[int]) -
         while reached[partition] < last and pages_left:
             page, pages_left = await log.fetch(partition, reached[partition]), pages_left - 1
             if page.next_offset <= reached[partition]:
-                break  # an open transaction
+                break  # An open transaction blocks further reading.
             events += sum(event.offset < last and not event.stream.startswith(RECEIPT_PREFIX) for event in page.events)
             reached[partition] = page.next_offset
     unread = _offsets_between(reached, end) or 0

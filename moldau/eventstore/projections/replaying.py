@@ -26,7 +26,8 @@ class Replay:
 
     def __init__(self, intake: Intake, view: ViewDatabase, bridge: Bridge) -> None:
         self._intake, self._view, self._bridge = intake, view, bridge
-        self._page: dict[tuple[str, int, int], StoredEvent] = {}  # held events tend to be close together
+        # The last fetched page. It is cached, because parked events tend to be close together.
+        self._page: dict[tuple[str, int, int], StoredEvent] = {}
 
     async def run(self) -> None:
         """Replay or discard each requested event. An event that fails again stays parked."""
@@ -41,6 +42,7 @@ class Replay:
                 log_parked(self._intake, row.stream, row.stream_version, error)
 
     def _next(self) -> Any:
+        """Return the next parked row whose replay or discard was requested, or None."""
         with self._view.database.transaction() as connection:
             return self._intake.parked.next_requested(connection)
 

@@ -1,7 +1,7 @@
 """Checks a view against its stores and its current handlers before it resumes.
 
-- If a skipped event type now has a handler, the view rewinds to apply those events. This is safe only if nothing in the
-  partition was applied or parked since. Otherwise, the view must be rebuilt.
+- If a skipped event type now has a handler, the view rewinds to apply those events. This is safe only if no later event
+  of the partition was applied or parked. Otherwise, the view must be rebuilt.
 - A newly added `Deleted` handler first gets the deletions that the view has already passed.
 - If the store no longer has the last record that the view read, `EventsLost` is raised.
 """
@@ -31,13 +31,14 @@ class Resumer:
 
     def __init__(self, intake: Intake, input: Input) -> None:
         self._intake, self._input, self._log = intake, input, input.store.parts.log
-        self._checked: set[tuple[str, str, int, int]] = set()  # skipped types that this release does not handle either
+        # The skipped event types that were already checked, and that the current code does not handle either.
+        self._checked: set[tuple[str, str, int, int]] = set()
 
     async def resume(self, source: Source, checkpoint: Position, *, is_recorded: bool) -> list[Recorded]:
         """Update `source`, the record of what the view has read, and return any missed deletions to apply.
 
-        `checkpoint` is ahead of `source` if an earlier release of Moldau has advanced it. It can also be ahead if the
-        lineage is not stored (`is_recorded` is false), and then no deletions are returned.
+        `checkpoint` is ahead of `source` if an earlier release of Moldau has advanced it, or if `source` is not stored
+        in the database. In the second case, `is_recorded` is false and no deletions are returned.
 
         Raise EventsLost if the store has lost events, and StoreError if the view needs a rebuild or a handler.
         """
@@ -81,7 +82,7 @@ class Resumer:
         ]
         for first, name, decoded, partition in sorted(skipped):
             if first >= source.position.offsets[partition]:
-                continue  # it will be read again
+                continue  # The view was already rewound to before this event.
             if (offset := await self._first_missed(source, name, decoded, partition, first)) is None:
                 continue
             place = f"offset {offset} of {source.topic}-{partition}"
@@ -101,11 +102,12 @@ class Resumer:
         """
         input = self._input
         kind = input.codec.class_of(decoded)
-        is_sample = decoded == DROPPED or (kind is not None and not input.handles(kind))  # one event tests the upcaster
-        # An upcaster may return a handled type for some events, or as one of several parts. These were not skipped.
+        # If the earlier result still needs no handler, decode only one event, to test whether the upcaster has changed.
+        is_sample = decoded == DROPPED or (kind is not None and not input.handles(kind))
+        # An upcaster may turn one stored type into several types. Exclude the types that the view has already applied.
         applied = set() if decoded in (name, UNKNOWN, DROPPED) else source.applied.get(name, {}).keys() - {decoded}
         if applied and name not in input.codec.upcast:
-            return None  # this older code lacks the upcaster with which newer code has split these events
+            return None  # Newer code split these events with an upcaster that this code lacks, so skip the check.
         if is_sample:
             stop = first + 1
         else:
@@ -115,7 +117,7 @@ class Resumer:
         while reader.offset < stop:
             page = await reader.read(advances=True)
             if page.start_offset > first and not is_sample:
-                return first  # trimmed, so nothing shows that the view is complete
+                return first  # Retention has deleted the events, so assume that the view needed them.
             for stored in page.events:
                 if stored.offset >= stop or input.codec.type_of(stored) != name:
                     continue
@@ -132,7 +134,7 @@ class Resumer:
     async def _missed_deletions(self, source: Source, gaps: Mapping[int, int]) -> list[Recorded]:
         """Return the `Deleted` events that the view has passed without handling them.
 
-        Applying them late does not break any stream's order, because each is its stream's last event.
+        It is safe to apply them late, because a `Deleted` event is always the last event of its stream.
         """
         input, late = self._input, list[Recorded]()
         is_handled = input.handles(Deleted)

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.eventstore")
 
 EVENTS_PER_TRANSACTION = 1000
-SWITCH_LAG_MAX = 5000  # offsets; a build that is further behind has not caught up
+SWITCH_LAG_MAX = 5000  # A build may replace the live version once it is at most this many offsets behind.
 
 _FIRST_PAUSE_S = 0.5
 _LONGEST_PAUSE_S = 30.0
@@ -94,7 +94,7 @@ class ProjectionRunner:
 
     async def _run_with_retries(self) -> None:
         """Apply events, and switch to a finished build. Retry after checkpoint conflicts and outages."""
-        # A switch that keeps failing must back off, although the build commits between its attempts.
+        # Switches have their own backoff, so that successful commits between failed switches do not reset the delay.
         of_events, of_switch = (Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S) for _ in range(2))
         while True:
             backoff = of_events
@@ -142,7 +142,8 @@ class ProjectionRunner:
             await self.bridge.call(view.mark_lost)
             raise lost_events(self.name, error) from None
         except EventsDeleted as error:
-            # Raises CheckpointConflict if another process applied them in time.
+            # Check the checkpoint with an empty change. This raises CheckpointConflict if another process applied the
+            # events before they were deleted.
             await self.bridge.call(partial(view.advance, lambda *_: ()))
             raise EventsDeleted(
                 f"the view {self.name} would miss events: {error}. Restore a backup that has them, or "
@@ -160,7 +161,8 @@ class ProjectionRunner:
             if not source.code or (self.keep_state and self._is_starting):
                 self._inputs[topic_id].code.adopt(source)
             checkpoint = view.position(topic_id) if topic_id in view.lineage.sources else source.position
-            self._inputs[topic_id].store.parts.begin(checkpoint)  # the number of partitions may have changed
+            # Validate the checkpoint, because the number of partitions may have changed.
+            self._inputs[topic_id].store.parts.begin(checkpoint)
             late += await self._resumers[topic_id].resume(source, checkpoint, is_recorded=bool(view.stores_lineage))
 
         def change(_connection: Connection, lineage: Lineage) -> Sequence[Recorded]:
@@ -171,7 +173,10 @@ class ProjectionRunner:
             await self.bridge.call(partial(view.advance, change))
 
     async def _report_edits(self) -> None:
-        """Warn if other code has built the view. Raise ViewOutdated instead if this run rebuilds it."""
+        """Warn if the view's code has changed since the view was built.
+
+        If this run may rebuild the view automatically, raise ViewOutdated instead.
+        """
         sources, warning = self.view.lineage.sources, ""
         if edits := {edit for topic_id, input in self._inputs.items() for edit in input.code.edits(sources[topic_id])}:
             warning = (
@@ -232,8 +237,8 @@ class ProjectionRunner:
     async def _commit_or_park(self, chunk: Chunk) -> None:
         """Commit a chunk. If a handler fails and parking is enabled, bisect the chunk and park the failing record.
 
-        Savepoints would not work: they cannot isolate one event of a batch handler, and an ORM session rolls back past
-        them.
+        Savepoints cannot be used instead. They cannot isolate one event of a batch handler, and an ORM session's
+        rollback undoes the whole transaction.
         """
         try:
             await self._commit(chunk)
@@ -270,7 +275,8 @@ class ProjectionRunner:
             span.end()
         self._report(count)
         if self.view.building and self.view.database.engine.dialect.name == "sqlite":
-            # SQLite has one write lock and no queue for it: leave gaps for the live version.
+            # Pause so that the live version can write too. SQLite has a single write lock, and does not grant it
+            # fairly.
             await asyncio.sleep((time.monotonic() - begun_s) / 3)
 
     async def _switch(self) -> None:
@@ -278,7 +284,8 @@ class ProjectionRunner:
         try:
             await self.bridge.call(partial(self.view.switch, self._catch_up))
         except Exception as error:
-            # The build continues and meets the same problem outside the switch, where it can park the event or stop.
+            # Ignore handler failures and lost events here. The build resumes and gets the same error again, and can
+            # then park the event or stop.
             if FAILED_EVENT not in vars(error) and not isinstance(error, EventsLost):
                 raise
         else:
@@ -308,5 +315,6 @@ class ProjectionRunner:
 
 
 def _record_of(event: Recorded, topic: str, chunk: Chunk) -> RecordPosition:
+    """Return the topic, partition and offset of the record that an event was decoded from."""
     stored = next(stored for stored, events in chunk.records if any(part is event for part in events or ()))
     return RecordPosition(topic, stored.partition, stored.offset)

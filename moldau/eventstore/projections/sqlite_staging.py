@@ -41,7 +41,7 @@ class SQLiteStaging:
     def create(self, live: Sequence[str]) -> None:
         """Create the new version's empty tables and indexes under prefixed names."""
 
-        # Index names are unique in the whole file.
+        # Indexes need the prefix too, because their names must be unique in the whole database.
         def prefix_index(*call: Any) -> tuple[str, Any]:
             _, _, statement, parameters, *_ = call
             if match := _BEFORE_INDEX_NAME.match(statement):
@@ -69,7 +69,7 @@ class SQLiteStaging:
         hidden = [_HIDDEN + name for name in self._swap_in(live)]
         self._require_unreferenced(hidden)
         self._drop_tables(hidden)
-        # Renaming made the user's views and triggers follow the old tables.
+        # Recreate the user's views and triggers, because the renaming has made them refer to the old tables.
         after = self._objects("view", "trigger")
         changed = [key for key, sql in after.items() if _HIDDEN in sql]
         for kind, name in changed:
@@ -90,8 +90,9 @@ class SQLiteStaging:
         self._drop_tables([name for _, name in self._objects("table") if name.startswith(self._prefix)])
 
     def _swap_in(self, live: Sequence[str]) -> list[str]:
-        """Hide the live tables, give the staged tables their names, and return the original names of the
-        hidden ones.
+        """Rename the live tables out of the way, and give the staged tables the live names.
+
+        Return the original names of the live tables that were renamed.
         """
         existing = [name for _, name in self._objects("table")]
         hidden = [name for name in live if name in existing]
@@ -103,6 +104,7 @@ class SQLiteStaging:
         return hidden
 
     def _require_unreferenced(self, hidden: Sequence[str]) -> None:
+        """Raise StoreError if a table outside the view has a foreign key to one of the `hidden` tables."""
         references = self._connection.exec_driver_sql(
             "SELECT t.name, k.\"table\" FROM sqlite_master t, pragma_foreign_key_list(t.name) k WHERE t.type = 'table'"
         )
@@ -114,7 +116,7 @@ class SQLiteStaging:
                 )
 
     def _drop_tables(self, parents_first: Sequence[str]) -> None:
-        self._run("PRAGMA defer_foreign_keys = ON")  # until the commit
+        self._run("PRAGMA defer_foreign_keys = ON")  # Check foreign keys only at the commit.
         for name in reversed(parents_first):
             self._run(f"DROP TABLE {quoted(name)}")
 

@@ -1,4 +1,4 @@
-"""Prevents a handler from ending the view's transaction, which also holds the checkpoint and earlier events.
+"""Prevents a handler from ending the transaction that it shares with other events and the checkpoint.
 
 A commit or rollback raises `StoreError`, and nothing of that transaction is stored. A commit directly on the driver's
 connection cannot be prevented.
@@ -36,7 +36,8 @@ def guarding(connection: Connection) -> Iterator[None]:
     sqlite = connection.connection.driver_connection if connection.dialect.name == "sqlite" else None
 
     def reject_commit() -> None:
-        connection.connection.rollback()  # SQLAlchemy assumes that a commit that raises has ended the transaction
+        # Roll back explicitly, because SQLAlchemy assumes that a failed commit has ended the transaction.
+        connection.connection.rollback()
         raise TransactionEnded
 
     def checked(execute: Callable[..., Any]) -> Callable[..., Any]:

@@ -1,7 +1,8 @@
 """Manages the versions of a view: a new version is built beside the live one, and then replaces it.
 
-An interrupted build resumes. A switch discards the builds of lower versions. Old tables are dropped, because they would
-keep the data of forgotten subjects, so a revert must build the old version again.
+An interrupted build resumes at the next run. A switch to a new version discards the builds of lower versions. It also
+drops the old tables, which would otherwise keep erased personal data. A revert must therefore build the old version
+again.
 
 Moldau before 0.3 did not record a view's tables. For such a view, every table that the new version names is assumed to
 belong to it.

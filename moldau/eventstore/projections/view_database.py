@@ -79,7 +79,7 @@ class ViewDatabase:
         self.lineage = Lineage({})
         self.stores_lineage: bool | None = None
         self._is_recorded = False
-        self.opened = False  # has connected at least once, which proves that the URL is right
+        self.opened = False  # whether a connection has ever succeeded, which proves that the URL is right
         self.building = False
 
     def open(self, unread: Lineage, *, rebuild: bool, revert: bool = False, parks: bool = False) -> None:
@@ -112,13 +112,17 @@ class ViewDatabase:
         try:
             self._recreate(stored_topic, unread, rebuild=rebuild)
         except RowSecurityMissing:
-            with self.database.transaction() as connection:  # the next run must check again that the tables are empty
+            # Unregister the view, so that the next run checks again that the tables are empty.
+            with self.database.transaction() as connection:
                 connection.execute(PROJECTIONS.delete().where(self._row, PROJECTIONS.c.position == REBUILDING))
             raise
         self._record_tables()
 
     def position(self, topic_id: str) -> Position:
-        """Return the checkpoint for one store. It is ahead of the lineage if an earlier release has advanced it."""
+        """Return the view's checkpoint for one store.
+
+        The checkpoint row takes precedence over the lineage, because earlier releases update only that row.
+        """
         topic, position = self._checkpoint
         return position if topic == topic_id else self.lineage.sources[topic_id].position
 
@@ -224,7 +228,8 @@ class ViewDatabase:
 
     def _require_replaceable(self, connection: Connection, live: int, built: Lineage | None) -> None:
         """Run the `check_upgrade` hook before this version replaces a lower one."""
-        is_checked = self.stores_lineage and live < self._version.number  # a revert is meant to lose newer types
+        # Do not check a revert, because an older version is expected to skip newer event types.
+        is_checked = self.stores_lineage and live < self._version.number
         if is_checked and (theirs := LineageRow(self._name, live).read(connection)):
             self._check_upgrade(theirs, built)
 
@@ -234,7 +239,8 @@ class ViewDatabase:
         if topic == LOST:
             raise lost_events(self._name)
         lineage = self._lineage_row.read(connection) if self.stores_lineage else self.lineage
-        if lineage is None or not lineage.leads_to(topic, position):  # an earlier release has built or rebuilt it
+        # The lineage is missing or outdated if an earlier release of Moldau has built or rebuilt the view.
+        if lineage is None or not lineage.leads_to(topic, position):
             if topic == EXTENDED:
                 raise StoreError(
                     f"the view {self._name} has several stores or parked events, but no readable row in "
@@ -271,7 +277,8 @@ class ViewDatabase:
                 with self._version.redirected(connection) if self.building else nullcontext(), guarding(connection):
                     self._apply(connection, events)
                     require_same_types(connection, self._tables, (self._name, self._version.number, self.building))
-            # These writes come last, because they fail if the database has rolled back after an ignored error.
+            # Write the lineage and the checkpoint last. These writes then fail if a handler has ignored an error that
+            # aborted the transaction.
             if revision and not self._lineage_row.write(connection, revision, lineage):
                 raise TransactionEnded
             self._move_checkpoint(connection, self._checkpoint, checkpoint)
@@ -324,7 +331,8 @@ class ViewDatabase:
     def _prepare_lineage(self, *, parks: bool, is_needed: bool) -> bool:
         """Create the tables for the lineage and parked events, and return whether they are writable.
 
-        A failure raises StoreError only if `is_needed`, so that a role set up for earlier releases can still run.
+        A failure raises StoreError if `is_needed` is true. Otherwise it only logs a warning, so that a database role
+        that was set up for an earlier release still works.
         """
         for table in (LINEAGE, PARKED) if parks else (LINEAGE,):
             try:
@@ -345,6 +353,7 @@ class ViewDatabase:
         return True
 
     def _create(self, table: Table) -> None:
+        """Create one of Moldau's own tables if it does not exist."""
         try:
             with self.database.transaction() as connection:
                 self.opened = True
@@ -360,7 +369,7 @@ class ViewDatabase:
 
         Raise StoreError if its tables already hold rows, because that data belongs to someone else.
         """
-        # The row comes first: once it is ours, no other process of this view creates or fills the tables.
+        # Insert the row first, which stops other processes of this view from creating or filling the tables.
         row = {"name": self._name, "topic": versioned("", self._version.number), "position": REBUILDING}
         try:
             connection.execute(PROJECTIONS.insert().values(row))

@@ -1,8 +1,8 @@
 """Waits until a view contains a write, by polling the checkpoint of its live version.
 
 Only the database is read. The wait continues while the write is parked, or is known to have been skipped by an older
-release of the projection. If the view has read a different write at the same offset, the store has lost one of them,
-and `EventsLost` is raised.
+release of the projection. If the view has read a different write at the same offset, the store must have lost one of
+the two writes, and `EventsLost` is raised.
 """
 
 from __future__ import annotations
@@ -85,6 +85,7 @@ class ViewWaiter:
         return min(self._pause_s, left_s)
 
     def _is_reached(self) -> bool:
+        """Return whether the view contains the write. If not, remember the reason for the timeout message."""
         try:
             self._obstacle = self._look() or self._check_lineage()
         except DatabaseUnavailable as error:
@@ -101,7 +102,7 @@ class ViewWaiter:
         with (
             suppress(DBAPIError),
             self._database.transaction() as connection,
-        ):  # the table, or the right, may be missing
+        ):  # Ignore database errors, because the lineage table may be missing or unreadable.
             if (live := read_live(connection, self._view)) is not None:
                 lineage = LineageRow(self._view, live.version).read(connection)
         source = None if lineage is None else lineage.sources.get(wanted.topic_id)
@@ -113,7 +114,7 @@ class ViewWaiter:
                 "lost events, as after a restore or an unclean election. Read the stream, and repeat the write if it "
                 "is missing. If it is there, rebuild the view"
             )
-        # The write was certainly skipped only if the view has applied nothing since the skip.
+        # Report a skip only if the view has applied no later event. Otherwise the write itself may have been applied.
         unapplied = [range(source.settled.get(partition, 0), end) for partition, end in enumerate(wanted.offsets)]
         for name, types in source.skipped.items():
             for decoded, offsets in types.items():
@@ -128,7 +129,7 @@ class ViewWaiter:
             with self._database.transaction() as connection:
                 return self._find_obstacle(connection)
         except DBAPIError:
-            # The projection may not have run yet, or has created the table just now.
+            # The checkpoint table may have been missing. Retry if the projection has created it meanwhile.
             with self._database.transaction() as connection:
                 exists = inspect(connection).has_table(PROJECTIONS.name)
                 return self._find_obstacle(connection) if exists else _NO_CHECKPOINT

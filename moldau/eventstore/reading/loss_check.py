@@ -1,10 +1,12 @@
 """Checks that a partition still has the records that a reader has seen.
 
-Topic ids survive a restore, and offsets and leader epochs can repeat after one. A reader therefore keeps an anchor, the
-checksum of the last record that it used, and looks that record up whenever it reconnects.
+After a restore from a backup, the topic id is the same, and new records can reuse old offsets and leader epochs. A
+reader therefore keeps an anchor, the checksum of the last record that it used, and looks that record up whenever it
+reconnects.
 
-Without an anchor, only a shorter log is detected. A record that retention has deleted cannot be checked. A record of a
-deleted stream can be checked only if it was among the stream's last 10,000 events.
+Without an anchor, a loss is detected only if the log ends before the reader's offset. A record that retention has
+deleted cannot be checked. A record of a deleted stream can be checked only if it was among the stream's last 10,000
+events.
 """
 
 from __future__ import annotations
@@ -39,7 +41,8 @@ async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | 
 
     The log must reach `offset`, and must have no other record between the anchor's record and `offset`.
     """
-    await log.end(partition)  # it fails until a new leader's high watermark is current
+    # This request fails while a new leader's high watermark is outdated, which prevents a false alarm.
+    await log.end(partition)
     first, stop = (offset, offset) if anchor is None else (anchor.offset, max(offset, anchor.offset + 1))
     try:
         page = await log.fetch(partition, first)
@@ -56,7 +59,7 @@ async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | 
         is_same = len(records) == 1 and Anchor.of(records[0]) == anchor
         return is_same and await _last_between(log, partition, page.next_offset, stop) is None
     if page.start_offset > anchor.offset:
-        return True  # trimmed, which readers report if they needed those records
+        return True  # Retention has deleted the anchor's record, which does not count as a loss.
     return any(had_record(listed, anchor) for listed in (await log.deleted_since(partition, first)).streams.values())
 
 
@@ -72,6 +75,7 @@ async def anchor_before(log: Pages, partition: int, offset: int) -> Anchor | Non
 
 
 async def _last_between(log: Pages, partition: int, offset: int, stop: int) -> StoredEvent | None:
+    """Return the last record from `offset` up to, but not including, `stop`. Return None if there is none."""
     last = None
     while offset < stop:
         page = await fetch_past(log, partition, offset)

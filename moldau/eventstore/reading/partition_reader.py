@@ -16,7 +16,8 @@ from moldau.eventstore.reading.loss_check import anchor_before, fetch_past, has_
 
 WAIT_S = 10.0
 
-# A file or a remote object cannot be read. It may be repaired, but the reader must not look idle meanwhile.
+# These errors mean that the broker cannot read a file or a remote object. The reader keeps retrying, but reports the
+# error so that it does not look idle.
 _UNREADABLE = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.REQUEST_TIMED_OUT)
 
 logger = logging.getLogger("moldau.eventstore")
@@ -25,9 +26,11 @@ logger = logging.getLogger("moldau.eventstore")
 class PartitionReader:
     """Reads one partition in order, and raises EventsLost if records that it has used disappear.
 
-    `offset` is the next offset to read. `anchor` identifies the newest record that the pages so far depend on, and
-    `basis` is the anchor for the start of the last page. Either can be a deletion ahead of `offset`, because losing
-    that deletion would bring back hidden events. A failed read does not move the offset.
+    `offset` is the next offset to read. A failed read does not change it.
+
+    `anchor` identifies the newest record that the pages read so far depend on. `basis` is the same, but for the start
+    of the last page. This record can be a stream's deletion after `offset`: the reader has hidden that stream's events,
+    which is correct only while the deletion exists.
     """
 
     def __init__(self, parts: StoreParts, log: EventLog, partition: int, offset: int, anchor: Anchor | None) -> None:
@@ -38,7 +41,7 @@ class PartitionReader:
         self._unreadable = parts.unreadable
         self._log = log
         self._verified: int | None = None  # the log's `interruptions` at the last check
-        self._deleted: dict[str, Anchor] = {}  # the streams whose marker is still ahead
+        self._deleted: dict[str, Anchor] = {}  # deleted streams whose deletion marker has not been read yet
         self._deleted_until = 0
 
     async def verify(self) -> None:

@@ -1,4 +1,7 @@
-"""An LRU cache of the stored events of streams whose state cannot be cached, so that a load fetches only new events."""
+"""An LRU cache of stored events, which lets a load fetch only a stream's new events.
+
+It is used for streams whose state is mutable or large, and so cannot be cached itself.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ _EVENT_OVERHEAD = 400  # bytes of Python objects per event
 
 
 def size_of(events: Sequence[StoredEvent]) -> int:
+    """Estimate the memory that the events use, in bytes."""
     return sum([len(event.data) + len(event.metadata) for event in events]) + len(events) * _EVENT_OVERHEAD
 
 

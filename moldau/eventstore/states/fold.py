@@ -17,6 +17,7 @@ S = TypeVar("S")
 
 
 def evolve(decider: Decider[Any, S], state: S, events: Iterable[Any]) -> S:
+    """Apply events to a state with the decider's `evolve`, and return the new state."""
     step = decider.evolve
     for event in events:
         state = step(state, event)
@@ -29,6 +30,7 @@ def evolve(decider: Decider[Any, S], state: S, events: Iterable[Any]) -> S:
 
 
 def initial_of(decider: Decider[Any, S]) -> Callable[[], S]:
+    """Return a function that creates the decider's initial state."""
     return lambda: sync_result(decider.initial(), "a decider's initial")
 
 
@@ -86,7 +88,7 @@ async def fold_stream(
     while fold.version < last:
         if not events:
             following = await read(fold.version)
-            if following.history != page.history:  # the folded events may be gone
+            if following.history != page.history:  # Start over, because the log has lost records during the read.
                 return await fold_stream(parts, decider, stream, start, upto=upto, time_ms=time_ms)
             events = following.events
         require_next(parts, stream, fold.version, events, last)

@@ -1,9 +1,10 @@
 """Loads the state of a stream, starting from a cached state, a snapshot or cached events.
 
-Only small immutable states are cached. Any other state is built twice for each command, because `decide` may change it.
+Only small immutable states are cached. Any other state is built twice for each command: once for `decide`, which may
+change it, and once to apply the new events.
 
-Long streams are read page by page. Only a transaction keeps all the events in memory that it needs to rebuild a mutable
-state.
+Long streams are read page by page, with a memory limit. The limit does not apply in a transaction, which keeps all the
+events that it needs to rebuild a mutable state.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class _Start(NamedTuple):
     events: Sequence[StoredEvent] = ()
     basis: object = None  # the `StreamPage.basis` at the time of caching
     snapshot: Snapshot | None = None
-    joined: bytes = b""  # as in `CachedEvents`
+    joined: bytes = b""  # the cached events as one JSON array, or empty
 
     @property
     def after(self) -> int:
@@ -122,7 +123,8 @@ class StateLoader:
         The command `id` and the queries in `others` are looked up in the same request. If they show that the command
         was already handled, the returned state is None.
 
-        `rebuilds` is the maximum number of calls of the result's `rebuild`. Giving it bounds the memory for events.
+        `rebuilds` is how often the caller will call the result's `rebuild` at most. If it is given, the memory for
+        events is limited. Otherwise all events that `rebuild` needs are kept.
         """
         parts = self._parts
         if parts.privacy is not None:
@@ -161,7 +163,8 @@ class StateLoader:
                 break
             replay.trim(state, events)
             page, *answers = await parts.log.read_streams([StreamQuery(stream, version, id=id), *others])
-            if page.basis != basis or page.version == DELETED_VERSION:  # the folded events may be gone
+            # Start over, because the events read so far may no longer be in the log.
+            if page.basis != basis or page.version == DELETED_VERSION:
                 return await self.load(decider, stream, id=id, others=others, rebuilds=rebuilds)
             require_next(parts, stream, version, events := list(page.events), page.version)
 

@@ -1,4 +1,7 @@
-"""Determines from annotations whether a state may be None. `Any` and a bare `None` do not count."""
+"""Determines whether a state is annotated as optional, such as `Account | None`.
+
+The annotations `Any` and `None` do not count as optional.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,7 @@ def annotation_of(function: Callable[..., Any], parameter: int | None = None) ->
         return Any
     source = inspect.unwrap(function.func if isinstance(function, functools.partial) else function)
     names = getattr(source, "__globals__", None) or getattr(inspect.getmodule(source), "__dict__", {})
-    try:  # resolve only this annotation: the others may use names that only a type checker imports
+    try:  # Resolve only this annotation, because the others may use names that are imported only for type checking.
         return typing.get_type_hints(types.SimpleNamespace(__annotations__={"state": annotation}), names)["state"]
     except (NameError, AttributeError, TypeError, SyntaxError):
         return annotation

@@ -26,7 +26,7 @@ from moldau.eventstore.states.snapshot_log import Restored, Snapshot, SnapshotLo
 from moldau.eventstore.states.snapshots import Snapshots
 
 PAUSE_S = 30.0  # how long lookups are skipped after a failure, and the minimum time between warnings
-WAITING_MAX = 1000  # queued streams; if the queue is full, the stream's next load tries again
+WAITING_MAX = 1000  # the maximum number of streams that are queued for a snapshot
 CLOSE_WAIT_S = 5.0
 _ENTRY_BYTES = 500
 
@@ -36,7 +36,10 @@ _Key = tuple[Snapshots, str]
 
 
 class _Known(NamedTuple):
-    """The newest snapshot that this process has seen, and the version from which the next one is counted."""
+    """The newest snapshot of a stream that this process has seen.
+
+    The next snapshot is due `every` events after `version`.
+    """
 
     snapshot: Snapshot | None
     version: int
@@ -98,7 +101,10 @@ class SnapshotKeeper:
             self._worker = asyncio.create_task(self._write_waiting(), context=Context())
 
     async def close(self) -> None:
-        """Wait briefly for queued snapshots, and close the log. A short-lived process would otherwise write none."""
+        """Wait briefly for queued snapshots to be written, and close the log.
+
+        Without the wait, a short-lived process would never write a snapshot.
+        """
         self._closed = True
         try:
             if self._worker is not None:
@@ -136,6 +142,7 @@ class SnapshotKeeper:
             return None
 
     async def _write_waiting(self) -> None:
+        """Write the queued snapshots one by one. Failures are only logged."""
         while self._waiting:
             settings, stream = key = next(iter(self._waiting))
             decider, version = self._waiting.pop(key)
@@ -145,7 +152,8 @@ class SnapshotKeeper:
                 self._note(key, await self._write(decider, settings, stream, version))
             except Exception as error:  # noqa: BLE001 - a snapshot is optional
                 known = self._known.get(key)
-                self._note(key, _Known(known and known.snapshot, version))  # avoids a retry on every command
+                # Postpone the next snapshot, so that a failing write is not retried on every command.
+                self._note(key, _Known(known and known.snapshot, version))
                 self._warn(settings, "written", error)
 
     async def _write(self, decider: Decider[Any, Any], settings: Snapshots, stream: str, version: int) -> _Known:
@@ -153,7 +161,7 @@ class SnapshotKeeper:
         latest, count = await self._log.latest(settings, stream)
         fold = await fold_stream(self._parts, decider, stream, await self._log.restore(settings, latest))
         if fold.start is not None and fold.version - fold.start.snapshot.version < settings.every:
-            return _Known(fold.start.snapshot, fold.start.snapshot.version)  # another process has written it
+            return _Known(fold.start.snapshot, fold.start.snapshot.version)  # A recent snapshot already exists.
         snapshot = await self._snapshot_of(settings, fold)
         if snapshot is None:
             return _Known(None, version)
@@ -164,7 +172,10 @@ class SnapshotKeeper:
         return _Known(snapshot, snapshot.version)
 
     async def _snapshot_of(self, settings: Snapshots, fold: Fold) -> Snapshot | None:
-        """Encode a folded state as a snapshot. Return None if it has no new events or a subject was forgotten."""
+        """Encode a state as a snapshot, and encrypt it if it contains personal data.
+
+        Return None if there are no new events, or if some of that personal data has just been erased.
+        """
         if fold.last is None:
             return None
         packed: bytes | None = zlib.compress(settings._codec.encode(fold.state), 1)
@@ -178,7 +189,7 @@ class SnapshotKeeper:
         now = time.monotonic()
         if now >= self._no_warnings_until.get((settings.name, action), 0):
             self._no_warnings_until[settings.name, action] = now + PAUSE_S
-            # The text of an error in the user's code may contain personal data.
+            # For an error in the user's code, log only its class, because its text may contain personal data.
             why = error if isinstance(error, MoldauError) else type(error).__name__
             logger.warning(
                 "A snapshot %r of %s could not be %s, so loads read more events: %s",

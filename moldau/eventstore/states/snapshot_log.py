@@ -42,7 +42,9 @@ class Snapshot(msgspec.Struct, frozen=True, tag=SNAPSHOT_TYPE):
     latest_ms: int
     state: bytes
     sealed: bool = False
-    event_fields: dict[str, int] = {}  # the writer's `fields_checksum` by type; earlier releases stored none
+    # A checksum of each event type's field names at the time of writing. It is empty in snapshots from earlier
+    # releases.
+    event_fields: dict[str, int] = {}
 
     def continues(self, page: StreamPage) -> bool:
         """Return whether the stream still has the events that this snapshot was built from.
@@ -95,7 +97,7 @@ class SnapshotLog:
         while low <= high:
             middle = (low + high) // 2
             snapshot = _parse(await self._read(StreamQuery(key, middle - 1, middle, limit=1)))
-            if snapshot is None or fits(snapshot):  # retention deletes the oldest
+            if snapshot is None or fits(snapshot):  # A missing snapshot has expired, so search among the newer ones.
                 best, low = snapshot or best, middle + 1
             else:
                 high = middle - 1
@@ -143,7 +145,8 @@ class SnapshotLog:
         task = self._opening
         if task is None or (task.done() and (task.cancelled() or task.exception())):
             task = self._opening = asyncio.create_task(self._open(), context=Context())
-            task.add_done_callback(lambda done: done.cancelled() or done.exception())  # its callers may have left
+            # Retrieve the exception, so that asyncio does not log it if all callers were cancelled.
+            task.add_done_callback(lambda done: done.cancelled() or done.exception())
         return await asyncio.shield(task)
 
     async def _open(self) -> EventLog:
@@ -165,6 +168,7 @@ class SnapshotLog:
 
 
 def _parse(page: StreamPage) -> Snapshot | None:
+    """Decode the first record of a page as a snapshot. Return None if it is missing or invalid."""
     with contextlib.suppress(IndexError, msgspec.MsgspecError, UnicodeError):
         return msgspec.json.decode(page.events[0].data, type=prepared(Snapshot))
     return None

@@ -39,7 +39,7 @@ class StateCache:
     def get(self, decider: Decider[Any, Any], stream: str) -> CachedState | None:
         try:
             return self._kept.get((decider, stream))
-        except TypeError:  # unhashable functions
+        except TypeError:  # A decider with unhashable functions is never cached.
             return None
 
     def touch(self, decider: Decider[Any, Any], stream: str) -> None:

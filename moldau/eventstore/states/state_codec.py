@@ -22,7 +22,8 @@ from moldau.eventstore.states.state_types import fingerprint
 from moldau.worker.class_fields import attribute_names, fields_of, is_pydantic
 
 _EQUAL_BY_VALUE = frozenset({type(None), bool, int, str, bytes, date, timedelta, UUID})
-_EQUAL_BY_REPR = frozenset({float, Decimal})  # `==` ignores precision and the sign of zero
+# These types are compared by `repr`, because `==` ignores precision and the sign of zero.
+_EQUAL_BY_REPR = frozenset({float, Decimal})
 _MISSING = object()
 
 
@@ -109,7 +110,7 @@ def _same_shape(one: Any, other: Any) -> bool:
         return bool(one == other)
     if isinstance(one, list | tuple | dict):
         return len(one) == len(other)
-    # An object may keep its value where no attribute shows it.
+    # Use `==` for an object without declared fields, because its attributes may not show its whole value.
     return fields_of(one.__class__) is not None or bool(one == other)
 
 

@@ -60,7 +60,8 @@ def _class_details(info: Any) -> str:
     if is_pydantic(kind):
         apply_to_models(kind, set())
         enums = [part for part in annotation_parts(kind, set(), deep=True) if isinstance(part, EnumType)]
-        names = sorted(",".join(enum.__members__) for enum in enums)  # the schema has only their values
+        # Add the names of enum members, because the JSON schema contains only their values.
+        names = sorted(",".join(enum.__members__) for enum in enums)
         return _constant(kind.model_json_schema()) + ";".join(names)
     if codec_of(kind) is None and not hasattr(kind, "__get_pydantic_core_schema__"):
         raise TypeError(
@@ -73,7 +74,8 @@ def _class_details(info: Any) -> str:
 def fields_checksum(event: type) -> int:
     """Return a checksum of the stored names of an event's fields, at any depth.
 
-    A release ignores fields that it does not know, so its snapshots are not valid for a release with other fields.
+    An application ignores event fields that it does not know. Its snapshots are therefore not valid for another version
+    of the application whose events have different fields.
     """
     classes = (part for part in annotation_parts(event, set(), deep=True) if isinstance(part, type))
     keys = sorted(str(field.key) for kind in set(classes) for field in resolved_fields(kind) or ())
@@ -96,14 +98,17 @@ def personal_markers(events: Iterable[type]) -> list[str]:
             left += [(f"{part.__name__}.{field.name}", field.annotation) for field in fields_of(part) or ()]
         elif (place, id(part)) not in aliases:
             aliased = [getattr(part, name, None) for name in ("__supertype__", "__value__")]
-            if any(aliased):  # it may be recursive
+            if any(aliased):  # Visit each type alias only once, because it may be recursive.
                 aliases.add((place, id(part)))
             left += [(place, inner) for inner in (*get_args(part), get_origin(part), *aliased) if inner is not None]
     return sorted(markers)
 
 
 def _constant(value: Any) -> str:
-    """Return a text for a value that is the same in every process. `repr` may depend on an address or the hash seed."""
+    """Return a text for a value that is the same in every process.
+
+    `repr` is not suitable, because it may depend on a memory address or the hash seed.
+    """
     if isinstance(value, Enum):
         return value.name
     if callable(value):

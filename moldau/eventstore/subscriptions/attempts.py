@@ -58,12 +58,13 @@ class Attempts:
         self.token = new_id()
         self.finished = 0  # deliveries that succeeded
         self._run = run
-        self._blocked = 0  # events that wait for room among the parked ones
+        self._blocked = 0  # the number of failed events that cannot be parked because of `max_parked`
         self._calls: set[asyncio.Future[None]] = set()  # this partition's part of `RunContext.calls`
         self._is_stopping = False
 
     @property
     def problem(self) -> str:
+        """A message if `max_parked` keeps events from being parked, or else an empty string."""
         if not self._blocked:
             return ""
         return f"max_parked ({self._run.options.max_parked}) is reached: replay or discard parked events"
@@ -93,9 +94,11 @@ class Attempts:
         options = self._run.options
         backoff = Backoff(options.backoff, options.max_backoff)
         while (error := await self._attempt(call)) is not None:
-            if isinstance(error, StoreClosed):  # a SyncStore rejects calls just before it cancels its jobs
+            if isinstance(error, StoreClosed):  # The store is closing, so wait for it to cancel this job.
                 await asyncio.sleep(options.stop_timeout)
-            if self._is_stopping:  # the shutdown may be the cause, so the next owner delivers the event again
+            # The shutdown may have caused the failure. Wait to be cancelled, and leave the event to the partition's
+            # next owner.
+            if self._is_stopping:
                 await asyncio.Future()
             pause_s, text = backoff.failed(), self._describe(error)
             self._report(subject, text, error, backoff.tries)
@@ -155,12 +158,13 @@ class Attempts:
             async with limit:
                 await call()
         except (KeyMissing, KeysUnavailable):
-            raise  # without the keys, every event would be parked
+            raise  # Stop instead of retrying, because without the keys every event would be parked.
         except NotHandlersFault as error:
             raise error.__cause__ or error from None
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - a handler may raise anything
             failure = error
-        # A handler may raise CancelledError without being cancelled, and may swallow its cancellation.
+        # Ask the task whether it was cancelled. The handler's outcome does not show that, because a handler may raise
+        # or swallow CancelledError.
         if (task := asyncio.current_task()) is not None and task.cancelling():
             raise asyncio.CancelledError
         if failure is not None and limit.expired():
@@ -205,6 +209,7 @@ class Attempts:
         return printable(text)
 
     def _report(self, subject: Parked, text: str, error: BaseException, attempt: int) -> None:
+        """Log a failed attempt, and record it in the subscription's status."""
         run = self._run
         record = None if subject.timeout else RecordPosition(run.parts.topic, subject.partition, subject.offset)
         run.status.attempt_failed(reported_error(text, record))
@@ -216,6 +221,7 @@ class Attempts:
 
 
 def _place(entry: Parked) -> str:
+    """Describe a parked event or timeout, for messages."""
     if entry.timeout:
         return f"timeout {entry.timeout!r} of process {entry.stream!r}"
     return f"version {entry.version} of stream {entry.stream!r}"

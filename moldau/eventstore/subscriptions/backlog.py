@@ -3,9 +3,9 @@
 There are two kinds. Held events wait for a parked event. Skipped events have a type that the running release does not
 know, and a later release with a handler for that type catches up on them, out of order.
 
-The entries are in the table `NAME/TOPIC_ID/PARTITION/backlog` of `TOPIC-parked`. It is separate from the table of
-parked events, where earlier releases would reject unknown entries and drop unknown fields. An entry is stored before
-the committed offset passes its event.
+The entries are in the table `NAME/TOPIC_ID/PARTITION/backlog` of `TOPIC-parked`. They cannot share the table of parked
+events, because earlier releases reject unknown entries and drop unknown fields there. An entry is stored before the
+committed offset passes its event.
 """
 
 from __future__ import annotations
@@ -48,7 +48,10 @@ class Held(msgspec.Struct, frozen=True, tag="held"):
 
 
 class Skipped(msgspec.Struct, frozen=True, tag="skipped", omit_defaults=True):
-    """Describes skipped events: those from `offset` on that match the other fields. An empty field matches anything."""
+    """Describes a set of skipped events.
+
+    The set has all events at or after `offset` with this type, stream and process. An empty field matches anything.
+    """
 
     offset: int
     event_type: str = ""
@@ -73,7 +76,8 @@ class Backlog:
     def __init__(self, run: RunContext, partition: int) -> None:
         self._run = run
         self._table = backlog_table(run, partition)
-        self._holds: dict[str, dict[str, tuple[int, int]]] = {}  # by lane and key: the order of the parked event
+        # For each blocked stream or process: the offset and part of each parked event that blocks it, by key.
+        self._holds: dict[str, dict[str, tuple[int, int]]] = {}
         self._due: dict[tuple[str, str, str], int] = {}  # the first offset to catch up on, by type, stream and process
         self._end = 0
 
@@ -88,11 +92,13 @@ class Backlog:
             if entry.holds_stream and run.process_id is None:
                 await self.hold(entry)
             elif entry.holds_stream and (follows_earlier_release or not self._table.get(entry.key)):
-                await self._add(Skipped(entry.offset, stream=entry.stream))  # older releases held the whole stream
+                # An earlier release held back the whole stream, so deliver its events again.
+                await self._add(Skipped(entry.offset, stream=entry.stream))
         for key, hold in list(self._table.items()):
             if isinstance(hold, Hold) and ledger.get(key):
                 self._holds.setdefault(hold.process, {})[key] = hold.offset, hold.part
-            elif isinstance(hold, Hold):  # after a crash, or a replay by an earlier release
+            # The event is no longer parked, but a crash or an earlier release left its hold behind.
+            elif isinstance(hold, Hold):
                 await self._add(Skipped(hold.offset + 1, process=hold.process))
                 await self._store({key: None})
         await self._forget_released()
@@ -125,8 +131,8 @@ class Backlog:
     async def skip_held(self, stored: StoredEvent) -> None:
         """Record a held event of an unknown type as skipped.
 
-        A subscription limits the entry to the event's stream, because another release may have handled the type's other
-        events. A process manager ignores repeats, and needs no such limit.
+        For a subscription, the entry covers only the event's stream, because another release may already have handled
+        this type in other streams. For a process manager, it covers all streams, because repeated events are ignored.
         """
         skipped = Skipped(stored.offset, self._run.parts.codec.type_of(stored))
         if not self._covers(skipped):
@@ -158,9 +164,11 @@ class Backlog:
         return known is not None and known.offset <= skipped.offset
 
     async def _add(self, skipped: Skipped) -> bool:
+        """Store an entry for skipped events, unless they are already recorded. Return whether it was stored."""
         return bool(await self._table.update(lambda: {} if self._covers(skipped) else {skipped.key: skipped}))
 
     async def _store(self, changes: Mapping[str, Entry | None]) -> None:
+        """Write the changes that differ from the table, in small batches. A value of None deletes its key."""
         needed = ((key, value) for key, value in changes.items() if self._table.get(key) != value)
         while chunk := dict(islice(needed, _CHANGES_PER_APPEND)):
             await self._table.update(chunk.copy)
@@ -207,6 +215,7 @@ class Backlog:
             await self._forget_released()
 
     async def _forget_released(self) -> None:
+        """Delete the entries of held events whose process is no longer blocked."""
         held = ((key, entry) for key, entry in self._table.items() if isinstance(entry, Held))
         await self._store({key: None for key, entry in held if entry.process not in self._holds})
 

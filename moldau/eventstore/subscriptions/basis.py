@@ -63,7 +63,8 @@ class Basis:
         self._topic = topic
         self._events = logs[topic]
         self._logs = {short_id(log): (name, log) for name, log in logs.items()}
-        # The key includes the log's `history`, so that a write after a loss does not overwrite the evidence.
+        # The newest written record by topic, partition and the log's loss counter. With the counter in the key, a later
+        # write cannot replace the entry of a lost record.
         self._written: dict[tuple[str, int, int], Written] = {}
         self._verified = self.epoch
         self._lock = asyncio.Lock()
@@ -96,6 +97,7 @@ class Basis:
                     self._verified = epoch
 
     async def require(self, places: Mapping[int, Place], written: Iterable[Written] = ()) -> None:
+        """Raise EventsLost if any of the read positions or written records is lost."""
         if loss := await self.loss(places, written):
             raise EventsLost(loss)
 

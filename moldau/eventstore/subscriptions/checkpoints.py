@@ -1,7 +1,8 @@
 """Stores a subscription's checkpoints in the stream `NAME/TOPIC_ID/PARTITION/checkpoints` of `TOPIC-parked`.
 
-A checkpoint is appended before each offset commit, and names the records that the offset depends on. The commit's
-metadata cannot hold it: earlier releases compare that metadata as a whole, and recovery needs older checkpoints too.
+A checkpoint is appended before each offset commit, and names the records that the offset depends on. It cannot be
+stored in the commit's metadata, because earlier releases expect that metadata to be unchanged, and because recovery
+needs older checkpoints too.
 """
 
 from __future__ import annotations
@@ -21,10 +22,11 @@ CHECKPOINT_TYPE = "moldau.checkpoint"
 class Checkpoint(msgspec.Struct, frozen=True, omit_defaults=True):
     """An offset of a subscription, with the records that it depends on.
 
-    `owner` is its writer's token. If the partition's recorded owner has another token, an earlier release of Moldau has
-    run since.
+    `owner` is the token of the worker that wrote the checkpoint. If the partition's current owner has another token, it
+    ran an earlier release of Moldau, which writes no checkpoints.
 
-    `undelivered` is the offset of a process manager's oldest parked or skipped event, whose step may come later.
+    `undelivered` is the offset of a process manager's oldest parked or skipped event, which may still be handled after
+    this checkpoint.
     """
 
     owner: str
@@ -61,7 +63,8 @@ class CheckpointLog:
             try:
                 await self._log.append(self._stream, [record], self._version, new_id())
             except Conflict:
-                last, version = await self._read(None)  # it may be our own, whose response was lost
+                # The conflict may be with this worker's own append, if the response to that append was lost.
+                last, version = await self._read(None)
                 if last is None or last.owner != checkpoint.owner:
                     raise Unreachable("another process has taken over the partition") from None
                 self.last, self._version = last, version
@@ -69,6 +72,7 @@ class CheckpointLog:
                 self.last, self._version = checkpoint, self._version + 1
 
     async def may_be_trimmed(self) -> bool:
+        """Return whether retention may have deleted old checkpoints."""
         (page,) = await self._log.read_streams([StreamQuery(self._stream, limit=0)])
         return page.start_offset > 0
 
@@ -91,6 +95,7 @@ class CheckpointLog:
         return best
 
     async def _read(self, version: int | None) -> tuple[Checkpoint | None, int]:
+        """Return the checkpoint at `version` (the latest for None), and the checkpoint stream's version."""
         (page,) = await self._log.read_streams([StreamQuery(self._stream, upto=version, limit=1, backwards=True)])
         if not page.events:
             return None, page.version

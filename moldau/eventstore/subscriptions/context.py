@@ -28,11 +28,11 @@ class RunContext:
     slots: asyncio.Semaphore  # limits concurrent handler calls
     last_offsets: Sequence[int] | None  # where a run with `once` ends
     skip_deleted: bool
-    is_private: bool  # error messages may quote personal values
+    is_private: bool  # whether to omit error messages, which may quote personal values
     basis: Basis
-    process_id: Callable[[Recorded], str | None] | None  # of a process manager
-    offsets: dict[int, int] = field(default_factory=dict)  # of the oldest unfinished event, in owned partitions
-    calls: set[asyncio.Future[None]] = field(default_factory=set)  # of running handlers; done when they return
+    process_id: Callable[[Recorded], str | None] | None  # maps an event to its process; only for process managers
+    offsets: dict[int, int] = field(default_factory=dict)  # the oldest unfinished offset in each owned partition
+    calls: set[asyncio.Future[None]] = field(default_factory=set)  # one future for each running handler call
 
     @property
     def once(self) -> bool:

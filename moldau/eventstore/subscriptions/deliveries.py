@@ -1,7 +1,8 @@
 """Turns a partition's records into deliveries for handlers, and finds the events that wait for a parked one.
 
 If an upcaster splits a record, each part is delivered, retried and parked separately. Parts are identified by their
-index. A changed number of parts keeps an event parked, but a changed order is not detected.
+index. If the upcaster later returns a different number of parts, a parked part cannot be replayed. A different order of
+the parts is not detected.
 """
 
 from __future__ import annotations
@@ -33,10 +34,12 @@ class Deliveries:
         self._backlog = backlog
 
     def is_wanted(self, stored: StoredEvent) -> bool:
+        """Return whether a record may be an event that has a handler."""
         run = self._run
         return not stored.stream.startswith(RECEIPT_PREFIX) and run.parts.codec.may_be(stored, run.types)
 
     def is_unknown(self, unwanted: StoredEvent) -> bool:
+        """Return whether a record without a handler is an event of a type that the store does not know."""
         codec = self._run.parts.codec
         return not unwanted.stream.startswith(RECEIPT_PREFIX) and not codec.class_of(codec.type_of(unwanted))
 
@@ -56,6 +59,7 @@ class Deliveries:
         return [delivery for delivery in routed if delivery is not None]
 
     async def _try_decode(self, stored: StoredEvent) -> list[Recorded] | None:
+        """Decode a record, or return None if it is undecodable. Raise for outages and missing keys."""
         try:
             return await self._run.parts.decode(stored, set())
         except Exception as error:
@@ -73,7 +77,7 @@ class Deliveries:
         return None if lane is None else Delivery(stored, lane, part, parts=parts)
 
     async def replay_problem(self, entry: Parked, *, has_begun: bool) -> str:
-        """Describe why this release cannot replay a parked event that still exists, or return ""."""
+        """Return why the running code cannot replay a parked event, or "" if it can or the event is gone."""
         (page,) = await self._run.parts.log.read_streams([StreamQuery(entry.stream, entry.version - 1, entry.version)])
         if not page.events or (stored := page.events[0]).offset != entry.offset:
             return ""
@@ -111,7 +115,8 @@ class Deliveries:
         after, upto = entry.version - 1, None if entry.holds_stream else entry.version
         while after != upto:
             (page,) = await self._run.parts.log.read_streams([StreamQuery(entry.stream, after, upto)])
-            if page.version == DELETED_VERSION or page.start_offset > entry.offset:  # a stream query cannot find them
+            # A stream query does not work after a deletion, so scan the partition instead.
+            if page.version == DELETED_VERSION or page.start_offset > entry.offset:
                 stop = end if entry.holds_stream else entry.offset + 1
                 async for delivery in self._scan(entry.offset, stop, entry.stream):
                     yield delivery
@@ -156,6 +161,7 @@ class Deliveries:
                     yield delivery
 
     def _limit(self, entries: int) -> int:
+        """Return how many deliveries to collect per parked event, if `entries` events share the buffer."""
         return max(_COLLECTED_MIN, self._run.options.buffer // max(1, entries))
 
     async def _scan(self, offset: int, end: int, stream: str | None = None) -> AsyncIterator[Delivery]:
@@ -170,7 +176,7 @@ class Deliveries:
                 if stored.offset < end and stream in (None, stored.stream):
                     for delivery in await self._of_held(stored):
                         yield delivery
-            await asyncio.sleep(0)  # a log in memory never suspends
+            await asyncio.sleep(0)  # Let other tasks run, because reading a MemoryLog may never yield.
 
     async def _of_held(self, stored: StoredEvent) -> list[Delivery]:
         """Return the deliveries of a record during a replay. Record it as skipped if its type is unknown."""

@@ -89,7 +89,8 @@ class KafkaGroup:
         offsets = {}
         for commit in commits:
             topic_id, _, parking_id = (commit.metadata or "").partition("/")
-            if commit.offset >= 0 and topic_id in ("", self._log.identity):  # an operator's offset has no ids
+            # An offset that an operator has set has no metadata, and is accepted too.
+            if commit.offset >= 0 and topic_id in ("", self._log.identity):
                 if parking_id not in ("", self._parking_id):
                     self._parking_lost()
                 if parking_id == self._parking_id:
@@ -104,7 +105,8 @@ class KafkaGroup:
         offsets = [TopicPartition(self._topic, partition, offset, ids)]
 
         def commit(consumer: Consumer) -> None:
-            # Between two generations the client commits as a non-member, which an empty group would accept.
+            # Check the assignment first. During a rebalance the client commits as a non-member, and an empty group
+            # would accept that commit.
             if all(owned.partition != partition for owned in consumer.assignment()):
                 raise Unreachable(f"group {self._group}: partition {partition} is not assigned to this process")
             _checked(consumer.commit(offsets=offsets, asynchronous=False))
@@ -115,7 +117,7 @@ class KafkaGroup:
         self._is_leaving = True
         self._calls.put(None)
         if self._ended is not None:
-            with suppress(TimeoutError):  # without a broker the session just expires
+            with suppress(TimeoutError):  # If no broker responds, give up and let the session expire.
                 await asyncio.wait_for(asyncio.wrap_future(self._ended), self._connection.timeout_s)
 
     async def _call(self, function: Callable[[Consumer], T]) -> T:
@@ -126,7 +128,8 @@ class KafkaGroup:
         self._calls.put((function, result))
         response = asyncio.wrap_future(result)
         try:
-            # In Python 3.11, `wait_for` can lose a cancellation, and `timeout` can fail in a task that was cancelled.
+            # Use `asyncio.wait`. In Python 3.11, `wait_for` can lose a cancellation, and `timeout` can fail in a task
+            # that was cancelled.
             await asyncio.wait([response], timeout=self._connection.timeout_s)
             if not response.done():
                 raise Unreachable(f"the coordinator of group {self._group} does not respond")
@@ -137,6 +140,7 @@ class KafkaGroup:
             response.cancel()
 
     def _fatal(self, error: KafkaError) -> StoreError | None:
+        """Return a StoreError for a consumer error that no retry can fix, or else None."""
         if error.code() in _DENIED:
             return StoreError(f"a subscription needs READ on the group {self._group} and on the topic {self._topic}")
         return StoreError(f"group {self._group}: {error.str()}") if error.fatal() or error.code() in _FATAL else None
@@ -186,6 +190,7 @@ class KafkaGroup:
             logger.warning("group %s: %s", self._group, error.str())
 
     def _serve_call(self, consumer: Consumer, wait_s: float) -> None:
+        """Wait up to `wait_s` for a call from the event loop, and run it with the consumer."""
         try:
             call = self._calls.get(timeout=wait_s)
         except queue.Empty:
@@ -212,11 +217,13 @@ class KafkaGroup:
             self._serve_call(consumer, _IDLE_S / 10)
 
     def _tell(self, callback: Callable[[T], None], argument: T) -> None:
-        with suppress(RuntimeError):  # the loop is closed
+        """Schedule one of the member's callbacks on the event loop, unless the loop is closed."""
+        with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(callback, argument)
 
 
 def _checked(partitions: list[TopicPartition]) -> list[TopicPartition]:
+    """Return the partitions of a consumer's result. Raise KafkaException if any has an error."""
     for partition in partitions:
         if partition.error is not None:
             raise KafkaException(partition.error)

@@ -1,7 +1,7 @@
 """Defines the topic `TOPIC-parked`, which lists the events that subscriptions have set aside after failures.
 
-The topic holds positions and errors, but never event data. Besides the streams of `backlog` and `checkpoints`, it has
-these tables, of which the second is called a partition's ledger:
+The topic holds positions and errors, but never event data. It has the streams that `backlog.py` and `checkpoints.py`
+describe, and the following two tables. The second table is called a partition's ledger.
 
     subscriptions              name -> Registration
     NAME/TOPIC_ID/PARTITION    "owner" -> Owner, and a Parked for each parked event or timeout
@@ -72,17 +72,17 @@ class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
         holds_stream: Whether the later events of its stream, or for a process manager of its process, wait for it.
         timeout: The name of the timeout, or "" for an event.
         requested: "replay" or "discard" if that was requested and is not yet done, or else "".
-        process: The id of the event's process, or its stream if the id could not be determined. Otherwise "".
-        part: Its index among the events that an upcaster has made of the stored event, or None for all of them.
+        process: The event's process id, or its stream if that id is unknown. Empty for a subscription's event.
+        part: If an upcaster has split the stored event, the index of the parked part. None means the whole event.
         anchor: Identifies the event's record, even after a restore.
-        parts: The number of events that an upcaster has made of the stored event, or 0 if `part` is None.
+        parts: The number of parts into which an upcaster has split the stored event, or 0 if `part` is None.
     """
 
     stream: str
     version: int
     partition: int
     offset: int
-    type: str = msgspec.field(name="event_type")  # "type" is the tag
+    type: str = msgspec.field(name="event_type")  # renamed in JSON, where "type" holds the struct's tag
     error: str = ""
     attempts: int = 0
     time_ms: int = 0
@@ -116,7 +116,8 @@ class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
 
         For internal use.
         """
-        # Earlier releases use keys without a part. It is added only if several parts of a record can be parked.
+        # Include the part number only if several parts of one record can be parked at once. Other keys stay compatible
+        # with earlier releases.
         part = f".{self.part}" if self.part and (self.process or not self.holds_stream) else ""
         return f"{self.version}{part}:{len(self.timeout)}:{self.timeout}:{self.stream}"
 
@@ -171,7 +172,7 @@ async def _ledgers(log: EventLog, name: str) -> AsyncIterator[list[Ledger]]:
             registration = known.get(name)
             if registration is None:
                 raise missing
-            # After the topic was recreated, the positions would name other events.
+            # If the topic was recreated, ignore the old tables, because their offsets would refer to different events.
             yield await load_ledgers(parking, name, registration) if registration.topic_id == log.identity else []
     except NotFound:
         if is_open:

@@ -6,8 +6,8 @@ The committed offset is the offset of the oldest unfinished event. An event is f
 held back by a parked event. Held events are not copied: a replay reads them from the log. Replaying and catching up
 never move the offset.
 
-A `Forgotten` handler starts only after this process's running handlers have returned, so that they cannot copy a
-personal value after it was deleted. This does not cover timed-out threads or other processes.
+A `Forgotten` handler starts only after all other handlers in this process have returned. They could otherwise copy a
+personal value after that handler has deleted it. It does not wait for timed-out threads or for other processes.
 """
 
 from __future__ import annotations
@@ -51,13 +51,13 @@ logger = logging.getLogger("moldau.eventstore")
 
 _BACKUP_EVERY_S = 60.0  # how often the offset is copied to the parking topic
 _LAST_COMMIT_S = 3.0
-_POLLS_PER_COMMIT = 4  # each commit adds a checkpoint to the parking topic
+_POLLS_PER_COMMIT = 4  # Commit only every few polls, because each commit adds a record to the parking topic.
 
 
 class Handling:
     """The hooks through which a partition's worker handles events. A process manager overrides the optional ones."""
 
-    is_idle = True  # the timeouts that were due at the start have been handled
+    is_idle = True  # whether all timeouts that were due at the start have been handled
 
     @abstractmethod
     async def handle(self, recorded: Recorded, subjects: set[str], delivery: Delivery) -> None:
@@ -97,14 +97,15 @@ class PartitionWorker:
         self._deliveries = Deliveries(run, partition, self._backlog)
         self.attempts = Attempts(run, self._ledger)
         self._next = 0  # the offset after the last queued event
-        self._unfinished: OrderedDict[tuple[int, int], str] = OrderedDict()  # streams, by `Delivery.order`
+        # The stream of each unfinished event, keyed by the event's offset and part.
+        self._unfinished: OrderedDict[tuple[int, int], str] = OrderedDict()
         self._has_room = asyncio.Event()
         self._queues: dict[str, deque[Callable[[], Awaitable[None]]]] = {}
-        self._resuming: set[str] = set()  # keys of parked entries
+        self._resuming: set[str] = set()  # the keys of the parked entries that are being replayed or discarded
         self._tasks: set[asyncio.Task[Any]] = set()
         self._failure: asyncio.Future[BaseException] = asyncio.Future()
         self._committed = -1
-        self._checkpointed: object = None  # the progress that the last checkpoint has
+        self._checkpointed: object = None  # the progress at the time of the last checkpoint
         self.has_claimed = False
 
     @property
@@ -121,7 +122,8 @@ class PartitionWorker:
     async def run(self, handling: Handling, end: int | None) -> None:
         """Claim the partition, and deliver its events until cancelled. Reading stops at the offset `end`, if given."""
         self._handling: Handling = handling
-        self.context.offsets[self.partition] = -1  # the committed offset may not be valid, so nobody may rely on it
+        # Report no progress during the claim, because the committed offset may turn out to be invalid.
+        self.context.offsets[self.partition] = -1
         try:
             await self._claim()
         finally:
@@ -151,8 +153,9 @@ class PartitionWorker:
     async def _claim(self) -> None:
         """Become the partition's owner, fence earlier owners, and restore the state from which to continue.
 
-        An earlier owner could otherwise release a stream whose events this worker is holding back. The offset commit
-        proves group membership, and the claim succeeds only if the owner has not changed since before that commit.
+        Without fencing, an earlier owner could release a stream whose events this worker is holding back. The claim has
+        three steps: read the current owner, commit the offset to prove group membership, and replace the owner only if
+        it is unchanged.
         """
         run = self.context
         await self._ledger.refresh()
@@ -200,7 +203,7 @@ class PartitionWorker:
                 await self._commit()
                 await self._back_up()
         except EventsLost:
-            pass  # no offset is valid now; this run or the next reports it
+            pass  # After a data loss there is no valid offset to commit. This run or the next reports the loss.
         except (MoldauError, TimeoutError) as error:
             name, reason = self.context.name, str(error) or "timed out"
             logger.warning("subscription %s: the last commit failed, so events may repeat: %s", name, reason)
@@ -213,6 +216,7 @@ class PartitionWorker:
         return next(iter(self._unfinished))[0] if self._unfinished else self._next
 
     def _publish(self) -> None:
+        """Share this partition's current offset with the rest of the subscription."""
         if self.has_claimed:
             self.context.offsets[self.partition] = self._offset
 
@@ -231,6 +235,7 @@ class PartitionWorker:
             self._committed = offset
 
     async def _checkpoint(self, offset: int, read: Place, written: tuple[Written, ...]) -> None:
+        """Append a checkpoint for `offset`, after verifying that no records were lost."""
         parked = (entry.offset for entry in parked_in(self._ledger) if not entry.timeout)
         oldest = None if self.context.process_id is None else min((*parked, *self._backlog.offsets), default=None)
         await self.context.basis.verify()
@@ -284,7 +289,9 @@ class PartitionWorker:
                     offsets = f"offsets {self._next} to {page.start_offset - 1}"
                     self._deliveries.report_trimmed(f"{offsets} of partition {self.partition}")
                 if reader.offset > known.offset:
-                    if is_rereading:  # the reader has verified only the records that it read itself
+                    # Check that the records read before the rewind still exist. The reader checks only what it has read
+                    # itself.
+                    if is_rereading:
                         await run.basis.require({self.partition: known})
                     run.basis.places[self.partition], is_rereading = Place(reader.offset, reader.anchor), False
                 stop = page.next_offset if end is None else min(end, page.next_offset)
@@ -293,7 +300,7 @@ class PartitionWorker:
                         await self._accept(stored, page.traces.get(stored.offset, ""))
                 self._next = max(self._next, stop)
                 self._publish()
-                await asyncio.sleep(0)  # a log in memory never suspends
+                await asyncio.sleep(0)  # Let other tasks run, because reading a MemoryLog may never yield.
         finally:
             await log.close()
 
@@ -309,7 +316,9 @@ class PartitionWorker:
             self._has_room.clear()
             await self._has_room.wait()
         for delivery in deliveries:
-            if entry := self._parked(delivery):  # parked by an earlier release, or just before a crash
+            # The event may already be parked, by an earlier release or just before a crash. Restore its hold on later
+            # events.
+            if entry := self._parked(delivery):
                 await self._backlog.hold(structs.replace(entry, process=self._entry(delivery).process), delivery)
         # Nothing is awaited from here on, so a replay sees either all parts of the record or none.
         self._next = stored.offset + 1
@@ -321,12 +330,14 @@ class PartitionWorker:
             self._enqueue(delivery.lane, partial(self._process, delivery, trace))
 
     def _enqueue(self, lane: str, work: Callable[[], Awaitable[None]]) -> None:
+        """Queue work for a stream or process, and start a task for that queue if none is running."""
         if lane not in self._queues:
             self._queues[lane] = deque()
             self.spawn(self._drain(lane))
         self._queues[lane].append(work)
 
     async def _drain(self, lane: str) -> None:
+        """Run the queued work of a stream or process in order, and then remove its queue."""
         queue = self._queues[lane]
         while queue:
             await queue.popleft()()
@@ -336,7 +347,8 @@ class PartitionWorker:
         """Deliver an event, or hold it back if its stream or process has a parked event."""
         if delivery.stored.type == FORGOTTEN_TYPE:
             await self._outlast_readers(delivery.stored)
-        # An event that precedes a parked one needs another delivery only if it was skipped or its step is lost.
+        # An event that is older than a parked event was normally handled already. Deliver it only if it was skipped, or
+        # to a process manager, which may have lost its result.
         may_pass = delivery.is_late or self.context.process_id is not None
         holders = self._backlog.holders(delivery.lane).values()
         if delivery.is_routed and any(order <= delivery.order or not may_pass for order in holders):
@@ -348,6 +360,7 @@ class PartitionWorker:
         self._finish(delivery.order)
 
     def _finish(self, order: tuple[int, int]) -> None:
+        """Mark the event at `(offset, part)` as finished, which frees buffer space and may advance the offset."""
         del self._unfinished[order]
         self._has_room.set()
         self._publish()
@@ -358,7 +371,7 @@ class PartitionWorker:
         They may hold the subject's values, and could otherwise copy them after the `Forgotten` handler has cleaned up.
         """
         run = self.context
-        await run.parts.reveal([forgotten])  # calls that start after this get masks
+        await run.parts.reveal([forgotten])  # Refresh the keys, so that later handler calls get masked values.
         if run.calls:
             await asyncio.wait(run.calls)
 
@@ -379,6 +392,7 @@ class PartitionWorker:
         )
 
     def _parked(self, delivery: Delivery) -> Parked | None:
+        """Return the parked entry for this delivery, or None if it is not parked."""
         entry = self._ledger.get(self._entry(delivery).key) if len(self._ledger) > 1 else None
         return entry if isinstance(entry, Parked) and is_parked_as(delivery, entry) else None
 
@@ -410,12 +424,14 @@ class PartitionWorker:
 
     def _queue_requests(self) -> None:
         """Queue the requested replays and discards, each behind the other work for its stream or process."""
-        # Skip events that the reader has not passed yet. It would deliver them even after a discard.
+        # Postpone requests for events that the reader has not reached, because it would deliver them again after a
+        # discard.
         requested = (entry for entry in parked_in(self._ledger) if entry.requested and entry.key not in self._resuming)
         entries = [self._backlog.with_process(entry) for entry in requested if entry.offset < self._next]
         if not entries:
             return
-        end = max(self._next, self._committed)  # events from here on come after the replay in their lane's queue
+        # The replay stops at this offset. Later events are queued behind the replay, and are delivered normally.
+        end = max(self._next, self._committed)
         holding = {entry.key: entry for entry in entries if entry.process and entry.holds_stream}
         collecting = self.spawn(self._deliveries.collect(list(holding.values()), end))
         for entry in sorted(entries, key=lambda entry: entry.order):
@@ -427,6 +443,7 @@ class PartitionWorker:
             self._enqueue(entry.lane, partial(self._resume, entry, deliveries))
 
     async def _resume(self, entry: Parked, deliveries: AsyncIterator[Delivery]) -> None:
+        """Carry out the requested replay or discard of a parked event or timeout."""
         if entry.timeout:
             await self._handling.resume(entry)
         else:
@@ -440,7 +457,7 @@ class PartitionWorker:
         """
         has_begun = await self._handling.has_begun(entry)
         if entry.requested == "discard":
-            if has_begun:  # `correlate` may name another process by now
+            if has_begun:  # Discard the step in its original process, because `correlate` may have changed.
                 await self._handling.discard(entry)
         elif problem := await self._deliveries.replay_problem(entry, has_begun=has_begun):
             await self.attempts.keep_parked(entry, problem)
@@ -458,7 +475,8 @@ class PartitionWorker:
             elif subject.key != entry.key and subject.key in self._backlog.holders(entry.lane):
                 break  # this event is parked too, and holds the remaining ones
             if is_parked_as(delivery, entry) and (entry.process or not entry.holds_stream):
-                # If it fails again, the entry must stand for the same parts and held events as before.
+                # Keep the original process and part, so that another failure parks the same parts and holds the same
+                # events.
                 subject = structs.replace(subject, process=entry.process, part=entry.part, parts=entry.parts)
             if not await self.attempts.deliver(subject, partial(self._handle, delivery), replacing=entry):
                 await self._backlog.hold(successor := subject, delivery)

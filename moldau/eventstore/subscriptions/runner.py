@@ -54,7 +54,7 @@ class Subscriber:
     """The base of `Subscription` and `ProcessManager`."""
 
     kind: ClassVar[str]
-    _event_types: Collection[type]  # a subclass sets it to its table of handlers
+    _event_types: Collection[type]  # the event types that have a handler; set by subclasses
 
     def __init__(self, name: str, **options: Unpack[OptionArguments]) -> None:
         if not isinstance(name, str) or not _NAME.fullmatch(name):
@@ -123,6 +123,7 @@ class Subscriber:
             return 0
 
     def _check_new_types(self, types: Sequence[type], known: Collection[type]) -> None:
+        """Raise an error if a new handler names no types, or a type that already has a handler."""
         if not types or not all(isinstance(kind, type) for kind in types):
             raise TypeError(f"{self.kind} {self.name}: name the types that the handler is for, as in @it.on(Opened)")
         for kind in types:
@@ -195,6 +196,7 @@ class Subscriber:
                     ) from None
 
     def _group(self, parts: StoreParts, parked: EventLog, *, skip_deleted: bool) -> Group:
+        """Return the subscription's consumer group: a Kafka group, or an in-memory group for a `MemoryLog`."""
         if not isinstance(parts.log, TopicLog):
             return LocalGroup(parts.log, self.name)
         from moldau.eventstore.subscriptions.kafka_group import KafkaGroup
@@ -205,6 +207,7 @@ class Subscriber:
         return KafkaGroup(parts.log, parts.topic, group, self.options.stop_timeout, parked.identity, lost)
 
     def _topic_lost(self, topic: str, what: str, *, skip_deleted: bool) -> None:
+        """Raise StoreError because an auxiliary topic was deleted, or only warn with `skip_deleted`."""
         text = f"{topic} was deleted since {self.kind} {self.name} last ran, so {what} are lost"
         if not skip_deleted:
             raise StoreError(
@@ -284,7 +287,8 @@ class _GroupMember:
         self._failure: asyncio.Future[BaseException] = asyncio.Future()
         self._is_assigned = False  # false during a rebalance
         self._is_leaving = False
-        self._variables = contextvars.copy_context()  # the caller's: a Kafka group calls back without them
+        # Keep the caller's context variables for the workers, because a Kafka group's callbacks do not have them.
+        self._variables = contextvars.copy_context()
 
     async def run(self) -> None:
         group = self._context.group
@@ -307,7 +311,8 @@ class _GroupMember:
         """Return whether a run with `once` has finished all its work. Other runs are never done."""
         try:
             if self._end is None and self._context.status.has_joined and not self._tasks:
-                await self._context.parts.log.end(0)  # a deleted topic's partitions are revoked, so no worker notices
+                # Check that the topic still exists. Deleting it revokes all partitions, so no worker would notice.
+                await self._context.parts.log.end(0)
             if self._end is None or not await self._context.has_reached(self._end):
                 return False
         except MoldauError as error:

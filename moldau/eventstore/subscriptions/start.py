@@ -43,7 +43,7 @@ async def find_start(run: RunContext, partition: int, owner: Owner | None, check
     is_foreign = owner is not None and not owner.has_checkpoints and owner.token != (checkpoint and checkpoint.owner)
     stored = owner if is_foreign else checkpoint
     known = run.first_offsets[partition] if stored is None else stored.offset
-    # In a trimmed topic, a missing checkpoint is no sign of a restore.
+    # If retention may have deleted the checkpoints, a missing checkpoint does not indicate a data loss.
     is_trimmed = checkpoint is None and await checkpoints.may_be_trimmed()
     offset = known if committed is None else committed
     if loss := await checkpoints.loss(checkpoint):
@@ -55,7 +55,8 @@ async def find_start(run: RunContext, partition: int, owner: Owner | None, check
                 raise _needs_reset(run, partition, loss)
             offset = min(offset, checkpoint.recovery_offset)
     elif offset > known and not is_reset and not is_foreign and not is_trimmed:
-        # The events in between may have been parked, held or replaced.
+        # The committed offset is ahead of the last checkpoint, so records of parked events may be lost too. Go back to
+        # the checkpoint.
         loss = f"the checkpoint for offset {offset} of partition {partition} is lost"
         offset = known if checkpoint is None else checkpoint.recovery_offset
     if loss:
@@ -69,6 +70,7 @@ async def find_start(run: RunContext, partition: int, owner: Owner | None, check
 
 
 def _needs_reset(run: RunContext, partition: int, loss: str) -> OffsetUnknown:
+    """Return the error that tells the operator to reset the group's offset after a data loss."""
     topic = run.parts.topic
     return OffsetUnknown(
         f"subscription {run.name}: {loss}, and no checkpoint shows where to continue. Stop its other processes, and "

@@ -109,7 +109,7 @@ class Subscription(Subscriber):
 
         Raises:
             EventsDeleted: Unhandled or parked events were deleted, and `skip_deleted` is false.
-            EventsLost: Records that were read or written no longer exist, as after a restore.
+            EventsLost: Records that were read or written no longer exist, for example after a restore.
             StoreError: A topic was recreated, and `skip_deleted` is false.
             ValueError: There is no event handler, or one is for a type that the store does not have.
         """
@@ -147,6 +147,7 @@ class _HandlerCalls(Handling):
                 try:
                     result = await call_in_thread(self._threads, partial(handler, recorded))
                 except asyncio.CancelledError:
-                    raise StillRunning from None  # `Attempts` raises CancelledError again if this was not a timeout
+                    # The thread keeps running. If the cause was not a timeout, `Attempts` raises CancelledError again.
+                    raise StillRunning from None
             if inspect.isawaitable(result):
                 await result

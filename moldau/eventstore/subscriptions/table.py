@@ -127,7 +127,7 @@ class StreamTable(Generic[V]):
             self._version = self._decode(last.events[0]).floor
         while True:
             (page,) = await self._log.read_streams([StreamQuery(self._stream, self._version)])
-            if page.history != self._history:  # equal versions may be other records now
+            if page.history != self._history:  # The log has lost records, so the entries read so far may be wrong.
                 fresh = StreamTable(self._log, self._stream, self._value_type, self._on_set)
                 await fresh.refresh()
                 self._entries, self._version, self._history = fresh._entries, fresh._version, fresh._history
@@ -154,6 +154,7 @@ class StreamTable(Generic[V]):
         return record
 
     def _apply(self, key: str, value: V | None) -> None:
+        """Apply the stream's next record to the table in memory. A value of None deletes the key."""
         self._version += 1
         self._entries.pop(key, None)
         if value is not None:

@@ -78,7 +78,7 @@ class Decision(Generic[C, S]):
         except Exception as error:  # noqa: BLE001 - a decider rejects with any exception
             self._error = error
         self._after = DeciderScenario(decider, [*past, *self._events])
-        self._state = self._after.state  # a store appends no event that `evolve` fails on
+        self._state = self._after.state  # Run `evolve` now, because a real store rejects events on which it fails.
 
     @property
     def events(self) -> list[Any]:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from difflib import SequenceMatcher
 from typing import Any
 
-__tracebackhide__ = True  # pytest shows the test's line instead
+__tracebackhide__ = True  # Hide this module's frames in pytest's tracebacks.
 
 
 def require_equal(what: str, expected: Sequence[Any], actual: Sequence[Any], story: str) -> None:

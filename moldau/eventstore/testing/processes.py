@@ -19,7 +19,9 @@ from moldau.eventstore.writing.arguments import text_of
 __tracebackhide__ = True
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
-TIMEOUTS_MAX = 100_000  # per `when_time_passes`; stops a timeout that keeps setting itself for the same moment
+# The most timeouts that one `when_time_passes` may fire. This stops a handler that sets its timeout again in an endless
+# loop.
+TIMEOUTS_MAX = 100_000
 
 S = TypeVar("S")
 
@@ -179,6 +181,7 @@ class ProcessScenario(Generic[S]):
         return self._require("value of `finished`", [finished], [self._process(process).finished])
 
     def _begin(self, line: str) -> None:
+        """Start a `when` step: record its description, and exclude earlier commands from `commands`."""
         self._story.append(line)
         self._before = len(self._sent)
 
@@ -191,11 +194,13 @@ class ProcessScenario(Generic[S]):
                 self._step(self._processes.get(id) or self._manager.start(id), self._manager.apply, recorded)
 
     def _step(self, process: Process[S], handle: Callable[..., list[Sent]], *arguments: Any) -> None:
+        """Run a handler for a process at the scenario's current time, and collect the commands that it sends."""
         self._processes.pop(process.id, None)
         self._processes[process.id] = process
         process.now, process.commands = self.now, []
         self._sent += [(process, sent) for sent in handle(process, *arguments)]
-        process.state = self._manager.decode_state(self._manager.encode_state(process.state))  # as it is stored
+        # Encode and decode the state, as a real process manager does between steps.
+        process.state = self._manager.decode_state(self._manager.encode_state(process.state))
 
     def _process(self, id: str | UUID | None) -> Process[S]:
         name = next(reversed(self._processes), "") if id is None else text_of(id, "process")

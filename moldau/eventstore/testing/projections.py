@@ -33,8 +33,9 @@ class _NoEvent(msgspec.Struct):
 class ProjectionScenario:
     """A test scenario for a projection, which runs on a temporary SQLite database.
 
-    Do not create it directly: use `given`. It never changes, so several tests can share it. A `Forgotten` among the
-    events forgets its subject, after the view has applied the earlier events. A `Deleted` deletes its stream likewise.
+    Do not create it directly: use `given`. It never changes, so several tests can share it. A `Forgotten` event in the
+    scenario calls `Store.forget`, and a `Deleted` event calls `Store.delete`. The view applies all earlier events
+    first.
     """
 
     def __init__(self, projection: Projection, events: Sequence[Any]) -> None:
@@ -107,7 +108,8 @@ class ProjectionScenario:
         events, view = with_streams(self._events), f"sqlite:///{directory}/view.db"
         kinds = dict.fromkeys([*self._projection._handlers.by_type, *(type(event) for _, event in events)])
         used = {type(event) for _, event in events}
-        # A handler's base class need not be a type that can be stored.
+        # Register only the classes of the given events, because a handler may be for a base class that cannot be
+        # stored.
         classes = [kind for kind in kinds if kind not in (Forgotten, Deleted) and kind in used] or [_NoEvent]
         types = {tag_of(kind) or f"{kind.__name__}-{n}": kind for n, kind in enumerate(classes)}
         private = Forgotten in kinds or EventCodec(types, {}).personal_types
@@ -115,7 +117,8 @@ class ProjectionScenario:
         with SyncStore("scenario", types, keys=keys, log=MemoryLog()) as store:
             for name, event in events:
                 if isinstance(event, Forgotten):
-                    store.run(self._projection.run, view, once=True)  # the view gets the values before they are masked
+                    # Project the earlier events first, so that the view sees their values before they are masked.
+                    store.run(self._projection.run, view, once=True)
                     store.forget(event.subject)
                 elif isinstance(event, Deleted):
                     store.run(self._projection.run, view, once=True)

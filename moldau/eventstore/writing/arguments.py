@@ -14,6 +14,7 @@ _RESERVED = (RECEIPT_PREFIX, f"{FORGOTTEN_TYPE}.")
 
 
 def text_of(name: object, role: str) -> str:
+    """Convert a str or UUID argument to a str. `role` names the argument in the TypeError for other types."""
     if isinstance(name, str):
         return name
     if isinstance(name, UUID):

@@ -32,7 +32,8 @@ class _Summary:
         self.anchors: deque[Anchor] = deque(maxlen=DIGESTS_MAX)
 
     def add(self, page: StreamPage) -> None:
-        if self.version < (page.events[0].version - 1 if page.events else page.version):  # earlier events were trimmed
+        # If retention has deleted earlier events, record their type as unknown.
+        if self.version < (page.events[0].version - 1 if page.events else page.version):
             self.types.add("")
             self.first_offset = 0
         self.version = page.events[-1].version if page.events else page.version

@@ -69,7 +69,7 @@ class Imported(NamedTuple):
 class _Encoded(EncodedEvent, DatedEvent):
     stream: str
     version: int
-    decoded: Any  # or SubjectForgotten, which matters only if the event is not stored yet
+    decoded: Any  # The decoded event, or a SubjectForgotten error to raise if the event is not stored yet.
 
 
 class ImportRun:
@@ -132,6 +132,7 @@ async def _encode(parts: StoreParts, past: PastEvent) -> _Encoded:
 
 
 def _members(metadata: bytes) -> dict[str, msgspec.Raw]:
+    """Parse an event's metadata, without the random value that marks an import."""
     members = msgspec.json.decode(metadata or b"{}", type=dict[str, msgspec.Raw])
     members.pop(IMPORT_KEY, None)
     return members

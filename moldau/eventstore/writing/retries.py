@@ -10,7 +10,8 @@ from moldau.eventstore.errors import Conflict
 
 _FIRST_PAUSE_S = 0.002
 _LONGEST_PAUSE_S = 0.1
-_JITTER = SystemRandom()  # does not disturb a seeded program, and differs between forked workers
+# SystemRandom does not affect a program's seeded `random`, and gives different values in forked workers.
+_JITTER = SystemRandom()
 
 
 class ConflictRetries:

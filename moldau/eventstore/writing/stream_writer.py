@@ -59,7 +59,8 @@ class StreamWriter:
         """
         write_id = id or new_id()
         if expected is not None:
-            # A restarted caller may expect the version that its own first attempt produced, so check the id first.
+            # Check the id first. A restarted caller may have reloaded the version after its first attempt succeeded,
+            # and the version check would then accept a duplicate.
             history = self.parts.log.history
             earlier = (await self._head(stream, id)).found
             if earlier is None and history != self.parts.log.history:
@@ -110,8 +111,8 @@ class StreamWriter:
             appended = await self._append(stream, events, loaded.version, write_id)
         except Conflict as conflict:
             return conflict
-        # Do not cache a state that may differ from a load: with an id, another attempt's events may be stored, and
-        # personal fields may be masked.
+        # Cache the state only if a load would certainly give the same result. With an id, the stored events may be from
+        # an earlier attempt. With personal data, a load may return masks.
         if not id and parts.privacy is None:
             self.loader.remember(decider, stream, state, appended.version, loaded)
         self.loader.snapshots.reached(decider, stream, appended.version)
@@ -139,7 +140,8 @@ class StreamWriter:
             else:
                 offset = await traced(parts, lambda trace: parts.log.append(stream, events, expected, id, trace))
         except Conflict as conflict:
-            # This append may have succeeded with its response lost, and another writer appended since.
+            # The conflict may come from a retry: the append succeeded, its response was lost, and another writer then
+            # appended. Look for this append's id.
             earlier = (await self._head(stream, id)).found if conflict.actual >= expected else None
             if earlier is None:
                 raise
@@ -147,6 +149,7 @@ class StreamWriter:
         return Appended(expected + len(events), parts.position_after(stream, offset + len(events)).of_write(id))
 
     async def _head(self, stream: str, id: str) -> StreamPage:
+        """Look up a stream's version and any earlier append with `id`. Raise StreamDeleted for a deleted stream."""
         (head,) = await self.parts.log.read_streams([StreamQuery(stream, limit=0, id=id)])
         if head.version == DELETED_VERSION:
             raise StreamDeleted(stream) from None
@@ -171,7 +174,8 @@ async def decide(
     `rebuild` must return the state as it was loaded.
     """
     result = sync_result(decider.decide(command, state), "a decider's decide")
-    if result is None or type(result) in parts.codec.names:  # a pydantic model would iterate over its fields
+    # Reject a single event explicitly, because `list()` would accept a pydantic model and return its fields.
+    if result is None or type(result) in parts.codec.names:
         raise TypeError(f"decide must return a list of events, not {type(result).__name__}; [] changes nothing")
     decided = list(result)
     if not decided:

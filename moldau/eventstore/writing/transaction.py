@@ -37,9 +37,9 @@ class TouchedStream:
 class Transaction:
     """The reads and writes of one transaction, as the function of `Store.atomically` receives them.
 
-    Do not create it directly. Reads see the transaction's own events, and nothing is stored before it commits. Every
-    stream that it has read or written must be unchanged then. After the function has returned, the methods raise
-    `RuntimeError`.
+    Do not create it directly. Reads see the transaction's own events, and nothing is stored before it commits. The
+    commit succeeds only if no other writer has changed a stream that the transaction has read or written. After the
+    function has returned, the methods raise `RuntimeError`.
     """
 
     def __init__(
@@ -54,12 +54,15 @@ class Transaction:
         self._parts = parts
         self._loader = loader
         self._metadata = metadata or {}
-        self._locks: dict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # the function may run its calls concurrently
+        # Each stream has a lock, because the transaction's function may make concurrent calls.
+        self._locks: dict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._touched: dict[str, TouchedStream] = {}
         self._cache = cache
         self._may_guess = may_guess
         self._guessed: list[str] = []
-        self._oldest_guesses: dict[int, Guess] = {}  # by partition; retention deletes the oldest receipt first
+        # The oldest cached state used in each partition. Only its receipt is checked, because retention deletes the
+        # oldest receipt first.
+        self._oldest_guesses: dict[int, Guess] = {}
         self._reads = 0
         self._ended = False
 
@@ -95,7 +98,7 @@ class Transaction:
             The stream's version including the new events.
 
         Raises:
-            InvalidEvent: An event would not read back as it is, or the metadata is not JSON.
+            InvalidEvent: An event would change when stored, or the metadata is not JSON.
         """
         stream, stored_metadata = writable_stream(stream), self._stored(metadata)
         async with self._lock(stream):
@@ -125,7 +128,7 @@ class Transaction:
             The stream's version including the new events.
 
         Raises:
-            InvalidEvent: An event would not read back as it is, or the metadata is not JSON.
+            InvalidEvent: An event would change when stored, or the metadata is not JSON.
             Conflict: The stream's version is not `expected`.
         """
         stream = writable_stream(stream)
@@ -165,6 +168,7 @@ class Transaction:
         return self._locks[stream]
 
     def _stored(self, metadata: Mapping[str, Any] | None) -> bytes:
+        """Merge a call's metadata with the transaction's, and return it as JSON."""
         return encode_metadata({**self._metadata, **metadata} if metadata else self._metadata)
 
     def _add(self, touched: TouchedStream, events: Sequence[EncodedEvent]) -> int:

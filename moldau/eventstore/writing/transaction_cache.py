@@ -13,9 +13,10 @@ from typing import Any, NamedTuple
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.states.state_cache import MAX_STATES, is_cacheable
 
-BUSY = 8  # guesses are used only with this many running transactions; with fewer, reads are cheap
+BUSY = 8  # Cached states are used only if at least this many transactions are running. With fewer, reads are cheap.
 
-# Guesses are used while the credit is positive. It stays positive if at most one guess in five is stale.
+# Cached states are used only while a score, the credit, is positive. A correct state adds 1, and a stale state
+# subtracts `_STALE_COST`.
 _CREDIT_MAX, _STALE_COST = 32, 4
 _WAITS_MAX = 3
 
@@ -23,8 +24,9 @@ _WAITS_MAX = 3
 class Guess(NamedTuple):
     """A stream's state after an earlier transaction, which is probably still current.
 
-    That transaction wrote `receipt` in the same batch, ending at the offset `end` of `partition`. A commit checks the
-    receipt as well as `version`, because a trimmed stream can start again and reach the same version.
+    That transaction wrote its events and `receipt` in one batch, which ends at the offset `end` of `partition`. A
+    commit checks that the receipt still exists. Checking `version` is not enough, because a stream whose events have
+    expired can start again and reach the same version.
     """
 
     decider: Decider[Any, Any]
@@ -33,7 +35,7 @@ class Guess(NamedTuple):
     receipt: str
     partition: int
     end: int
-    history: int  # of the log
+    history: int  # the log's loss counter at that time
 
 
 class TransactionCache:
@@ -41,7 +43,8 @@ class TransactionCache:
         self.running = 0
         self._credit = _CREDIT_MAX
         self._guesses: dict[str, Guess] = {}  # most recently written last
-        self.committing: dict[str, asyncio.Event | None] = {}  # streams being written; an event if somebody waits
+        # The streams that are being committed. The value is an event if another transaction waits for the commit.
+        self.committing: dict[str, asyncio.Event | None] = {}
 
     def guess(self, decider: Decider[Any, Any], stream: str, history: int) -> Guess | None:
         """Return a stream's cached state, or None if there is none or too many recent guesses were stale."""
@@ -77,7 +80,10 @@ class TransactionCache:
                 ended.set()
 
     async def settled(self, stream: str) -> None:
-        """Wait for this store's running commits to a stream, at most a few times. An earlier read would conflict."""
+        """Wait until this store is not committing to a stream, but for at most `_WAITS_MAX` commits.
+
+        A state that is read during a commit would cause a conflict.
+        """
         for _ in range(_WAITS_MAX):
             if stream not in self.committing:
                 return

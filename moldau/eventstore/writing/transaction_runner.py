@@ -65,8 +65,8 @@ class TransactionRun:
         # Without a caller's id, the receipt goes to the partition of the first write.
         self._receipt = receipt_name(writer.parts.log.partition_of(id), id) if id else ""
         self._touched: Mapping[str, TouchedStream] = {}
-        self._is_consistent = True  # what the function saw was true at one moment
-        self._history = 0  # of the log, when the function was called
+        self._is_consistent = True  # whether the states that the function saw were all current at one moment
+        self._history = 0  # the log's loss counter when the function was called
 
     async def run(self) -> Committed:
         self._cache.running += 1
@@ -79,7 +79,8 @@ class TransactionRun:
         """Make the first attempt. A busy store tries cached states first, and loads them if they were stale."""
         if self._cache.running < BUSY:
             return await self._earlier() or await self._attempt()
-        # A repeated id shows up as a conflict at the commit. Cached states could hold forgotten personal values.
+        # Skip the lookup of the id, because a repeated id causes a conflict at the commit anyway. Use no cached states
+        # with personal data, because they could hold erased values.
         outcome = await self._attempt(may_guess=self._parts.privacy is None)
         if isinstance(outcome, Conflict) and self._guessed:
             self._cache.saw(outcome.stream, outcome.actual)
@@ -89,6 +90,7 @@ class TransactionRun:
         return outcome
 
     async def _retry(self, outcome: Committed | Conflict, retries: ConflictRetries) -> Committed:
+        """Repeat the transaction after each conflict, until it commits or the time is up."""
         while isinstance(outcome, Conflict):
             await retries.pause(outcome)
             # Take turns with this process's other writers. Locking in sorted order prevents deadlocks.
@@ -108,7 +110,8 @@ class TransactionRun:
         except Unreachable:
             raise
         except Exception:
-            # The function may have seen the effects of another run with its id, or a mix of old and new states.
+            # Raise the exception only if the function saw valid states. It may have seen the effects of an earlier
+            # commit with the same id, or a mix of old and new states.
             outcome = await self._earlier() or await self._changed_stream()
             if outcome is None:
                 raise
@@ -121,13 +124,15 @@ class TransactionRun:
         try:
             return await self._commit(writes, value)
         except Conflict as conflict:
-            # With a caller's id, the receipt may be that of another run, whose function returned another value.
+            # Check whether the transaction has committed after all. If the caller gave an id, another call may have
+            # committed it, so this call's value does not apply.
             earlier = await self._earlier()
             if earlier is None:
                 return conflict
             return earlier if self._caller_gave_id else earlier._replace(value=value, repeated=False)
 
     async def _call_function(self, may_guess: bool) -> Any:
+        """Call the user's function with a new `Transaction`, and record which streams it has read and written."""
         self._history = self._parts.log.history
         transaction = Transaction(self._parts, self._writer.loader, self._metadata, self._cache, may_guess=may_guess)
         token = _RUNNING.set(transaction)

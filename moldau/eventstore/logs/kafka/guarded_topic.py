@@ -83,8 +83,10 @@ class GuardedTopic(AsyncTopic):
         self._kinds[link] = settings_in(response).get(CONDITION) == KEY_VERSION
 
     def _produce(self, partition: int, leader: LeaderAndEpoch, request: ProduceRequest) -> Awaitable[ProduceResponse]:
+        """Send a Produce request, after checking the kind of broker if this connection is not yet verified."""
         link = self._links.get((leader.address, SHARED))
-        if link is not None and not link.closed and self._kinds.get(link) == self.checked:  # saves a coroutine
+        # Fast path: the connection is already verified, so avoid the cost of another coroutine.
+        if link is not None and not link.closed and self._kinds.get(link) == self.checked:
             return self._ask_leader(partition, leader, request, ProduceResponse)
         return self._admit_and_produce(partition, leader, request)
 
@@ -96,11 +98,12 @@ class GuardedTopic(AsyncTopic):
             link = self._links.get((leader.address, SHARED))
             if link is not None and not link.closed and link in self._kinds:
                 if self._kinds[link] != self.checked:
-                    self.leaders[partition] = None  # it may no longer lead
+                    self.leaders[partition] = None  # Look up the leader again next time, because it may have changed.
                     await self.admit(link)
-                # Nothing suspends before the request is sent on this link.
+                # No other task runs before the request is sent, so the request uses the verified connection.
                 return await self._ask_leader(partition, leader, request, ProduceResponse)
-            # `_ask_leader` stops waiting for a frozen leader once another broker is elected.
+            # Ask through `_ask_leader`, because it stops waiting for an unresponsive leader once another broker is
+            # elected.
             response = await self._ask_leader(partition, leader, settings_request(self.name), DescribeConfigsResponse)
             if link is not None and not link.closed:
                 self._learn(link, response)

@@ -2,9 +2,9 @@
 
 Waiting requests share a transaction, which has three steps:
 
-    1. Check the waiting requests against the committed events, up to some offset in each partition.
+    1. Check the waiting requests against the committed events, and note each partition's end offset.
     2. Produce the events in a Kafka transaction.
-    3. Commit only if each batch got exactly that offset, and the partitions that were only read have not grown.
+    3. Commit only if each batch starts at the noted offset, and the partitions that were only read have not grown.
 
 Step 3 proves that no client wrote between the check and the write, and is sufficient for safety. Processes also take
 turns (`Transactions.begin`), but only so that they do not abort each other.
@@ -29,11 +29,15 @@ from moldau.eventstore.logs.local_streams import LocalStreams
 from moldau.eventstore.logs.log import EncodedEvent, StreamWrite
 from moldau.eventstore.logs.outages import HistoryChanged
 
-GROUP_BYTES = 512 << 10  # half of Kafka's default `message.max.bytes`; one request may be larger
+# The size limit for requests that share a transaction: half of Kafka's default `message.max.bytes`. A single request
+# may exceed it.
+GROUP_BYTES = 512 << 10
 _RECORD_OVERHEAD = 200  # a generous estimate of a record's headers, in bytes
 _FIRST_PAUSE_S = 0.005
 _LONGEST_PAUSE_S = 0.25
-_RETRIES_MIN = 3  # retries of an interrupted transaction, even if indexing a long partition has used up the timeout
+# An interrupted transaction is retried at least this often, because indexing a long partition can use up the whole
+# timeout.
+_RETRIES_MIN = 3
 
 T = TypeVar("T")
 
@@ -64,7 +68,7 @@ class _Caller:
     deadline: float
     size: int
     failures: int = 0
-    alone: bool = False  # its group was rejected, perhaps because of another request
+    alone: bool = False  # whether to retry this request on its own, because its group was rejected
 
 
 class IntentWriter:
@@ -114,12 +118,13 @@ class IntentWriter:
             self._waiting.pop(request, None)
 
     async def _run(self) -> None:
+        """Write the waiting requests in groups until none is left. Back off after each failure."""
         backoff = self._backoff
         while self._waiting:
             try:
                 await self._write_group()
                 backoff.succeeded()
-            except Exception as error:  # noqa: BLE001 - the callers get it
+            except Exception as error:  # noqa: BLE001 - `_failed` passes the error to the callers
                 self._failed(error)
                 await self._abort()
                 await asyncio.sleep(backoff.failed())
@@ -216,6 +221,7 @@ class IntentWriter:
                 self._waiting[request].alone = True
 
     def _settle(self, request: WriteRequest, outcome: Ends | Exception) -> None:
+        """Remove a request from the queue, and pass its caller the result or the error."""
         caller = self._waiting.pop(request, None)
         if caller is None or caller.result.done():
             return
@@ -225,7 +231,8 @@ class IntentWriter:
             caller.result.set_result(outcome)
 
     async def _abort(self) -> None:
-        with suppress(MoldauError):  # the next `begin`, another process or the coordinator will end the transaction
+        # Ignore a failed abort, because the next `begin`, another process or the coordinator will end the transaction.
+        with suppress(MoldauError):
             await self._transactions.abort()
 
     async def close(self) -> None:
@@ -241,6 +248,7 @@ class IntentWriter:
 
 
 def _overtaken(partition: int) -> Interrupted:
+    """Return the error for a partition to which another client wrote first."""
     return Interrupted(
         f"another client keeps writing to partition {partition} without taking turns. Only event stores may write to "
         "this topic: stop plain producers and mirrors"

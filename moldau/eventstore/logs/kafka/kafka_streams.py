@@ -2,8 +2,8 @@
 
 Reads use a local index, and writes use Kafka transactions.
 
-If a stream has lost all its records or its deletion marker, only the local indexes that had it know its version. Any
-other process logs a warning, and starts the stream anew.
+If retention removes all of a stream's records or its deletion marker, the stream's version survives only in existing
+local indexes. A process without such an index logs a warning, and starts the stream again at version 1.
 """
 
 from __future__ import annotations

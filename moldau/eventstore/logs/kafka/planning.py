@@ -17,8 +17,8 @@ Ends = dict[int, int]  # for each partition that was written, the offset after t
 class WriteRequest:
     """One waiting call of `append` or `commit`.
 
-    `sent` holds the request's end offsets in the latest transaction that tried to commit. They show later whether that
-    commit succeeded.
+    `sent` holds the request's end offsets in the latest transaction that tried to commit. If the commit's outcome is
+    unknown, finding the events at these offsets proves that it succeeded.
     """
 
     writes: Sequence[StreamWrite]
@@ -64,7 +64,7 @@ def plan_group(requests: Iterable[WriteRequest], index: StreamIndex, partition_o
                 continue
             streams = [stream for stream, _ in request.expectations()]
             if not written.isdisjoint(streams):
-                continue  # no conflict yet: the earlier write may still be aborted
+                continue  # Postpone the request instead of failing it, because the earlier write may be aborted.
             for partition in set(map(partition_of, streams)) - plan.positions.keys():
                 ends[partition] = plan.positions[partition] = index.position(partition)
             offsets = plan.accepted[request] = {}

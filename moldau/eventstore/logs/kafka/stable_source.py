@@ -9,7 +9,9 @@ from moldau.eventstore.errors import StoreError
 from moldau.eventstore.logs.kafka.turns import POLL_MS, TurnQueue
 from moldau.eventstore.logs.log import EventLog, EventPage
 
-_CLEANUP_S = 20  # twice Kafka's default `transaction.abort.timed.out.transaction.cleanup.interval.ms`
+# The time that Kafka gets to abort an expired transaction: twice the default of
+# `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
+_CLEANUP_S = 20
 
 
 class StableSource:
@@ -35,8 +37,9 @@ class StableSource:
     async def fetch(self, partition: int, offset: int) -> EventPage:
         """Fetch a page whose end offset is after all acknowledged events, without waiting for open transactions.
 
-        Until its followers have fetched, a new leader has an old high watermark. Fetch returns it, while ListOffsets
-        fails (KIP-207). So a page counts only if ListOffsets has succeeded in the same leader epoch before.
+        A new leader has an outdated high watermark until its followers have fetched. During that time, Fetch returns
+        the outdated value, but ListOffsets fails (KIP-207). A page is therefore accepted only after ListOffsets has
+        succeeded in the same leader epoch.
         """
         while True:
             epoch = self._epoch(partition)
@@ -62,7 +65,8 @@ class StableSource:
         started = since = clock()
         while True:
             page = await self._log.fetch(partition, offset, POLL_MS / 1000)
-            if page.next_offset > offset or page.end_offset <= offset:  # a restore can shorten the log
+            # Also stop waiting if the log now ends at or before `offset`, which can happen after a restore.
+            if page.next_offset > offset or page.end_offset <= offset:
                 return page
             if clock() - started > queue.timeout_ms / 1000 + _CLEANUP_S:
                 raise StoreError(

@@ -48,8 +48,9 @@ class QueuedTransactions:
                 raise Interrupted(str(error)) from None
 
     async def _open_queue(self) -> None:
+        """Open the topic in which writers queue for their turn, and create it if it is missing."""
         queue = self._queue
-        queue.id, queue.leaders = bytes(16), []  # it may have been recreated
+        queue.id, queue.leaders = bytes(16), []  # Forget the metadata, because the topic may have been recreated.
         try:
             await queue.open()
         except NotFound:

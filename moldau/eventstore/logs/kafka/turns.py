@@ -29,7 +29,8 @@ POLL_MS = 250
 
 _TIMEOUT_SETTING, _DEFAULT_TIMEOUT_MS = "transaction.timeout.ms", 10_000
 _PATIENCE = 0.3  # the share of the transaction timeout after which a blocking writer is aborted
-_NEXT_PATIENCE = 0.2  # shortens that wait for further writers, because processes often die together
+# After one abort, the wait for each further writer is multiplied by this factor, because processes often die together.
+_NEXT_PATIENCE = 0.2
 
 logger = logging.getLogger("moldau.eventstore")
 
@@ -60,11 +61,12 @@ class TurnQueue(AsyncTopic):
         return bytes(build_batch([Record(0, time.time_ns() // 1_000_000, self.transactional_id.encode(), b"")]))
 
     async def wait_for(self, ticket: int) -> None:
-        """Return when the transactions of all earlier tickets have ended. Raises Interrupted if that takes too long."""
+        """Wait until the transactions of all earlier tickets have ended. Raise Interrupted on a timeout."""
         clock = asyncio.get_running_loop().time
         started = since = clock()
         head, patience_s = -1, self.patience_s
-        is_first = ticket in (0, self._last_turn + 2)  # only our last transaction's marker is in between
+        # No wait is needed if only a transaction marker lies between this writer's previous ticket and the new one.
+        is_first = ticket in (0, self._last_turn + 2)
         while not is_first and not await self._is_stable(ticket - 1):
             if clock() - started > self.timeout_ms / 1000:
                 raise Interrupted(f"other processes kept their turn in {self.name} for {clock() - started:.0f} s")

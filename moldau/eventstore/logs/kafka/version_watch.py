@@ -11,21 +11,22 @@ import logging
 from moldau.core.protocol.event_records import DELETED_VERSION
 from moldau.eventstore.logs.log import EventPage
 
-STREAMS_MAX = 100_000  # remembered at a time
+STREAMS_MAX = 100_000  # the maximum number of streams to track per partition
 
 logger = logging.getLogger("moldau.eventstore")
 
 
 class VersionWatch:
-    """Logs an error for each page with a record that does not continue its stream.
+    """Logs an error for each page that has a record with an unexpected stream version.
 
-    It raises no exception, because a reader that starts in the middle of the log knows only some of the streams. The
-    same record would then stop one run but not the next.
+    It raises no exception, because detection depends on the offset at which the reader started. The same record would
+    stop one run but not the next.
     """
 
     def __init__(self, topic: str) -> None:
         self._topic = topic
-        self._partitions: dict[int, tuple[int, dict[str, int]]] = {}  # the next offset, and versions
+        # By partition: the next offset, and each stream's version.
+        self._partitions: dict[int, tuple[int, dict[str, int]]] = {}
 
     def observe(self, partition: int, offset: int, page: EventPage) -> None:
         """Track the stream versions in a page fetched at `offset`, and log an error if any is out of sequence."""

@@ -1,7 +1,7 @@
 """Keeps a process's commands in the same order when a step is repeated.
 
-Commands of one class to one stream get their ids from their order. A handler that loops over a set may send them in a
-different order after a restart.
+If a step sends several commands of the same class to the same stream, their ids depend on their order. A handler that
+loops over a set may send them in a different order after a restart.
 """
 
 from __future__ import annotations
@@ -39,5 +39,6 @@ def _alike(commands: Sequence[Sent]) -> list[int]:
 def _checksum(sent: Sent) -> int:
     try:
         return zlib.crc32(msgspec.json.encode((sent.stream, sent.command), order="deterministic", enc_hook=vars))
-    except (TypeError, ValueError, RecursionError, msgspec.MsgspecError):  # a command need not have a JSON form
+    # Commands that cannot be encoded all get the same checksum.
+    except (TypeError, ValueError, RecursionError, msgspec.MsgspecError):
         return 0

@@ -1,8 +1,8 @@
 """Sends the commands of a process manager, so that each has one outcome however often it is sent.
 
-A command is a transaction with a deterministic id. A rejected transaction stores nothing, so a repeat could be
-accepted. A rejection is therefore made final by writing a receipt with the same id: either the command or that receipt
-can commit, but not both.
+A command is a transaction with a deterministic id. A rejected transaction stores nothing, so the same command could be
+accepted when it is sent again. To make a rejection final, a receipt record is written with the command's id. Only one
+write with that id can commit.
 
 The ids survive some code changes before a replay: renaming the classes of a stream's commands, or adding and removing
 commands of other classes. See `CommandKeys`.
@@ -42,7 +42,8 @@ class _Rejected(Exception):
 class _Receipt(Receipt, tag=RECEIPT_TYPE):
     """A command's receipt, which also records a rejection. `cause` is a digest of the correlation id.
 
-    The step stores the rejection too. But if the step were lost, a plain receipt would look like a success.
+    The rejection is also stored in the process's step. It is repeated here because the step can be lost, and a receipt
+    without it would look like a success.
     """
 
     rejection: tuple[str, str] | None = None
@@ -60,11 +61,12 @@ class Outcome(NamedTuple):
 class CommandKeys:
     """Iterates over a step's commands with stable keys, including commands that are added during the iteration.
 
-    A key numbers the commands of one class to one stream, so adding or removing other classes does not change it.
+    A key contains the command's number among the commands of the same class to the same stream. Adding or removing
+    commands of other classes therefore does not change it.
 
-    Keys use a label instead of the class. The label is the class's name when it was first sent, so earlier releases
-    derive the same keys. The step stores the labels by destination, as `names`. If a new class replaces an old one for
-    a destination, it inherits the label, so a rename changes no key.
+    In a key, a label represents the class. The label is the name that the class had when it was first sent, which keeps
+    the keys compatible with earlier releases. The step stores the labels by destination, as `names`. A renamed class
+    inherits its old label, so a rename changes no key.
     """
 
     def __init__(self, process: Process[Any], step_key: str, names: tuple[tuple[str, str], ...]) -> None:
@@ -89,8 +91,8 @@ class CommandKeys:
     def _kind(self, number: int) -> tuple[str, str]:
         """Return the destination and the class name of the command at index `number`.
 
-        Commands from rejection handlers get separate destinations. They appear only after those handlers have run, and
-        would otherwise look like removed classes.
+        The destination ends in "+" for a command from a rejection handler. When a step is repeated, such commands are
+        missing until that handler has run. Without the suffix, their classes would seem to have been removed.
         """
         sent = self._process.commands[number]
         suffix = "" if number < self._first_count else "+"
@@ -197,7 +199,8 @@ async def _stored_outcome(
 ) -> Outcome | None:
     """Read a command's outcome from its receipt. Raise Overtaken if there is no receipt.
 
-    Return None if the receipt has a different cause: a lost event with the same stream and version.
+    Return None if the receipt has another correlation id. It then belongs to the command of a lost event that had the
+    same stream and version.
     """
     name = receipt_name(log.partition_of(id), id)
     (page,) = await log.read_streams([StreamQuery(name, limit=1)])

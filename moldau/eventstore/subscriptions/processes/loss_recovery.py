@@ -50,7 +50,8 @@ class StepHistory:
         if head.step is None:
             return Unhandled(trigger.id)
         if trigger.part and (first := await self.log.find(id, structs.replace(trigger, part=0).id)):
-            whole = decode_step(first).trigger  # it may predate the upcaster that splits the event
+            # The process may have handled the whole event before an upcaster began to split it.
+            whole = decode_step(first).trigger
             if not whole.is_split and head.step.keeps(first.version) and await self._is_step_of(first, trigger):
                 return None
         result, is_known = Unhandled(trigger.id), False
@@ -83,7 +84,8 @@ class StepHistory:
             return known == trigger.digest
         if trigger.timeout:
             return True
-        # Earlier releases stored no digest. But a step cannot be much older than its event.
+        # Earlier releases stored no digest, so compare the times. A step that is much older than the event must have
+        # handled a different event.
         (page,) = await self.parts.log.read_streams([_query(trigger)])
         return not (page.start_offset and page.events and page.events[0].time_ms > record.time_ms + _CLOCK_SKEW_MS)
 

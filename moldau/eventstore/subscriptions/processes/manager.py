@@ -48,7 +48,7 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         state: The type of a process's state: `dict`, or a struct, dataclass or pydantic model whose fields all have
             defaults.
         **options: The options of `Subscription`, where `concurrency` and `hold_stream` apply to processes instead of
-            streams. `keep_finished` (default 86,400) is the seconds after which a finished process shrinks to a marker.
+            streams. `keep_finished` (default 86,400) is how many seconds the steps of a finished process are kept.
 
     Raises:
         ValueError: The name or an option's value is not valid.
@@ -180,7 +180,7 @@ class ProcessManager(Subscriber, ProcessRules[S]):
 
         Raises:
             EventsDeleted: Unhandled or parked events were deleted, and `skip_deleted` is false.
-            EventsLost: Records that were read or written no longer exist, as after a restore.
+            EventsLost: Records that were read or written no longer exist, for example after a restore.
             StoreError: A topic was recreated, and `skip_deleted` is false.
             ValueError: There is no event handler, or one is for a type that the store does not have.
         """
@@ -214,7 +214,7 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         Raises:
             EventsLost: The process depends on lost events, and has not been repaired yet.
             EventsDeleted: Its state must be rebuilt, and its steps or events were removed.
-            StoreError: Its state must be rebuilt, and its split events or rejected commands no longer match its steps.
+            StoreError: Its state must be rebuilt, but events are now split or commands rejected differently.
         """
         store.parts.require_open()
         try:

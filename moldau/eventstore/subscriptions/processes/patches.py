@@ -11,7 +11,7 @@ from itertools import accumulate
 
 import msgspec
 
-_TOKEN = re.compile(r"[^,]{1,64},?|,")  # a member or an item; a long string is several
+_TOKEN = re.compile(r"[^,]{1,64},?|,")  # Splits JSON at commas, into pieces of at most 65 characters.
 _COPY_CHARS_MIN = 16
 _DECODER = msgspec.json.Decoder(list[str | tuple[int, int]])
 

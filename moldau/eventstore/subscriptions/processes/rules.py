@@ -156,7 +156,7 @@ class ProcessRules(Generic[S]):
             state: The state.
 
         Raises:
-            TypeError: The state would not read back as it is.
+            TypeError: The state would change when stored.
         """
         try:
             return self._json.encode(state)
@@ -173,8 +173,8 @@ class ProcessRules(Generic[S]):
             needs_all_fields: Whether a missing field is a mismatch, instead of getting its default.
 
         Raises:
-            JsonMismatch: The JSON does not fit the type, or has a field that the type has lost. A renamed field would
-                otherwise get its default.
+            JsonMismatch: The JSON does not fit the type, or has a field that the type no longer declares. This check
+                keeps a renamed field from silently getting its default.
         """
         state = self._json.decode(data)
         current = self._json.encode(state)

@@ -3,8 +3,9 @@
 The marker keeps the final state, so later events are still ignored. The process can then no longer be rebuilt or
 repaired. Steps are kept on Apache Kafka, and if the state is encrypted.
 
-A partition's owner reads the same partition of `TOPIC-processes` with that delay, so waiting takes no memory. Its
-offset is in the table `NAME/TOPIC_ID/shrunk/PARTITION`.
+The owner of an event partition reads the partition with the same number in `TOPIC-processes`. It stays `keep_finished`
+seconds behind, so waiting processes need not be kept in memory. Its offset is stored in the table
+`NAME/TOPIC_ID/shrunk/PARTITION`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from moldau.eventstore.subscriptions.table import StreamTable
 logger = logging.getLogger("moldau.eventstore")
 
 _OFFSET_KEY = "offset"
-_STORE_EVERY = 1000  # offsets
+_STORE_EVERY = 1000  # The scan position is stored after this many offsets.
 
 
 class Shrinker:

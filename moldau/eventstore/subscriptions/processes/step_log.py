@@ -6,8 +6,8 @@ state. That record's id is derived from the trigger, which is how a repeated del
 A step with commands or new timeouts first appends a record that is not `done`, and another for each rejection. These
 records hold the state from before the step.
 
-Shrinking a finished process writes one batch: a deletion marker for its stream, and a copy of its last step in a stream
-that is named like a receipt.
+A finished process is later shrunk to save space. One batch deletes its stream and copies its last step to a separate
+stream, whose name has the prefix of receipts.
 
 Moldau 0.3 can share these streams, but ignores the newer fields and cannot read a shrunk process.
 """
@@ -51,7 +51,7 @@ class Trigger(msgspec.Struct, frozen=True, omit_defaults=True):
     digest: int = 0
     part: int = 0
     is_split: bool = False
-    parts: int = 0  # of a split event
+    parts: int = 0  # the number of parts, if an upcaster has split the event
 
     @property
     def id(self) -> str:
@@ -96,17 +96,19 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     base: int = 0
     patch: str = ""
     sealed_patch: bytes = b""
-    patched_chars: int = 0  # about the size of the steps since `base`
-    state_digest: str = ""  # of a large state that is not sealed
-    key: str = ""  # replaces the trigger's id in command ids, if another event has had that id
+    patched_chars: int = 0  # the approximate total size of the steps since `base`
+    state_digest: str = ""  # the cache key of a large unencrypted state
+    key: str = ""  # used instead of the trigger's id to derive command ids, if a lost event had the same id
     command_names: tuple[tuple[str, str], ...] = ()  # see `CommandKeys`
-    events: tuple[Trigger, ...] = ()  # the newest handled one of each partition, unless that is `trigger`
-    receipts: tuple[Written, ...] = ()  # of the newest command in each partition
-    verified: str = ""  # the run and connection epoch in which `events` and `receipts` were known to exist
-    undone: tuple[tuple[int, int], ...] = ()  # the first and last versions of records that a loss has made void
-    redo: tuple[int, ...] = ()  # versions of void steps that are yet to run again
-    command_order: tuple[int, ...] = ()  # see `command_order`
-    was_rebuilt: bool = False  # the rebuild may have used an older state type that lacks fields
+    events: tuple[Trigger, ...] = ()  # the newest handled event of each partition, except `trigger` itself
+    receipts: tuple[Written, ...] = ()  # the receipt of the newest command in each partition
+    # Identifies the run and the connection state in which `events` and `receipts` were last checked for losses.
+    verified: str = ""
+    undone: tuple[tuple[int, int], ...] = ()  # the version ranges of the steps that were undone after a data loss
+    redo: tuple[int, ...] = ()  # the versions of undone steps that must still run again
+    command_order: tuple[int, ...] = ()  # checksums that fix the commands' order; see `command_order.py`
+    # Whether the state was rebuilt from events. If so, older code may have rebuilt it, and fields may be missing.
+    was_rebuilt: bool = False
 
     @property
     def newest_events(self) -> dict[int, Trigger]:
@@ -163,12 +165,14 @@ class StepLog:
         return Head(decode_step(last), version, last.time_ms, "" if page.found else record_id, (written,))
 
     async def find(self, id: str, record_id: str) -> StoredEvent | None:
+        """Return the record with the id `record_id` in the stream of process `id`, or None."""
         (page,) = await self._log.read_streams([StreamQuery(self.stream(id), limit=0, id=record_id)])
         if (match := page.found) is not None:
             (page,) = await self._log.read_streams([StreamQuery(self.stream(id), match.version - 1, match.version)])
         return page.events[0] if page.events else None
 
     async def at(self, id: str, version: int) -> Step:
+        """Return the step of process `id` that is stored at `version`."""
         (step,) = [step async for _, step in self.read(id, version - 1, version)]
         return step
 

@@ -88,7 +88,7 @@ class ProcessSteps:
         self._history = StepHistory(self.parts, self.records, self.basis)
         self._states = StoredStates(self.parts, self.records)
         self._run_id = digest(new_id())[:12]
-        self.is_recovering = False  # some commands may have been sent by steps that are lost
+        self.is_recovering = False  # whether lost steps may already have sent commands
         self._queues = WriteQueues()
         self._checks_states = True
         markers = personal_markers(self.rules.event_rules.keys() & self.parts.codec.personal_types)
@@ -157,7 +157,8 @@ class ProcessSteps:
         async with self._queues.take(id):
             try:
                 last = (await self._valid_head(id, schedule)).step
-            except (NeedsOperator, EventsDeleted) as error:  # its next event is parked with this error
+            # Only log the error. The process's next event fails with the same error, and is parked.
+            except (NeedsOperator, EventsDeleted) as error:
                 logger.error("process manager %s: %s", self.name, error)
             else:
                 await schedule(id, {} if last is None else last.timeouts, {})
@@ -190,7 +191,8 @@ class ProcessSteps:
             if head.step is None or head.step.verified == (verified := self._verified):
                 return head
             if not (loss := await self._history.loss(head.step)):
-                for record in (*head.step.receipts, *head.written):  # the next checkpoint depends on them too
+                # Track these records, because the next checkpoint depends on them too.
+                for record in (*head.step.receipts, *head.written):
                     self.basis.note(record)
                 return head._replace(step=structs.replace(head.step, verified=verified))
             if head.is_shrunk:
@@ -226,9 +228,10 @@ class ProcessSteps:
         )
 
     async def _fired_before(self, id: str, head: Head, trigger: Trigger, event: Revealed | None) -> Trigger | None:
-        """Return a pending timeout that had already fired before `event`, in a step that is now lost, or None.
+        """Return a pending timeout that had already fired before `event`, or None.
 
-        The receipts of the timeout's commands show this. It must fire again first, or the event could cancel it.
+        After a data loss, a timeout's step can be gone although its commands were stored. The commands' receipts reveal
+        that. Such a timeout must fire again before the event is handled, because the event could cancel it.
         """
         if not self.is_recovering or event is None or head.step is None or not head.step.done:
             return None
@@ -238,7 +241,7 @@ class ProcessSteps:
                 continue
             state, _ = await self._state(id, step, head.version)
             process = Process(id, state, step.now, {name: timer.due for name, timer in step.timeouts.items()})
-            with suppress(Exception):  # a handler that fails has sent nothing
+            with suppress(Exception):  # Ignore a failure, because a failed handler's commands were never sent.
                 self.rules.expire(process, name)
             step = structs.replace(step, key=unhandled.key, command_names=unhandled.command_names)
             for key, sent in self._keys(process, step):
@@ -275,8 +278,9 @@ class ProcessSteps:
         await self._finish(id, step, head, unhandled.id, event, schedule)
 
     def _next_step(self, head: Head, trigger: Trigger) -> Step | None:
-        """Return the initial record of a trigger's step, or None if the process has finished or the timeout
-        is stale.
+        """Return the first record of a new step for an event or timeout.
+
+        Return None if the process has finished, or if the timeout was cancelled or replaced.
         """
         if (last := head.step) is None:
             is_void = trigger.timeout or head.is_shrunk
@@ -285,7 +289,8 @@ class ProcessSteps:
         if last.finished or (trigger.timeout and (timeout is None or timeout.step != trigger.version)):
             return None
         if timeout is not None:
-            if timeout.digest and trigger.digest not in (0, timeout.digest):  # an undone step with that number set it
+            # Ignore a timeout that was set by an undone step with the same step number.
+            if timeout.digest and trigger.digest not in (0, timeout.digest):
                 return None
             now, trigger = max(now, timeout.due), structs.replace(trigger, digest=timeout.digest)
         events = last.newest_events.values()
@@ -319,8 +324,9 @@ class ProcessSteps:
         version, is_new = head.version, step is not head.step
         state, before = await self._state(id, step, version)
         subjects = set(before.subjects)
-        if head.step is None and has_factories(type(state)):  # a repeat of the step needs the same generated defaults
-            with suppress(TypeError):  # the handler may replace a default that does not fit its type
+        # Store the initial state if it has generated defaults, so that a repeat of the step gets the same values.
+        if head.step is None and has_factories(type(state)):
+            with suppress(TypeError):  # Ignore a default that cannot be encoded, because the handler may replace it.
                 before = StateText(self.rules.encode_state(state).decode())
                 step = await self._states.write(structs.replace(step, markers=self._markers), before)
         process = Process(id, state, step.now, {name: timeout.due for name, timeout in step.timeouts.items()})
@@ -332,13 +338,15 @@ class ProcessSteps:
         for sent in process.commands:
             self.sender.store_of(sent)
         keys = self._keys(process, step)
-        if is_new and not subjects:  # a checksum of personal values could not be erased
+        # Store the commands' checksums only if there is no personal data, because checksums cannot be erased.
+        if is_new and not subjects:
             step = structs.replace(step, command_order=order_of(process.commands))
         if not is_new and process.commands and step.trigger.partition < 0:
             self._warn(
                 id, "continues a step of an earlier Moldau release: a command that was renamed since is repeated"
             )
-        # A timeout is scheduled before its step is done. If it is due at once, its check must find that step.
+        # Store the unfinished step before sending commands or scheduling timeouts. A timeout that is due at once would
+        # otherwise fire before the step that set it exists.
         if is_new and (process.commands or _timeouts(process, step, cause)[1]):
             step = structs.replace(step, command_names=keys.names)
             version = await self.records.append(id, step, version)
@@ -363,7 +371,8 @@ class ProcessSteps:
         """Call the trigger's handler, and return the metadata for its commands, or None if its event is gone."""
         trigger = step.trigger
         if trigger.timeout:
-            process.timeouts.setdefault(trigger.timeout, step.now)  # in a rebuild, the handlers may have changed
+            # Make sure that the timeout is pending. During a rebuild, changed handlers may not have set it.
+            process.timeouts.setdefault(trigger.timeout, step.now)
             self.rules.expire(process, trigger.timeout)
             timeout_id = f"{self.name}/{process.id}/{trigger.timeout}"
             timeout = step.timeouts.get(trigger.timeout)
@@ -390,8 +399,8 @@ class ProcessSteps:
             if isinstance(outcome, Exception):
                 if not self.rules.handles(sent, outcome):
                     raise outcome
-                # Store the rejection before confirming it. A host that mistakes the receipt for a success then gets a
-                # conflict when it appends.
+                # Store the rejection in the step before writing its receipt. If another host mistakes that receipt for
+                # a success, its append of the step then fails with a conflict.
                 reason = (type(outcome).__name__, "" if self.sender.is_private else printable(str(outcome)))
                 step = structs.replace(step, rejections={**step.rejections, key: reason})
                 version = await self.records.append(process.id, step, version)
@@ -406,6 +415,7 @@ class ProcessSteps:
         return step, version
 
     def _keys(self, process: Process[Any], step: Step) -> CommandKeys:
+        """Put a step's commands into their original order, and return them with their idempotency keys."""
         restore_order(process.commands, step.command_order)
         step_key = digest(self.records.stream(process.id), step.key or step.trigger.id)
         return CommandKeys(process, step_key, step.command_names)
@@ -422,7 +432,7 @@ class ProcessSteps:
         """
         if not self._checks_states or len(data) > _CHECKED_BYTES_MAX:
             return
-        with suppress(ValueError):  # such a state is rebuilt
+        with suppress(ValueError):  # An undecodable state needs no warning, because it is rebuilt on load.
             if problem := difference(state, self.rules.decode_state(data)):
                 self._checks_states = False
                 self._warn(id, f"has a state that changes when it is stored: {problem}")
@@ -433,11 +443,13 @@ class ProcessSteps:
         If the stored state is unusable, it is rebuilt by repeating the earlier steps, and the text has no JSON.
         """
         text = await self._states.read(id, step, version)
-        if text.json and version == DELETED_VERSION:  # it cannot be rebuilt, and no handler gets it
+        # The steps of a shrunk process are gone, so its state cannot be rebuilt. Decode it leniently, which is safe
+        # because no handler receives it.
+        if text.json and version == DELETED_VERSION:
             with suppress(ValueError):
                 return self.rules.decode_final_state(text.json.encode()), text
         if text.json and step.markers == self._markers:
-            with suppress(ValueError):  # the state's type has changed
+            with suppress(ValueError):  # If the state's type has changed, rebuild the state below.
                 return self.rules.decode_state(text.json.encode(), needs_all_fields=step.was_rebuilt), text
         process, subjects = self.rules.start(id), set[str]()
         async for at, earlier in self.records.read(id, 0, version if step.done or step.number > 1 else 0):
@@ -451,7 +463,8 @@ class ProcessSteps:
                     raise
                 rejections = dict(earlier.rejections)
                 if len(rejections) == 1 and _is_only_command(earlier, process):
-                    # A mask may have changed the name of its stream, and so its key.
+                    # Match the only rejection to the only command. The command's key may differ now, if its stream name
+                    # came from a personal value that is now masked.
                     rejections = {next(iter(self._keys(process, earlier)))[0]: rejections.popitem()[1]}
                 for key, sent in self._keys(process, earlier) if rejections else ():
                     if reason := rejections.pop(key, None):
@@ -481,7 +494,7 @@ class ProcessSteps:
 
 
 def _is_only_command(step: Step, process: Process[Any]) -> bool:
-    """Return whether the step had one kind of command, and the process now sends one of that class."""
+    """Return whether the process now sends exactly one command, of the only class that `step` recorded."""
     return len(process.commands) == 1 and [name for _, name in step.command_names] == [
         type(process.commands[0].command).__name__
     ]
@@ -506,10 +519,12 @@ def _has_passed(head: Head, trigger: Trigger, time_ms: int) -> bool:
         return False
     if head.step.newest_events.get(trigger.partition, trigger).offset > trigger.offset:
         return True
-    return head.step.trigger.offset < 0 and head.time_ms >= time_ms  # a timeout, or a step of an earlier release
+    # Compare times if the last step has no offset, because it handled a timeout or is from an earlier release.
+    return head.step.trigger.offset < 0 and head.time_ms >= time_ms
 
 
 def _beyond_repair(id: str, loss: str) -> str:
+    """Return the error message for a data loss that affects a process whose steps are already deleted."""
     return (
         f"process {id!r} has finished and its steps are deleted, but {loss}. Restore all topics to the same moment, or "
         "correct its outcome and discard its parked events"

@@ -16,7 +16,8 @@ from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.subscriptions.processes.patches import apply_patch, make_patch
 from moldau.eventstore.subscriptions.processes.step_log import Step, StepLog, digest
 
-_SMALL_CHARS = 512  # about the size of a step without its state
+# States up to this size are always stored in full. It is also the approximate size of a step without its state.
+_SMALL_CHARS = 512
 _CACHED_CHARS_MAX = 8 << 20
 
 
@@ -93,6 +94,7 @@ class StoredStates:
         return StateText() if opened is None else StateText(opened[0].decode(), opened[1])
 
     def _remember(self, text: str) -> str:
+        """Cache a state's JSON, evict the oldest entries if the cache is full, and return the cache key."""
         self._take(key := digest(text))
         self._cache[key] = text
         self._cached_chars += len(text)
@@ -101,6 +103,7 @@ class StoredStates:
         return key
 
     def _take(self, key: str) -> str:
+        """Remove a state's JSON from the cache and return it, or return "" if it is not cached."""
         text = self._cache.pop(key, "")
         self._cached_chars -= len(text)
         return text

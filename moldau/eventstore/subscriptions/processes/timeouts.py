@@ -63,8 +63,8 @@ class ProcessPartition(Handling):
         self._reminders = StreamTable[Reminder](steps.log, stream, Reminder, self._remember, steps.basis.note)
         self._backlogs = [backlog_table(worker.context, partition) for partition in range(steps.parts.log.partitions)]
         self._held: set[str] = set()  # processes with a parked event in any partition
-        self._holds_all = False  # the process of a parked event is unknown
-        self._waiting: dict[str, Reminder] = {}  # due timeouts that are held
+        self._holds_all = False  # whether all timeouts wait, because a parked event's process is unknown
+        self._waiting: dict[str, Reminder] = {}  # due timeouts that wait for a parked event
         self._shrinker = Shrinker(steps, worker.partition, worker.context.options.keep_finished)
 
     async def handle(self, recorded: Recorded, subjects: set[str], delivery: Delivery) -> None:
@@ -95,7 +95,7 @@ class ProcessPartition(Handling):
     async def recover(self, start: Start) -> None:
         """Check the processes with steps after the checkpoint, and undo steps that depend on lost records.
 
-        This cannot wait for their next event, because none may come.
+        The check cannot wait until a process gets its next event, because there may never be one.
         """
         steps, checked = self._steps, set[str]()
         steps.is_recovering |= start.follows_loss
@@ -119,7 +119,8 @@ class ProcessPartition(Handling):
             now = self._steps.clock()
             await self._wait_for_events()
             is_repairing = any(reminder.name == REPAIR for reminder in self._reminders.values())
-            for _ in range(2 if is_repairing else 1):  # a repeated step may set a timeout that is due
+            # During a repair, poll twice, because a repeated step may set a timeout that is already due.
+            for _ in range(2 if is_repairing else 1):
                 await self._poll(now)
                 if self._firing:
                     await asyncio.wait(self._firing.values())
@@ -137,7 +138,8 @@ class ProcessPartition(Handling):
             await asyncio.sleep(_SHRINK_EVERY_S)
 
     async def _poll(self, now: datetime) -> None:
-        await self._reminders.refresh()  # an earlier owner may have added one
+        """Fire the timeouts that are due at `now`, after all current events have been handled."""
+        await self._reminders.refresh()  # An earlier owner of the partition may have added a timeout.
         if self._waiting:
             await self._refresh_holds()
         if self._has_due(now):
@@ -179,6 +181,7 @@ class ProcessPartition(Handling):
         return any(rule.correlate is not None for cls, rule in rules.items() if known in (None, cls))
 
     async def resume(self, parked: Parked) -> None:
+        """Replay or discard a parked timeout. If the replay fails, the timeout stays parked."""
         trigger = Trigger(parked.version, timeout=parked.timeout, partition=parked.partition)
         attempts = self._worker.attempts
         if parked.requested == "discard":
@@ -201,6 +204,7 @@ class ProcessPartition(Handling):
             raise
 
     def _has_due(self, now: datetime) -> bool:
+        """Return whether a timeout is due. First rebuild the heap if it holds many cancelled timeouts."""
         if len(self._heap) > 2 * len(self._reminders) + _SPARE_ENTRIES:
             self._heap = sorted((reminder.due, key) for key, reminder in self._reminders.items())
         return bool(self._heap) and self._heap[0][0] <= now
@@ -221,6 +225,7 @@ class ProcessPartition(Handling):
                     self._firing[key] = worker.spawn(self._fire(key, reminder))
 
     async def _fire(self, key: str, reminder: Reminder) -> None:
+        """Run a process manager's handler for a due timeout, and delete the stored reminder if it succeeds."""
         trigger = Trigger(
             reminder.step, timeout=reminder.name, partition=self._worker.partition, digest=reminder.digest
         )
@@ -244,6 +249,7 @@ class ProcessPartition(Handling):
         await self._reminders.update(lambda: {key: None for key in keys if self._reminders.get(key)})
 
     def _remember(self, key: str, reminder: Reminder) -> None:
+        """Add a timeout to the heap that orders the timeouts by their due time."""
         heapq.heappush(self._heap, (reminder.due, key))
 
     def _subject(self, id: str, name: str, step: int) -> Parked:
