@@ -76,7 +76,7 @@ class Lifecycle:
                 if not thread.is_idle:
                     raise RuntimeError(
                         "gevent patched this process while the store had a running call, iterator or job: "
-                        "call gevent.monkey.patch_all() before starting them"
+                        "call gevent.monkey.patch_all() before using the store"
                     )
                 _stop_idle()
                 thread = None

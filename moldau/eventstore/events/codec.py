@@ -140,7 +140,7 @@ class EventCodec:
         if name := unprotected_class(event, encrypted=type(event) in self.personal_types):
             raise InvalidEvent(
                 f"{type(event).__name__} was not appended: the personal fields of its {name} would be stored "
-                f"in plain text. Name {name} in the type of the field that holds it, or mark that field"
+                f"in plain text. Declare the field that holds it with the type {name}, or mark that field as Personal"
             )
 
     def _require_stable(self, event: Any, data: bytes) -> None:

@@ -150,7 +150,7 @@ def _check_subjects(kind: type, outer: Mapping[str, _Rule], enclosing: frozenset
             if isinstance(part, Personal) and part.subject is not None:
                 where = f"{kind.__name__}.{field.name}: the subject {part.subject!r}"
                 if part.subject not in visible:
-                    raise TypeError(f"{where} is not a field of this class or of one that contains it")
+                    raise TypeError(f"{where} is not a field of this class or of an enclosing class")
                 if visible[part.subject] is not None:
                     raise TypeError(f"{where} is personal itself. Subjects are stored unencrypted: use an id")
             elif isinstance(part, type) and part not in enclosing and any(_markers(part, set(), deep=True)):

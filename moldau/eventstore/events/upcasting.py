@@ -185,5 +185,5 @@ def _varying(name: str, field: str) -> UpcastFailed:
     return UpcastFailed(
         name,
         f"gives `{field}` another value at each read. Derive the value from the old fields or use a constant, "
-        "also where the field has a default factory",
+        "even if the field has a default factory",
     )

@@ -90,7 +90,7 @@ def register_codec(
     ):
         raise TypeError(
             f"{kind.__name__} has a JSON form already, which a codec cannot replace. Use it without a codec, or "
-            "else a plain dict or list; or wrap it in a plain class with a codec"
+            "replace it with a plain dict or list, or wrap it in a plain class with a codec"
         )
     if has_personal_attributes(kind):
         raise TypeError(f"a codec would hide the Personal markers in {kind.__name__}: mark the field that holds it")

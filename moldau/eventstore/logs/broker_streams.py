@@ -115,7 +115,7 @@ class BrokerStreams:
             elif answer.blocked == ErrorCode.CORRUPT_MESSAGE:
                 raise StoreError(
                     f"events of stream {queries[len(pages)].stream!r} in {self._topic.name}-{partition} are in a "
-                    "remote object that is damaged or missing: the leader's log names it"
+                    "remote object that is damaged or missing: see the leader's log for the object's name"
                 )
             elif blocked_since is None or (answer.pages and answer.blocked in _REMOTE):
                 blocked_since = asyncio.get_running_loop().time()
@@ -218,7 +218,7 @@ class BrokerStreams:
             raise NoConfirmedLeader(
                 error.code,
                 f"no leader of {topic.name}-{partition} has answered in {self._connection.timeout_s:g} s: it is cut "
-                "off from the other nodes, or still loads its index, for which a tiered topic needs remote storage. "
+                "off from the other nodes, or is still loading its index (from remote storage, for a tiered topic). "
                 "Check the cluster, and try again",
             ) from None
         if fetched is None:

@@ -271,7 +271,7 @@ class TopicLog:
             self._warns_of_trim = False
             logger.warning(
                 "The oldest records of %s were deleted. On these brokers, a stream that has lost all its events looks "
-                "like a new one, unless the local index has had it. Use `delete` instead, and keep the topic whole",
+                "like a new one, unless the local index knows it. Remove streams only with `Store.delete`",
                 self._topic.name,
             )
         return [page._replace(history=history) for page in pages] if (history := self.history) else pages
@@ -327,7 +327,7 @@ class TopicLog:
             return start
         raise EventsLost(
             f"{self._topic.name}-{partition} ends before offset {offset}, which was read earlier: the brokers were "
-            "restored from an older backup, or have lost records. Rebuild what was made from them"
+            "restored from an older backup, or have lost records. Rebuild all data derived from these events"
         )
 
     async def end(self, partition: int) -> int:

@@ -195,7 +195,7 @@ class KeyDatabase:
                 if connection.exec_driver_sql("PRAGMA wal_checkpoint(TRUNCATE)").scalar():
                     raise KeysUnavailable(
                         f"a destroyed key is still in the write-ahead log of {self.name}, because another connection "
-                        "has an open transaction. End it, and forget the subject again"
+                        "has an open transaction. End that transaction, and forget the subject again"
                     )
                 return
             # Keep the lock timeout short, because a waiting VACUUM FULL blocks all readers of keys.

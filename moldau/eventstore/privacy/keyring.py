@@ -233,7 +233,7 @@ class Keyring:
             recorded = await self._ledger.claim_database(id, replace=replace)
         if recorded != id:
             raise KeyMissing(
-                f"{self._database.name} is not the key database of the topic {self._topic}: it has none of its keys. "
+                f"{self._database.name} is not the key database of the topic {self._topic}: the keys are not there. "
                 "Correct `keys`, or restore the database from a backup"
             )
         self._bound = True

@@ -149,7 +149,7 @@ class Intake:
                 raise StoreError(
                     f"the view {self.view} cannot set aside an event of stream {parked[-1][0].stream!r}: it would have "
                     f"more than max_parked={self.max_parked}. Replay or discard its parked events with `moldau "
-                    "eventstore view`, or raise max_parked, and run it again"
+                    "eventstore view`, or raise max_parked, and run the projection again"
                 )
             self.parked.add(connection, source.topic, topic_id, parked)
         return passed

@@ -39,7 +39,7 @@ def require_same_types(connection: Connection, tables: Sequence[Table], owner: H
     types = connection.scalar(_COLUMN_TYPES, _names(connection, tables))
     if connection.info.setdefault((__name__, owner), types) != types:
         connection.invalidate()
-        raise DatabaseUnavailable("the columns of its tables have changed, so it connects again")
+        raise DatabaseUnavailable("the columns of the view's tables have changed, so a new connection is needed")
 
 
 def _names(connection: Connection, tables: Sequence[Table]) -> dict[str, list[str]]:

@@ -89,7 +89,7 @@ class Resumer:
             if offset < source.settled.get(partition, 0):
                 raise ViewOutdated(
                     f"the view {self._intake.view} lacks events of type {name!r}, the first at {place}: a release that "
-                    f"did not handle them has skipped them. Stop that release, and {HOW_TO_REBUILD}"
+                    f"had no handler for this type has skipped them. Stop that release, and {HOW_TO_REBUILD}"
                 )
             log.info("view %s: going back to %s for the skipped events of type %r", self._intake.view, place, name)
             source.rewind(partition, await self._moved(source.position, partition, offset))

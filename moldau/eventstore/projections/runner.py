@@ -182,7 +182,7 @@ class ProjectionRunner:
             warning = (
                 f"the view {self.name} was edited without a new version ({', '.join(sorted(edits))}): it keeps the "
                 f"results of the old code until you {HOW_TO_REBUILD}. If those results are right, start it once with "
-                "--keep-state, keep_state=True, or `keep-state = true` in its section"
+                "--keep-state, keep_state=True, or `keep-state = true` in its section of platform.toml"
             )
             if self._is_starting and await self._rebuilds_edits():
                 raise ViewOutdated(warning)

@@ -112,7 +112,7 @@ class SQLiteStaging:
             if parent in hidden and child not in hidden:
                 raise StoreError(
                     f"the new version cannot replace the table {parent.removeprefix(_HIDDEN)}: {child} has a foreign "
-                    "key to it and is not part of the view. Remove that key and run it again"
+                    "key to it and is not part of the view. Remove that key and run the projection again"
                 )
 
     def _drop_tables(self, parents_first: Sequence[str]) -> None:

@@ -112,7 +112,7 @@ class Version:
                 raise
             raise StoreError(
                 f"version {self.number} of the view {self._view} is built, but cannot replace version {live}, which "
-                f"stays live. Remove the cause and run it again: {reason(error)}"
+                f"stays live. Remove the cause and run the projection again: {reason(error)}"
             ) from None
         self.record(connection)
 

@@ -348,7 +348,7 @@ class ViewDatabase:
                 )
                 if is_needed:
                     raise StoreError(problem) from None
-                log.warning("%s. Until then, it can miss edits, restores, skipped events and deletions", problem)
+                log.warning("%s. Until then, the view can miss edits, restores, skipped events and deletions", problem)
                 return False
         return True
 
@@ -418,8 +418,8 @@ class ViewDatabase:
             log.warning("%s", problem)
         for name in () if rebuild else replaced:
             log.warning(
-                "view %s has replaced the existing table %s. It has only the columns, indexes, constraints and grants "
-                "that its Table declares",
+                "view %s has replaced the existing table %s. The new table has only the columns, indexes, "
+                "constraints and grants that its Table declares",
                 *(self._name, name),
             )
 

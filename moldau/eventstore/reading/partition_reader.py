@@ -50,7 +50,7 @@ class PartitionReader:
         if (self.offset or self.anchor) and not await has_history(log, partition, self.offset, self.anchor):
             raise EventsLost(
                 f"{self._topic}-{partition} no longer has the events that were read up to offset {self.offset}: the "
-                "brokers were restored from an older backup, or have lost records. Rebuild what was made from them"
+                "brokers were restored from an older backup, or have lost records. Rebuild all derived data"
             )
         self.anchor = self.anchor or await anchor_before(log, partition, self.offset)
         self._verified, self._deleted, self._deleted_until = interruptions, {}, 0

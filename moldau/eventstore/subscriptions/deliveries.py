@@ -95,7 +95,7 @@ class Deliveries:
         ):
             return (
                 f"process {entry.process!r} has begun to send its commands, and another process would repeat them. "
-                "Let `correlate` return that id for it and replay it, or discard it"
+                "Make `correlate` return that process id and replay the event, or discard the event"
             )
         return ""
 

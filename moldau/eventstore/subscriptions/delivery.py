@@ -40,5 +40,5 @@ def changed_split(before: int, now: int) -> str:
         return ""
     return (
         f"an upcaster that split an event into {before} parts now returns {now}, so it is unknown which were handled. "
-        "Let it return the former parts, and replay the event"
+        "Make the upcaster return the former parts, and replay the event"
     )

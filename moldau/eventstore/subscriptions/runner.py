@@ -211,8 +211,7 @@ class Subscriber:
         text = f"{topic} was deleted since {self.kind} {self.name} last ran, so {what} are lost"
         if not skip_deleted:
             raise StoreError(
-                f"{text}. Restore the brokers from a backup, or continue without them: skip_deleted=True, or "
-                "--skip-deleted"
+                f"{text}. Restore the brokers from a backup, or accept the loss: skip_deleted=True, or --skip-deleted"
             )
         logger.warning("%s", text)
 
@@ -240,8 +239,8 @@ class Subscriber:
             if not skip_deleted:
                 raise StoreError(
                     f"{text}. To drop its offsets, parked events and processes, and start at the beginning of the new "
-                    "topic, use skip_deleted=True, or --skip-deleted. If the new topic has the old events, such as "
-                    "from `moldau log records`, that handles them all again and repeats every command, timeout and "
+                    "topic, use skip_deleted=True, or --skip-deleted. If the old events were copied to the new topic "
+                    "(as with `moldau log records`), this option repeats every command, timeout and "
                     "other effect. To resume without repeats, restore the brokers from a backup instead"
                 )
             logger.warning("%s; it starts at the beginning, and repeats the effects of any restored events", text)
@@ -271,7 +270,7 @@ async def _store_loss(run: RunContext) -> None:
             if not await checkpoints.loss(last) and await checkpoints.loss(seen):
                 await checkpoints.append(seen)
     except MoldauError as error:
-        logger.warning("subscription %s could not store that it has stopped: %s", run.name, error)
+        logger.warning("subscription %s could not record the data loss in its checkpoints: %s", run.name, error)
 
 
 class _GroupMember:

@@ -114,7 +114,7 @@ async def _encode(parts: StoreParts, past: PastEvent) -> _Encoded:
     if not 0 < len(id.encode()) <= ID_BYTES_MAX:
         raise ValueError(f"an imported id must have 1 to {ID_BYTES_MAX} bytes; keep a longer one in `metadata`")
     if type(past.version) is not int or past.version < 1:
-        raise ValueError("versions start at 1: add 1 to those of a store that counts from 0")
+        raise ValueError("versions start at 1: if the source store counts from 0, add 1 to each version")
     if not isinstance(past.time, datetime) or past.time.utcoffset() is None:
         raise ValueError("time must be a datetime with a time zone, such as datetime.UTC")
     time_ms = (past.time - _EPOCH) // timedelta(milliseconds=1)

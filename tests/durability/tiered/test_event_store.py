@@ -250,7 +250,11 @@ def test_during_an_outage_only_what_needs_the_store_fails(broker, model, folder)
         store.load(NUMBERS, "a")
     lose_index(broker)
     broker.start()
-    with short_timeout(), model.store() as store, pytest.raises(ReadStalled, match=r"loads its index.*remote storage"):
+    with (
+        short_timeout(),
+        model.store() as store,
+        pytest.raises(ReadStalled, match=r"loading its index.*remote storage"),
+    ):
         store.load(NUMBERS, "b")
     folder.unlink()
     away.rename(folder)

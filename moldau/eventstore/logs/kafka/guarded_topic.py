@@ -75,7 +75,7 @@ class GuardedTopic(AsyncTopic):
         if self._kinds[link] != self.checked:
             raise OtherBrokerKind(
                 f"Some partitions of {self.name} are led by Moldau brokers and some by brokers that do not check "
-                "versions. A transaction cannot write to both kinds: finish the migration, or move all leaders to one"
+                "versions. A transaction cannot write to both kinds: finish the migration, or use one kind of leader"
             )
 
     def _learn(self, link: AsyncBrokerConnection, response: DescribeConfigsResponse) -> None:

@@ -98,7 +98,7 @@ class TurnQueue(AsyncTopic):
             if owner.startswith(self.id_prefix) and owner != self.transactional_id:
                 with closing(TransactionalProducer(self._connection, self, owner, self.timeout_ms)) as producer:
                     await producer.init()
-                logger.warning("Aborted the transaction of %s, which blocked the store: it stopped or is slow", owner)
+                logger.warning("Aborted the transaction of %s, a stopped or slow writer that blocked the store", owner)
 
     async def _owner(self, ticket: int) -> str:
         """Return the transactional id in the record at the offset `ticket`, or an empty string."""

@@ -208,7 +208,7 @@ class ProcessRules(Generic[S]):
         """Call a handler, validate its result and new timeouts, and return the commands that it sent."""
         before, timeouts = len(process.commands), set(process.timeouts)
         if sync_result(handler(process, *arguments), "a handler") is not None:
-            raise TypeError("a process manager's handler returns nothing: use process.send() and process.state")
+            raise TypeError("a process manager's handler must return nothing: use process.send() and process.state")
         if process.finished:
             process.timeouts.clear()
         for name in process.timeouts.keys() - timeouts:

@@ -181,7 +181,7 @@ class StepLog:
         while after < upto:
             (page,) = await self._log.read_streams([StreamQuery(self.stream(id), after, upto)])
             if not page.events or page.events[0].version != after + 1:
-                why = " `keep_finished` after its end" if page.version == DELETED_VERSION else ""
+                why = " when `keep_finished` expired" if page.version == DELETED_VERSION else ""
                 raise EventsDeleted(f"the state of process {id!r} cannot be rebuilt: its first steps were deleted{why}")
             for stored in page.events:
                 yield stored.version, decode_step(stored)

@@ -208,7 +208,7 @@ class ProcessSteps:
             valid = Step(0, Trigger(0), last.now, done=True)
         else:
             if valid.trigger.partition < 0:
-                self._warn(id, "keeps the steps of an earlier Moldau release, which may be of lost events: check it")
+                self._warn(id, "keeps steps of an earlier Moldau release that may rely on lost events: check its state")
             valid = await self._states.write(valid, await self._states.read(id, valid, at))
         await schedule(id, {**valid.timeouts, REPAIR: _AT_ONCE}, {})
         undone = (*last.undone, (at + 1, version))
@@ -269,7 +269,7 @@ class ProcessSteps:
             return
         if step is None or is_late:
             raise NeedsOperator(
-                f"a release that did not know its type skipped it, and process {id!r} has "
+                f"this event was skipped by a release that did not know its type, and process {id!r} has "
                 + ("finished without it: correct the outcome" if step is None else "continued: replay it out of order")
                 + ", or discard it"
             )
@@ -342,9 +342,7 @@ class ProcessSteps:
         if is_new and not subjects:
             step = structs.replace(step, command_order=order_of(process.commands))
         if not is_new and process.commands and step.trigger.partition < 0:
-            self._warn(
-                id, "continues a step of an earlier Moldau release: a command that was renamed since is repeated"
-            )
+            self._warn(id, "continues a step of an earlier Moldau release: any renamed command will be sent again")
         # Store the unfinished step before sending commands or scheduling timeouts. A timeout that is due at once would
         # otherwise fire before the step that set it exists.
         if is_new and (process.commands or _timeouts(process, step, cause)[1]):
