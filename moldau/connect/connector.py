@@ -59,7 +59,7 @@ class Connector:
     Attributes:
         version: The version of the connector class, which the REST API shows.
         counts: Counters that are exported as metrics, as in `self.counts["unparsed_lines"] += 1`.
-        once: Whether the worker exits at the end of the input. A source then also returns what it would hold back.
+        once: Whether the worker exits at the end of the input. A source must then return its buffered data too.
         previewing: Whether `moldau connect preview` runs the connector. It must then create and change nothing.
 
     Raises:
@@ -80,7 +80,7 @@ class Connector:
 
     @cached_property
     def gauges(self) -> dict[str, float]:
-        """The connector's metrics that can also fall, as in `self.gauges["lag_bytes"] = lag`."""
+        """The connector's metrics whose values can go up and down, as in `self.gauges["lag_bytes"] = lag`."""
         return {}
 
     def check(self) -> None:
@@ -179,11 +179,13 @@ class SourceConnector(Connector, ABC):
     gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
     prefers_bulk = False
     loss_events: ClassVar[Mapping[str, str]] = {}  # the counters of input that is not stored, each with its cause
-    wait_reason = ""  # internal: what a read waits for. Shown if it does not change or if `poll` hangs.
+    # Internal: what the source is waiting for. The task reports this text if it stays the same, or if `poll` hangs.
+    wait_reason = ""
     began_without_input = False  # internal: no input matched the settings, which may be mistyped
     gives_log_keys = False  # a key names only a file or sender, so sinks must not use it as the record's id
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
-    record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
+    # Set by the worker if `split_topic` has a low size limit: the bytes available for a record's key and value.
+    record_bytes: int | None = None
     later_removed: Collection[str] = ()  # set by the worker: the fields that transforms drop or mask by name
     node: str | None = None  # set by the worker: the setting `node`, for sources that add it to their records
     share: Mapping[str, str] = {}
@@ -244,8 +246,8 @@ class SourceConnector(Connector, ABC):
             tasks_max: The maximum number of tasks, from the setting `tasks.max`.
 
         Returns:
-            One mapping of strings for each task, which finds it in `self.share`. There must be from 1 to `tasks_max` of
-            them, and no source partition may belong to two.
+            One mapping of strings per task. Each task gets its mapping in `self.share`. There must be from 1 to
+            `tasks_max` mappings, and no source partition may belong to two tasks.
         """
         del tasks_max
         return [{}]
@@ -288,7 +290,7 @@ class SourceConnector(Connector, ABC):
         del positions
 
     def release_for_pause(self) -> None:
-        """Give up what others wait for, such as locks, because the task pauses. By default, it does nothing.
+        """Release locks and similar resources, because the task pauses. By default, it does nothing.
 
         The next `poll` comes when the task resumes, and must continue after the last batch.
         """
@@ -309,7 +311,7 @@ class SinkConnector(Connector, ABC):
         stores_offsets: Set it if `put` stores offsets together with the data, so that a restart repeats no record.
         exact_numbers: Set it to get a JSON number as a `Decimal` if a float would change its digits.
         topic_ids: The id of each topic by name, which the worker sets before `open`. Store it with your offsets,
-            because they are valid only for the same id.
+            because offsets become invalid when a topic is deleted and created again.
 
     Example:
         >>> class Printer(SinkConnector):
@@ -329,7 +331,7 @@ class SinkConnector(Connector, ABC):
         ({TopicPartition(topic='words', partition=0): 2}, 1)
     """
 
-    takes_rows = False  # prefers RowRecords, which the worker passes when it can
+    takes_rows = False  # whether the worker should pass batches as RowRecords when it can
     exact_numbers = False
     reads_log_keys = False  # whether a log line must stay recognizable after this sink's transforms
     stores_offsets = False
@@ -342,8 +344,8 @@ class SinkConnector(Connector, ABC):
     has_several_topics = False  # whether several topics are assigned, so that waiting for one would delay the others
     report_retry: Callable[[str], None] = staticmethod(lambda _why: None)  # reports an error that the sink retries
     suspect_topics: Collection[str] = ()  # the topics that are retried after a failure, while the others wait
-    # The sink calls this if a stored offset has a different topic id. It raises if the topic still has the same
-    # records.
+    # The sink calls this if a stored offset has a different topic id. It raises if the topic was not really recreated,
+    # but still has its old records.
     require_new_topic: Callable[[TopicPartition, int], None] = staticmethod(lambda _place, _offset: None)
 
     @property
@@ -403,7 +405,7 @@ class SinkConnector(Connector, ABC):
     def put(self, records: Sequence[SinkRecord]) -> None:
         """Write a batch of records to the target.
 
-        Any other exception than those below fails the task, which restarts from the stored offsets.
+        An exception that is not listed below fails the task, which restarts from the stored offsets.
 
         Args:
             records: The records, in offset order within each partition.
@@ -450,7 +452,7 @@ class SinkConnector(Connector, ABC):
     def close(self, partitions: Sequence[TopicPartition]) -> None:
         """Release partitions that were revoked from this task.
 
-        `flush` was called just before, unless they were already assigned to another task.
+        The worker calls `flush` just before this method, unless another task already owns the partitions.
 
         Args:
             partitions: The revoked partitions.

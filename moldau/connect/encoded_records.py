@@ -19,7 +19,7 @@ class EncodedSameKeyRecords(SameKeyRecords):
 
     def __init__(self, topic: str, key: bytes | None, values: Sequence[bytes], plain_key: str) -> None:
         super().__init__(topic, key, values)
-        self.plain_key = plain_key  # for transforms
+        self.plain_key = plain_key  # the key before encoding, which transforms need
 
 
 class JsonValues(Sequence[msgspec.Raw]):

@@ -13,7 +13,7 @@ from moldau.connect.connector import SinkConnector
 from moldau.connect.origins import Origins
 from moldau.connect.records import Offsets, TopicPartition
 
-LOST = "lost"  # in place of a fingerprint: the partition is known to have lost that record
+LOST = "lost"  # stored instead of a fingerprint if the partition is known to have lost the record
 
 
 class LastRecord(NamedTuple):

@@ -23,7 +23,7 @@ def may_need_decimals(content: bytes) -> bool:
     numbers, this check is much faster than calling `exact_number` for each.
     """
     outline = content.translate(_DIGITS_AS_ZERO)
-    # Most batches have no exponent at all, which one search shows.
+    # Search for "0e" first, because most batches have no exponent at all.
     if b"0" * 16 in outline or (b"0e" in outline and (b"0e000" in outline or b"0e-000" in outline)):
         return True
     return _TRAILING_ZERO.search(content) is not None
@@ -43,7 +43,7 @@ def exact_number(text: str) -> float | Decimal:
     Raise ValueError if the number is out of range.
     """
     number = float(text)
-    if len(text) < 16 and text[-1] != "0" and "e" not in text and "E" not in text:  # the usual case, decided faster
+    if len(text) < 16 and text[-1] != "0" and "e" not in text and "E" not in text:  # a fast path for the usual case
         return number
     if repr(number) == text or not may_need_decimals(text.encode()):
         return number

@@ -32,7 +32,7 @@ def connect_with_versions(versions: Sequence[TLSVersion], **arguments: Any) -> p
 
     If `versions` is empty, the driver's defaults apply.
     """
-    import pymysql  # settings are validated without the driver
+    import pymysql  # imported here, so that settings can be validated without the driver
 
     # Passing our own SSL context would make TLS mandatory, so change the context that the driver creates.
     connection: pymysql.Connection[Any] = pymysql.connect(defer_connect=True, **arguments)

@@ -10,7 +10,7 @@ class Origins(NamedTuple):
     """Answers a sink's questions about the topics that it reads. The defaults apply without a worker.
 
     Attributes:
-        route: Returns the name that the connector's routers give a topic, as far as it depends only on that name.
+        route: Returns a topic's name after the routing transforms that depend only on the name.
         partition_count: Returns the number of a topic's partitions, or 0 if that is not known.
         event_fields: The fields that the transforms fill with facts about each record, such as its offset.
     """

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 RECORD_ATTRIBUTES = "otlp_attributes"
-PRECISE_TIME = "time_unix_nano"  # only if it is finer than `timestamp`
+PRECISE_TIME = "time_unix_nano"  # this field is present only if the time is more precise than `timestamp`
 BODY_FORMAT = "otlp_body"  # how a non-string body is stored in `message`: "json", "bytes" or "escaped_bytes"
 BYTES_PATHS = "otlp_bytes"  # the JSON pointers of the values that are bytes in base64
 _PARTS = {"severity_number", "severity_text", "event_name", "trace_id", "span_id", "trace_flags"}

@@ -164,5 +164,6 @@ def _characters(kind: str, argument: Any, flags: int) -> int:
     for variant in {0, flags & re.IGNORECASE, re.ASCII, re.ASCII | flags & re.IGNORECASE}:  # groups may change flags
         matches = re.compile(f"[{'^' * negated}{''.join(parts)}]", variant).match
         mask |= sum(1 << code for code in range(128) if matches(chr(code)))
-    folds = flags & re.IGNORECASE and mask & (1 << ord("i") | 1 << ord("k") | 1 << ord("s"))  # the Kelvin sign is a K
+    # When case is ignored, i, k and s also match non-ASCII characters, such as the Kelvin sign.
+    folds = flags & re.IGNORECASE and mask & (1 << ord("i") | 1 << ord("k") | 1 << ord("s"))
     return mask | _OTHER if negated or other or folds else mask

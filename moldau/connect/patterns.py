@@ -27,7 +27,8 @@ logger = logging.getLogger(__name__)
 
 DEFAULT_TIMEOUT_MS = 1000
 _SAFE_STEPS = 10_000_000  # some tens of milliseconds in the worst case
-# Most matches end within this time. They keep the GIL, because getting it back from a busy thread takes 5 ms.
+# A match first runs for this long without releasing the GIL, because getting the GIL back from a busy thread takes 5
+# ms. Most matches end within this time.
 _WITH_GIL_S = 0.002
 _LEAST_TIMEOUT_S = 0.01
 _RECOVERY_S = 10.0
@@ -41,7 +42,7 @@ _BACKREFERENCE = re.compile(r"\\k<(\w+)>|\\.", re.DOTALL)
 # Finds the brackets and braces that are literal in `re`, but mean a POSIX class or fuzzy matching in `regex`.
 _AMBIGUOUS = re.compile(r"\\N\{[^}]*\}|\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\{(?![0-9,]*\})", re.DOTALL)
 
-Match = re.Match[str]  # or the `regex` package's, which has the same methods
+Match = re.Match[str]  # also stands for the `regex` package's match class, which has the same methods
 
 
 class PatternTimeout(ValueError):
@@ -180,5 +181,5 @@ def _regex_package() -> Any:
     try:
         return importlib.import_module("regex")
     except ImportError:
-        logger.warning("Regular expressions run without a time limit. For one, run: %s", install_command("connect"))
+        logger.warning("Regular expressions run without a time limit. To add one, run: %s", install_command("connect"))
         return None

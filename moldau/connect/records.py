@@ -82,7 +82,7 @@ class SourceRecord(msgspec.Struct, frozen=True, gc=False):
         topic: The name of the topic.
         value: A string, number, boolean, list, dict with string keys, bytes, `Decimal`, `date`, `time`, or `datetime`
             with a time zone. None is a tombstone. Pass JSON that is already encoded as `msgspec.Raw`.
-        key: The key, of the same types.
+        key: The key, which may have the same types as the value.
         timestamp: The time in epoch milliseconds. The default is the time of writing.
         headers: The headers, as pairs of name and value.
         value_schema: The type of the value. Without it, a converter that needs one infers it.
@@ -212,7 +212,7 @@ class SinkRecord(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def origin(self) -> TopicPartition:
-        """The partition that the record was read from. Its offset belongs there, whatever a transform changed."""
+        """The partition that the record was read from, even if a transform has changed `topic`."""
         return TopicPartition(self.original_topic or self.topic, self.partition)
 
 

@@ -44,7 +44,8 @@ def reason_to_stay_alone(settings: WorkerSettings, connection: Connection, files
         shared = sorted(state.connectors.keys() & set(files))
         try:
             context.prepare()
-            with suppress(KafkaError):  # the coordinator of a new cluster is not ready, and so has no members
+            # Ignore the error: on new brokers the coordinator is not ready yet, so the group has no members.
+            with suppress(KafkaError):
                 context.membership.describe()
         except ConfigError as error:
             return "" if shared else str(error)  # Kafka Connect may be running that connector right now

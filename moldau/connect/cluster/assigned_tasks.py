@@ -23,7 +23,7 @@ class _AssignedTask:
     task: WorkerTask
     commit_offset: int
     restart_offset: int
-    is_source: bool = False  # known once it has run
+    is_source: bool = False  # set when the task first runs
     stopper: threading.Thread | None = None
 
 
@@ -40,7 +40,8 @@ class AssignedTasks:
         self._context = context
         self._control = TaskControl(context.settings, context.connection)
         self._tasks: dict[TaskId, _AssignedTask] = {}
-        self._sources: set[tuple[str, int]] = set()  # (connector, commit offset) stopped by `stops_sources`
+        # The (connector, commit offset) of each source that `stops_sources` has stopped.
+        self._sources: set[tuple[str, int]] = set()
 
     @property
     def running(self) -> dict[TaskId, WorkerTask]:
@@ -88,7 +89,8 @@ class AssignedTasks:
     def new_topics(self) -> Iterator[TopicRecord]:
         """Yield a status record for each topic that a task uses and the status topic does not list yet.
 
-        A task forgets a topic once it is listed. After a reset, a topic therefore reappears only if it is used again.
+        A topic is removed from `task.topics` once the status topic lists it. After a user resets the active topics, a
+        topic is therefore listed again only if a task uses it again.
         """
         state = self._context.statuses.state
         for task_id, assigned in self._tasks.items():
@@ -110,7 +112,7 @@ class AssignedTasks:
     def _is_released(self, task_id: TaskId) -> bool:
         """Return whether the task is free to start, because no other live worker holds it.
 
-        Waiting lets a live previous owner commit. A dead owner is fenced when the task starts.
+        A previous owner that is alive gets time to commit. A dead owner is fenced when the task starts.
         """
         status, membership = self._context.statuses.state.latest(task_key(task_id)), self._context.membership
         return status is None or not status.is_held(membership.members - {membership.name})

@@ -1,6 +1,7 @@
 """Computes which worker runs which task, without any I/O.
 
-Workers are balanced by task count, not by load. As few tasks as possible move, until the counts differ by at most one.
+Workers are balanced by task count, not by load. Their task counts differ by at most one, and as few tasks as possible
+are moved.
 """
 
 from __future__ import annotations

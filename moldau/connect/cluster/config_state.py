@@ -54,12 +54,13 @@ class StoredConnector:
     given: Mapping[str, str]
     config_offset: int
     state: TaskState = TaskState.RUNNING
-    task_count: int = 0  # of the last commit
+    task_count: int = 0  # from the last commit record
     # Each task's part of the work. None if the last commit is outdated, is empty, or was written by Kafka Connect.
     shares: Sequence[Mapping[str, str]] | None = None
     commit_offset: int = -1
     is_fenced: bool = True  # no task from before the last commit can write
-    restarts: Mapping[str | int, int] = field(default_factory=dict)  # the last request's offset, by what it restarts
+    # The offset of the last restart request, by its target: a task number, "every", "failed" or "none".
+    restarts: Mapping[str | int, int] = field(default_factory=dict)
     passwords: Sequence[str] = ()  # the settings that its class declares as secret
 
     @property
@@ -88,7 +89,8 @@ class ConfigState:
 
     def __init__(self) -> None:
         self.connectors: dict[str, StoredConnector] = {}
-        self.fencing_counts: dict[str, int] = {}  # tasks that may have a producer, also of deleted connectors
+        # By connector, the number of tasks that may still have a producer. Deleted connectors are included.
+        self.fencing_counts: dict[str, int] = {}
         self.assignment: dict[TaskId, str] = {}
         self.group = ""  # the group whose leader wrote the assignment
         self.levels: dict[str, tuple[int, str]] = {}  # offset and level, by logger
@@ -98,7 +100,8 @@ class ConfigState:
     def tasks(self) -> list[TaskId]:
         """Return the tasks to assign to workers.
 
-        Tasks whose connector has yet to divide its work again are included, so that they stay on their workers.
+        The result includes the tasks of a reconfigured connector whose work has not been divided again yet, so that
+        these tasks stay on their workers.
         """
         live = [stored for stored in dict(self.connectors).values() if stored.state is not TaskState.STOPPED]
         return [TaskId(stored.name, number) for stored in live for number in range(stored.task_count)]

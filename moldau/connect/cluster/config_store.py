@@ -28,7 +28,7 @@ from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauEr
 
 _TRANSACTION_TIMEOUT_MS = 10_000
 _CONTENTION_S = 30.0  # how long a writer retries while others fence it
-# The transaction was aborted by the next writer, or is being aborted.
+# These errors mean that another writer has aborted the transaction, or is aborting it.
 _FENCED = frozenset(
     {
         ErrorCode.PRODUCER_FENCED,
@@ -123,7 +123,7 @@ class ConfigStore:
             elif error.code != ErrorCode.MESSAGE_TOO_LARGE:
                 _finish(batch, self._not_stored(error))
             elif len(batch) == 1:
-                _finish(batch, ConfigError(f"the change is larger than a record of topic {self._log.name} may be"))
+                _finish(batch, ConfigError(f"the change exceeds the record size limit of topic {self._log.name}"))
             else:
                 for change in batch:
                     change.needs_own_transaction = True
@@ -140,11 +140,13 @@ class ConfigStore:
         producer = BulkProducer(self._connection, writer_id(self._group), _TRANSACTION_TIMEOUT_MS)
         try:
             try:
-                producer.connect(self._log.name)  # before `open`, to shorten the time in which it can be fenced
+                # Connect before `open`, to shorten the time in which another writer can fence this producer.
+                producer.connect(self._log.name)
                 producer.open()
                 state = self._log.read_to_end(with_open=True)
                 if any(change.as_leader for change in batch):
-                    self._membership.describe()  # after the fencing, so that the leadership check is current
+                    # Refresh the members after fencing, so that the leadership check below is up to date.
+                    self._membership.describe()
             except (MoldauError, OSError) as error:
                 raise (error if isinstance(error, KafkaError) else self._not_stored(error)) from None
             due = [change for change in batch if not change.as_leader or self._membership.leads]

@@ -19,7 +19,7 @@ from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
 
-FIRST_READ_S = 120.0  # to read a topic from its start
+FIRST_READ_S = 120.0  # the timeout for reading a topic from its start
 _TRACE_MAX = 16_000  # characters; the end of a trace is kept, because it names the error
 # Kafka Connect does not overwrite a status of a later generation with a failure. Moldau therefore always writes
 # generation 0, and identifies a status by its writer.
@@ -60,7 +60,7 @@ class ClusterContext:
         if partitions != 1:
             raise ConfigError(
                 f"config.storage.topic: topic {settings.config_topic} has {partitions} partitions, but its records "
-                "need one order: name a topic with one partition, or one that does not exist yet"
+                "must stay in order: name a topic with one partition, or one that does not exist yet"
             )
         self._ensure_status_topic()
 

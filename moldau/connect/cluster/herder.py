@@ -44,7 +44,7 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import MoldauError
 
 _SETTLE_CHECK_S = 0.05
-_SETTLE_MARGIN_S = 10.0  # beyond the time that tasks get to stop
+_SETTLE_MARGIN_S = 10.0  # added to the tasks' stop timeout when waiting for them
 
 
 class ClusterHerder:
@@ -183,6 +183,7 @@ class ClusterHerder:
         return config_state.connector_record(name, given, given_passwords(given, self._settings))
 
     def _write_for(self, name: str, decide: Callable[[StoredConnector], Sequence[TopicRecord]]) -> None:
+        """Write the records that `decide` returns for a connector. Raise UnknownConnector if it is missing."""
         self._write(lambda state: decide(_existing(state, name)), name)
 
     def _read(self) -> tuple[ConfigState, StatusState]:
@@ -224,11 +225,11 @@ class ClusterHerder:
         details = status.moldau
         if stored.must_restart(number, details.restart_offset, has_failed=status.state is TaskState.FAILED):
             return TaskView(TaskState.RESTARTING, status.worker_id)
-        if status.state is TaskState.RESTARTING:  # it is starting
+        if status.state is TaskState.RESTARTING:  # the worker reports this state while the task starts
             return TaskView(TaskState.UNASSIGNED, status.worker_id)
         local = self.member.tasks.running.get(task_id) if owner == self._membership.name else None
         if local is not None and local.state is status.state:
-            return task_view(local, status.worker_id)  # its counters are newer
+            return task_view(local, status.worker_id)  # the local counters are newer than the stored status
         return TaskView(
             status.state,
             status.worker_id,

@@ -2,8 +2,8 @@
 
     new configuration -> divide -> task and commit records -> old tasks stop -> fence -> tasks-fencing record -> start
 
-Each step is decided against the config topic, so the next leader continues where this one stopped, and two workers
-that both believe they lead do no harm.
+Each step depends only on what the config topic holds. The next leader therefore continues where this one stopped, and
+it is harmless if two workers both believe that they lead.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from moldau.core.base.backoff import Backoff
 logger = logging.getLogger("moldau.connect")
 
 _RELEASE_CHECK_S = 0.02
-_RELEASE_MARGIN_S = 5.0  # for a worker to notice a change, and to report that its tasks have stopped
+_RELEASE_MARGIN_S = 5.0  # extra time for a worker to notice a change and report that its tasks have stopped
 _ASSIGN_RETRY_S = 0.2, 2.0
 
 
@@ -78,7 +78,7 @@ class Leader:
             stored = connectors.get(name)
             version = stored and (stored.config_offset, stored.state, stored.restart_offset)
             if name not in self._jobs or self._jobs[name].version != version:
-                # The previous job may be blocked on a source that the new configuration no longer uses.
+                # Start a new job, because the previous job may be blocked on a source that is no longer configured.
                 self._jobs[name] = _Job(Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000), version)
             job = self._jobs[name]
             if not job.is_running and not job.failure and stored is not None and _is_unfinished(stored):

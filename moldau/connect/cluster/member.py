@@ -42,7 +42,7 @@ class ClusterMember:
         self._context = context
         self._files = files
         self._leader = Leader(context)
-        self._level_offset = -1  # of the last log level that was applied
+        self._level_offset = -1  # the offset of the last log level record that was applied
         self._setting_levels = threading.Lock()
         self._was_member = True
         self._thread = threading.Thread(target=self._run, name="cluster", daemon=True)
@@ -58,12 +58,13 @@ class ClusterMember:
         context.statuses.start()
         state = context.configs.read_to_end(FIRST_READ_S)
         context.statuses.read_to_end(FIRST_READ_S)
-        with suppress(KafkaError):  # the coordinator of a new cluster is not ready, and so has no members
+        # Ignore the error: on new brokers the coordinator is not ready yet, so the group has no members.
+        with suppress(KafkaError):
             membership.describe()
         if both := sorted(state.connectors.keys() & set(files)):
             raise ConfigError(
                 f"the cluster already has a connector {both[0]}, and the one in the file would share its offsets: "
-                "rename or remove the one in the file, or delete the cluster's"
+                "rename or remove the file's connector, or delete the cluster's connector"
             )
         # As in Kafka Connect, a level applies to the workers that are running when it is set.
         self._level_offset = max((offset for offset, _ in dict(state.levels).values()), default=-1)
@@ -106,7 +107,7 @@ class ClusterMember:
             for name, (offset, level) in sorted(dict(self._context.configs.state.levels).items(), key=lambda x: x[1]):
                 if offset > self._level_offset:
                     self._level_offset = offset
-                    with suppress(RestError):  # a level that only Kafka Connect knows
+                    with suppress(RestError):  # skip a level that only Kafka Connect knows
                         log_levels.set_level(name, level)
 
     def _run(self) -> None:
@@ -127,7 +128,7 @@ class ClusterMember:
         context, is_member = self._context, self._context.membership.is_member
         if is_member != self._was_member and not is_closing:
             self._report(is_member=is_member)
-        topics = list(self.tasks.new_topics())  # before tasks that have ended are dropped
+        topics = list(self.tasks.new_topics())  # collect these before `update` drops the tasks that have ended
         self.tasks.update()
         self._leader.update(is_closing=is_closing)
         self.apply_levels()
@@ -144,6 +145,7 @@ class ClusterMember:
         return {connector_key(name): reserved for name in self._files()}
 
     def _report(self, *, is_member: bool) -> None:
+        """Log that this worker has left or rejoined its group."""
         self._was_member, group = is_member, self._context.settings.group
         if is_member:
             logger.warning("this worker is in group %s again", group)

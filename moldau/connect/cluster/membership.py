@@ -35,10 +35,10 @@ from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest,
 
 logger = logging.getLogger("moldau.connect")
 
-_DESCRIBE_S = 0.4  # between descriptions of the group
+_DESCRIBE_S = 0.4  # the interval between DescribeGroups requests
 _JOINING_DESCRIBE_S = 0.05
 _RETRY_S = 1.0
-_KAFKA_CONNECT = "connect"  # its protocol type
+_KAFKA_CONNECT = "connect"  # the protocol type of Kafka Connect's groups
 
 
 def worker_of(member: str) -> str:
@@ -66,13 +66,14 @@ class Membership:
         # would not run the tasks assigned to them.
         self._prefix = f"{CONNECT_WORKER}{zlib.crc32(settings.config_topic.encode()):08x}-"
         self.name = f"{self._prefix}{time.time_ns() // 1_000_000:012x}{secrets.token_hex(3)}@{worker_id}"
-        self.members: frozenset[str] = frozenset()  # as last described
-        self.problem = "it has not joined yet"  # why it is not a member
+        self.members: frozenset[str] = frozenset()  # from the last DescribeGroups response
+        self.problem = "it has not joined yet"  # the reason to report while `is_member` is false
         self._connection = connection
         self._settings = settings
         self._on_change = on_change
         self._topic_group = topic_group
-        # The last heartbeat may be one interval older than the last description.
+        # How long a DescribeGroups response proves membership. It is less than the session timeout, because the last
+        # heartbeat may be one interval older than the response.
         self._lease_s = (settings.session_ms - settings.heartbeat_ms) / 1000
         self._member_until_s = -math.inf
         self._describing = threading.Lock()
@@ -160,7 +161,7 @@ class Membership:
     def _ask(self, name: str) -> frozenset[str]:
         """Return the workers in group `name` that use this config topic.
 
-        Raise ConfigError if Kafka Connect is there.
+        Raise ConfigError if Kafka Connect workers are in the group.
         """
         if name not in self._coordinators:
             self._coordinators[name], _ = coordinator_of(self._brokers, name)
@@ -217,7 +218,7 @@ class Membership:
                 "allow.auto.create.topics": False,
                 "session.timeout.ms": settings.session_ms,
                 "heartbeat.interval.ms": settings.heartbeat_ms,
-                # The consumer is not polled while a description waits for a broker that does not respond.
+                # The consumer is not polled while a DescribeGroups request waits for an unresponsive broker.
                 "max.poll.interval.ms": max(settings.rebalance_ms, settings.session_ms),
                 "reconnect.backoff.max.ms": 1000,
             }

@@ -29,9 +29,10 @@ class StatusDetails(msgspec.Struct, frozen=True, omit_defaults=True):
     """The fields that Moldau adds to Kafka Connect's status record."""
 
     member: str = ""
-    offset: int = -1  # in the config topic: of a task's commit record, or of a connector's configuration
-    restart_offset: int = -1  # of the last restart request that was handled
-    is_file: bool = False  # a connector that a worker runs from a file: it only reserves its name
+    offset: int = -1  # The config topic offset of the task's commit record, or of the connector's configuration record.
+    restart_offset: int = -1  # the offset of the last restart request that was handled
+    # True if a worker runs the connector from a file. Such a status only reserves the connector's name.
+    is_file: bool = False
     failure: str = ""  # the exception's class
     records: int = 0
     skipped: int = 0
@@ -59,10 +60,13 @@ class StatusState:
     """
 
     def __init__(self) -> None:
-        self._statuses: dict[str, dict[str, Status]] = {}  # by key and member, the latest last; replaced, not changed
+        # By key, then by member, oldest first. Inner dicts are replaced and never modified, because other threads read
+        # them.
+        self._statuses: dict[str, dict[str, Status]] = {}
         self._topics: dict[str, frozenset[str]] = {}
 
     def replay(self, _offset: int, key: str, value: bytes | None) -> None:
+        """Apply a record of the status topic."""
         if key.startswith(_TOPIC):
             topic, _, name = key.removeprefix(_TOPIC).partition(_TOPIC_OF)
             self._topics[name] = self.topics(name) - {topic} if value is None else self.topics(name) | {topic}
@@ -71,7 +75,8 @@ class StatusState:
         elif value is None:
             self._statuses.pop(key, None)
         elif key.startswith((_CONNECTOR, _TASK)):
-            with suppress(msgspec.DecodeError, UnicodeDecodeError):  # such as Kafka Connect's state DESTROYED
+            # Skip a status that cannot be decoded, such as Kafka Connect's state DESTROYED.
+            with suppress(msgspec.DecodeError, UnicodeDecodeError):
                 status = msgspec.json.decode(value, type=prepared(Status))
                 others = [item for item in self._statuses.get(key, {}).items() if item[0] != status.moldau.member]
                 self._statuses[key] = dict([*others[1 - _WRITERS_MAX :], (status.moldau.member, status)])

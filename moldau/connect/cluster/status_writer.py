@@ -24,7 +24,9 @@ from moldau.connect.runtime.views import StorageUnavailable
 
 logger = logging.getLogger("moldau.connect")
 
-_REPEAT_S = 2.0  # between records of a key, unless its state changes: counters change all the time
+# The minimum interval between two records of a key, because counters change all the time. A change of state is written
+# at once.
+_REPEAT_S = 2.0
 _DELIVERY_TIMEOUT_MS = 10_000
 
 
@@ -38,10 +40,11 @@ class StatusWriter:
         self._timeout_s = connection.timeout_s
         settings = {
             "partitioner": "murmur2_random",
-            "enable.idempotence": False,  # avoids fatal errors; one request at a time keeps the order
+            # Idempotence is off, because its errors can be fatal. One request in flight keeps the records in order.
+            "enable.idempotence": False,
             "max.in.flight": 1,
             "acks": "all",
-            "allow.auto.create.topics": False,  # the broker would create it without compaction
+            "allow.auto.create.topics": False,  # the broker would create the topic without compaction
             "linger.ms": 0,
             "message.timeout.ms": _DELIVERY_TIMEOUT_MS,
             "reconnect.backoff.max.ms": 1000,
@@ -59,7 +62,7 @@ class StatusWriter:
         now_s = time.monotonic()
         self._sent_s = {key: sent_s for key, sent_s in self._sent_s.items() if now_s - sent_s < _REPEAT_S}
         for key, status in owned.items():
-            # Several workers may have a file of the same name, and none of them is the only owner.
+            # Several workers may run a connector of the same name from a file, so each checks only its own record.
             stored = state.written_by(key, self._member) if status.moldau.is_file else state.latest(key)
             if self._has_changed(key, status) or (stored != status and key not in self._sent_s):
                 self._write(key, status)
@@ -70,7 +73,7 @@ class StatusWriter:
                 released = StatusDetails(self._member, is_file=last.moldau.is_file)
                 self._write(key, structs.replace(last, state=TaskState.UNASSIGNED, trace=None, moldau=released))
             elif key not in self._sent_s:
-                if latest is not None and latest.is_held([self._member]):  # the release was lost
+                if latest is not None and latest.is_held([self._member]):  # the UNASSIGNED record was lost
                     self._write(key, last)
                 else:
                     del self._written[key]
@@ -122,6 +125,7 @@ class StatusWriter:
             self._report(error.str())
 
     def _report(self, why: str) -> None:
+        """Log a write failure, unless the previous write failed too."""
         if not self._is_failing:
             logger.warning("cannot write to topic %s: %s", self._topic, with_limit_note(self._connection, why))
         self._is_failing = True

@@ -110,11 +110,13 @@ class TopicLog(Generic[S]):
                 except MoldauError:
                     self._ends_reader.close()
                     self._ends_reader, self._partitions = BulkReader(self._connection), []
-                    if not was_connected:  # otherwise the leader has changed, or closed an idle connection
+                    # Retry only after an existing connection failed: the leader may have changed, or closed an idle
+                    # connection.
+                    if not was_connected:
                         raise
         finally:
             self._asking.release()
-            if self._stops.is_set():  # `close` does not wait for a broker
+            if self._stops.is_set():  # `close` could not close the reader while this method held the lock
                 self.close()
 
     def _partitions_of(self, reader: BulkReader) -> list[PartitionKey]:
@@ -131,6 +133,7 @@ class TopicLog(Generic[S]):
             self._stops.wait(_RETRY_S)
 
     def _failed(self, error: MoldauError) -> None:
+        """Report a read error, and call `on_missing` if the topic does not exist."""
         self._positions = {}  # the topic may have been deleted
         self._report(str(error))
         if isinstance(error, KafkaError) and error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
@@ -141,6 +144,7 @@ class TopicLog(Generic[S]):
             self.is_missing = True
 
     def _report(self, problem: str) -> None:
+        """Store the current problem, or "" if there is none. Warn when reading begins to fail."""
         if problem and not self._problem and not self._stops.is_set():
             logger.warning("topic %s cannot be read: %s", self.name, problem)
         self._problem = problem

@@ -1,8 +1,8 @@
 """Finds the time, the level and the message among a parsed line's fields, by their usual names.
 
 They become the common fields `timestamp`, `severity` and `message`. The original field is removed only if no
-information is lost. A level normally stays, because `severity` has fewer grades. A time stays if it is finer than
-milliseconds.
+information is lost. The level field normally stays, because several levels map to the same `severity`. The time field
+stays if it is more precise than milliseconds.
 
 The module also converts text to the field types of grok and CSV.
 """
@@ -43,7 +43,8 @@ _PRIORITIES = ("priority", "PRIORITY")
 _SYSLOG_FIELDS = frozenset(
     spelling
     for name in ["__REALTIME_TIMESTAMP", "_BOOT_ID", "_SYSTEMD_UNIT", "SYSLOG_IDENTIFIER", "SYSLOG_FACILITY"]
-    for spelling in (name, name.lower(), name.lstrip("_"), name.lstrip("_").lower())  # as Fluent Bit can rename them
+    # Fluent Bit can rename the fields in these ways.
+    for spelling in (name, name.lower(), name.lstrip("_"), name.lstrip("_").lower())
 ) | {"_TRANSPORT", "_transport", "priorityName"}
 _MONGODB_LEVELS = {"F": CRITICAL, "E": ERROR, "W": WARNING, "I": INFO} | {
     f"D{number}": DEBUG for number in ("", *"12345")
@@ -57,7 +58,7 @@ REPEATED_FIELDS = frozenset((*_TIMES, *_LEVELS, *_MESSAGES)) - COMMON
 SOURCE_OF = {name: names[0] for names in (_TIMES, _LEVELS, _MESSAGES) for name in names}
 _ALL_MESSAGES = (*_MESSAGES, *_OTHER_MESSAGES)
 _DOUBTFUL_TIMES = ("t", "date")  # in data, these often are not the time of the line
-_YEAR_2001_MS = 10**12  # before it, a number is more likely a duration or an id
+_YEAR_2001_MS = 10**12  # a number that gives an earlier time is more likely a duration or an id
 _NEAR_MS = 14 * 60_000  # less than the smallest difference between two time zones
 _FINER_THAN_MS = re.compile(r"[0-9]{12}(?:[0-9]{3}|[0-9]?[.,])|[^.]*+\.[0-9]{4}|[^,]*+,[0-9]{4}")
 
@@ -119,7 +120,8 @@ class CommonFields:
                     continue
                 if not (are_columns or name in self._doubtful_times or timestamp < _YEAR_2001_MS):
                     if _FINER_THAN_MS.match(text):
-                        fields[name] = text  # a search index needs one type, and loggers write numbers or text
+                        # Always store text: loggers write numbers or text, but a search index needs one type per field.
+                        fields[name] = text
                     else:
                         del fields[name]
                 return timestamp
@@ -146,10 +148,11 @@ class CommonFields:
         """
         if (name := self._level_field) is not None:
             level = fields.get(name)
-            severity = severity_of_level(level) or _MONGODB_LEVELS.get(str(level), PLAIN)  # nothing else may decide
+            # Fall back to PLAIN instead of None, so that only the configured field decides the severity.
+            severity = severity_of_level(level) or _MONGODB_LEVELS.get(str(level), PLAIN)
         else:
             names = _LEVEL_NAMES.intersection(fields)
-            # Names come before numbers, whose meaning differs between loggers.
+            # Try levels that are words first, because numeric levels mean different things in different loggers.
             for name in names if len(names) < 2 else sorted(names, key=partial(_level_rank, fields)):
                 if name in _PRIORITIES and _is_other_priority(fields, name, are_columns):
                     continue
@@ -161,7 +164,8 @@ class CommonFields:
         if name == "severity" and not are_columns and str(level).lower() == severity:
             del fields[name]
         elif type(level) is int and name in _LEVELS and name != "priority" and has_message(fields):
-            fields[name] = str(level)  # a search index needs one type, and loggers write numbers or names
+            # Always store text: loggers write numbers or names, but a search index needs one type per field.
+            fields[name] = str(level)
         return severity
 
 
@@ -177,7 +181,7 @@ def _is_other_priority(fields: Mapping[str, Any], name: str, are_columns: bool) 
 
 
 def _level_rank(fields: Mapping[str, Any], name: str) -> tuple[bool, int]:
-    """Return a sort key that prefers level fields with names to those with numbers."""
+    """Return a sort key that puts a level such as "WARN" before a numeric level."""
     return str(fields[name]).isdigit(), ALL_LEVELS.index(name)
 
 

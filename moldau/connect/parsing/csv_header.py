@@ -23,7 +23,7 @@ from moldau.connect.parsing.csv_cells import CsvDialect
 DEFAULT_DELIMITER = ","
 _OTHER_DELIMITERS = ";\t|"
 _SEPARATOR_LINE = re.compile(r'"?sep=(.)"?[,;]*', re.IGNORECASE)
-_FIELDS_DIRECTIVE = re.compile(r"#Fields: *|#fields\t")  # the second is Zeek's
+_FIELDS_DIRECTIVE = re.compile(r"#Fields: *|#fields\t")  # the second form is used by Zeek
 _ROWS_COMPARED = 5
 _CELLS_MAX = 65_536
 _NUMBER_OR_TIME = re.compile(r"[+-]?[0-9][0-9 .,:/TZ+-]*")
@@ -121,6 +121,7 @@ def _splits_text(header: _Row, rows: Sequence[_Row], delimiter: str, quote: str)
 
 
 def _rows(lines: Sequence[str], first: int, dialect: CsvDialect) -> list[_Row]:
+    """Split the lines from index `first` on into CSV rows, skipping blank rows."""
     rows = []
     while first < len(lines):
         end = dialect.row_end(lines, first, _CELLS_MAX) or first + 1

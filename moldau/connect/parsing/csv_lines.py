@@ -11,7 +11,8 @@ from moldau.connect.parsing.csv_header import CsvHeader, find_header
 from moldau.connect.parsing.parsed_line import ParsedLine
 from moldau.connect.settings import BadSettings
 
-_NAMED_DELIMITERS = {"tab": "\t", r"\t": "\t", "space": " "}  # names are needed because settings are stripped
+# Whitespace delimiters need names, because whitespace is stripped from the values of settings.
+_NAMED_DELIMITERS = {"tab": "\t", r"\t": "\t", "space": " "}
 
 
 class CsvFormat:

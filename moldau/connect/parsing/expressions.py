@@ -31,8 +31,8 @@ _ASKS_FOR_LINES = re.compile(r"\(\?[ix]*m")
 # A pattern without these constructs matches a line of printable ASCII identically in both syntaxes.
 _READ_DIFFERENTLY = re.compile(r"\{[0-9,]+\}[+?]|\{,\}|\(\?[imx-]")
 _GROK_NAME = re.compile(r"%\{[A-Za-z_]")
-# With an anchor just inside them, the slashes must be delimiters, or the pattern could never match. In /api/ and /\w+/
-# they are literal.
+# Matches a pattern such as /^abc/ or /abc$/. Its outer slashes must be delimiters, because it could never match with
+# literal slashes. The slashes in /api/ and /\w+/ are literal.
 _ANCHORED_IN_SLASHES = re.compile(r"/(?:\((?:\?:|\?<\w+>)?)*(?:\^|\\A).*|/.*[^\\]\$/[imx]*", re.DOTALL)
 _MAY_BE_DELIMITED = re.compile(r"/[(\\\[].*/[imx]*", re.DOTALL)
 
@@ -87,7 +87,7 @@ class Expression:
 
     @cached_property
     def onigmo(self) -> _Reading | None:
-        """The pattern compiled in Onigmo's syntax, or None if it does not apply. It is rarely needed, so it is lazy."""
+        """The pattern in Onigmo's syntax, compiled on first use. It is None if that syntax does not apply."""
         try:
             return None if self._syntax == "python" else self._onigmo_reading()
         except (ValueError, RecursionError, BadSettings):
@@ -167,7 +167,7 @@ class ExpressionParser:
         self._is_grok = expressions[0].is_grok
         if self._is_grok:
             attempts = [attempt for grok in expressions for attempt in (grok.in_first_line, grok.in_all_lines)]
-        else:  # an alternative that matches from the start of the line comes before one that matches anywhere
+        else:  # try all patterns at the start of the line before searching for any of them elsewhere
             attempts = [regex.in_first_line for regex in expressions] + [regex.in_all_lines for regex in expressions]
         self._attempts = attempts + [expression.in_all_lines_as_python for expression in expressions]
 

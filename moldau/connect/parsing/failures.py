@@ -1,7 +1,7 @@
 """Raises a log record's severity to `error` if the record shows a failure.
 
-A crash or an HTTP status from 500 to 599 counts at any level. Another Python traceback counts at `info`, or if the
-record has no level. Any other exception counts only if the record has no level.
+A crash or an HTTP status from 500 to 599 counts as a failure at any log level. A Python traceback that is not a crash
+counts only if the level is `info` or missing. Any other exception counts only if the level is missing.
 
 The patterns for whole lines begin with a line feed, because searching for a literal is much faster than searching for
 `^`.
@@ -15,7 +15,7 @@ from typing import Any
 
 from moldau.connect.parsing.severity import CRITICAL, ERROR, INFO, PLAIN, stated_severity, without_colours
 
-# The beginnings of lines, which the multiline rules also use.
+# These patterns match the start of a line. The rules that join multiline records use them too.
 EXCEPTION = r"[\w.$]{1,200}+(?:(?<=Error)|(?<=Exception))(?: \[\w++\])?: "
 GO_CRASH = r"panic: |fatal error: |SIG(?:SEGV|ABRT|BUS|FPE|ILL): |unexpected fault address "
 RICH_TRACEBACK = r"╭─++ Traceback \(most recent call last\)"

@@ -19,7 +19,8 @@ from moldau.connect.patterns import Match, Pattern
 from moldau.connect.settings import BadSettings
 
 _DEFINITIONS = "parser.grok.definitions"
-_LONGEST_EXPANSION = 200_000  # definitions that each use the previous one twice would fill the memory
+# A limit in characters is needed, because nested definitions can grow exponentially and fill the memory.
+_LONGEST_EXPANSION = 200_000
 _DEEPEST_EXPANSION = 50
 _GROK_TOKEN = re.compile(
     r"%\{(?P<pattern>\w+)(?::(?P<field>[^:{}]*)(?::(?P<type>[^{}]*))?)?\}"
@@ -69,7 +70,7 @@ class Expansion:
         def fields_of(match: Match) -> dict[str, Any]:
             """Return a match's fields.
 
-            If a field has a second, different value, that value's name gets an underscore.
+            If the pattern captures two different values for one field, the second is stored as `NAME_`.
             """
             texts, fields = match.groups(), dict[str, Any]()
             for index, name, kind in captures:

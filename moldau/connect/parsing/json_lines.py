@@ -85,7 +85,8 @@ def _flatten(fields: dict[str, Any], before: str, flat: dict[str, Any]) -> dict[
     """
     for key, value in fields.items():
         name = before + key
-        if isinstance(value, dict) and len(name) < _LONGEST_PREFIX:  # the prefix is repeated for every nested field
+        # Limit the prefix's length, because it is repeated in the name of every nested field.
+        if isinstance(value, dict) and len(name) < _LONGEST_PREFIX:
             _flatten(value, f"{name}.", flat)
             continue
         if name in flat:

@@ -81,7 +81,7 @@ _PREFIXES = _compiled(
     # HDFS
     r"(?P<year>\d\d)(?P<month>\d\d)(?P<day>\d\d) (?P<hour>\d\d)(?P<minute>\d\d)(?P<second>[0-5]\d) "
     rf"(?P<tid>\d{{1,10}}) {_LEVEL} {_LOGGER}: ",
-    # Python's default, and Logback's and Log4j 2's, which have no date
+    # The default layouts of Python, Logback and Log4j 2, which have no date
     rf"{_LEVEL}:{_LOGGER}:",
     rf"\d\d:\d\d:\d\d[.,]\d{{3}} {_THREAD} {_LEVEL} ++{_LOGGER} --? ",
     # Cassandra, and other layouts with the level first
@@ -92,7 +92,7 @@ _PREFIXES = _compiled(
     rf"{_JAVA_TIME}(?:{_LOGGER}(?: (?P<function>\S{{1,255}}+))?[ \r]*+\n{_LEVEL}: )?",
     # PHP and PHP-FPM
     rf"\[(?P<day>\d\d)-(?P<month>[A-Z][a-z]{{2}})-(?P<year>\d{{4}}) {_CLOCK}(?: (?P<zone>[A-Z][\w/+-]{{1,60}}+))?\] ",
-    # OpenStack, after the name of its file
+    # OpenStack, with the log file's name before each line
     rf"(?P<source>[\w.:/-]{{1,255}}+) {_ISO} {_OPENSTACK}",
     # Huawei's health app, whose milliseconds have no leading zeros
     r"(?P<year>20\d\d)(?P<month>\d\d)(?P<day>\d\d)-(?P<hour>\d\d?):(?P<minute>\d\d?):(?P<second>[0-5]?\d):"

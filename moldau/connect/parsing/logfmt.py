@@ -51,7 +51,7 @@ def parse_logfmt(common: CommonFields, line: str) -> ParsedLine | None:
     """
     if not is_logfmt(line):
         return None
-    # Linux's audit log has further pairs within single quotes.
+    # In Linux's audit log, single quotes enclose further pairs, so they must not be read as a Python string.
     fields, other_words = read_pairs(line, is_python="='" in line and "msg=audit(" not in line)
     if other_words and has_message(fields):
         fields |= renamed({"rest": " ".join(other_words)}, fields)
@@ -65,7 +65,7 @@ def read_pairs(line: str, *, is_python: bool) -> tuple[dict[str, str], list[str]
     """
     fields: dict[str, str] = {}
     other_words = []
-    open_message = None  # the name of the previous pair, if words continue it
+    open_message = None  # the previous pair's name, if it is an unquoted message that may continue
     for name, text, words in (_PYTHON_PAIR_OR_WORDS if is_python else _PAIR_OR_WORDS).findall(line):
         if name:
             if name in fields:
@@ -81,7 +81,7 @@ def read_pairs(line: str, *, is_python: bool) -> tuple[dict[str, str], list[str]
 
 
 def _unquoted(text: str) -> str:
-    if len(text) < 2 or text[-1] != text[0]:  # the line was cut
+    if len(text) < 2 or text[-1] != text[0]:  # the closing quote is missing, as in a truncated line
         return text
     content = text[1:-1]
     if "\\" not in content:

@@ -21,10 +21,10 @@ class ParsedLine(NamedTuple):
     severity: str | None
     message: str
     fields: dict[str, Any]
-    is_severity_final: bool = False  # whether it is from the field that `parser.level.field` names
+    is_severity_final: bool = False  # whether the severity comes from the field that `parser.level.field` names
 
 
-LineParser = Callable[[str], ParsedLine | None]  # None: the line is of another format
+LineParser = Callable[[str], ParsedLine | None]  # returns None if the line has another format
 
 
 def renamed(fields: dict[str, Any], taken: Container[str]) -> dict[str, Any]:

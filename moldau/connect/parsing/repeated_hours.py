@@ -4,7 +4,7 @@ The first matching rule decides which occurrence a log line means:
 
 1. If the line's envelope (such as a container runtime's) has a time in one of the two hours, that hour is used.
 2. If the second occurrence is more than five minutes in the future, the first is used.
-3. If the second occurrence is within a minute of now, it is used, provided that the origin is new or has paused.
+3. If the second occurrence is within a minute of now, and the line is not part of a backlog, the second is used.
 4. The first is used until the origin's times jump back by more than five minutes.
 
 An origin is a file or a sender. The last rule is a guess that needs ordered lines, so it causes a warning. The file
@@ -60,7 +60,7 @@ class RepeatedHours:
         self._warned_ms = 0  # the log time of the last warning
 
     def last_of(self, own: Mapping[str, Any]) -> int | None:
-        """Return the last time chosen for the file or sender in `own`, or None. `resume` takes it after a restart."""
+        """Return the last time chosen for the file or sender in `own`, or None. Pass it to `resume` after a restart."""
         previous = self.previous.get(_origin(own))
         return None if previous is None else previous.time_ms
 

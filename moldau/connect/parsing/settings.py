@@ -73,17 +73,18 @@ class ParserSettings:
         "parser.csv.columns",
         list[str],
         None,
-        doc="The columns, as name or name:type. By default a file's header. Required outside the file source.",
+        doc="The columns, as name or name:type. The file source uses each file's header by default. "
+        "Elsewhere this setting is required.",
     )
     parser_header = Setting(
-        "parser.csv.header", bool, False, doc="Whether to skip each file's header, though the columns are given."
+        "parser.csv.header", bool, False, doc="Whether to skip each file's header when parser.csv.columns is set."
     )
     parser_delimiter = Setting(
         "parser.csv.delimiter",
         str,
         DEFAULT_DELIMITER,
-        doc="One character, or the word tab or space. With the default, a file's header may also show that it is a "
-        "semicolon, a tab or a vertical bar.",
+        doc="One character, or the word tab or space. With the default, a semicolon, tab or vertical bar is also "
+        "detected from each file's header.",
     )
     parser_quote = Setting(
         "parser.csv.quote", str, '"', doc="The quote character, or the word none. It is doubled inside quotes."
@@ -115,9 +116,15 @@ class ParserSettings:
         doc="The only field that decides a line's severity. By default one with a usual name. Not for nginx, apache "
         "and syslog.",
     )
-    parser_year = Setting("parser.year", int, None, least=1970, doc="For times without a year. By default the latest.")
+    parser_year = Setting(
+        "parser.year",
+        int,
+        None,
+        least=1970,
+        doc="The year of times that have none. By default, the most recent year that fits.",
+    )
     timezone = Setting(
-        "timezone", str, None, doc="For times without a zone, such as Europe/Prague. By default local time."
+        "timezone", str, None, doc="The zone of times that have none, such as Europe/Prague. By default, local time."
     )
 
     later_removed: Collection[str] = ()  # the fields that transforms drop or mask by name
@@ -192,7 +199,7 @@ class ParserSettings:
             sources = [("parser.regex", self.parser_regex or "")]
             sources += [("parser.regex.alternatives", line) for line in _lines(self.parser_alternatives)]
             if syntax == "auto" and any("(?P<" in source for _, source in sources):
-                syntax = "python"  # Onigmo rejects such a group, so the list is not from Fluent Bit
+                syntax = "python"  # Onigmo rejects `(?P<name>...)`, so the patterns cannot come from Fluent Bit
             return [Expression(setting, source, None, syntax, limit_ms) for setting, source in sources]
         known = self.grok_patterns()
         if not _lines(self.parser_grok):

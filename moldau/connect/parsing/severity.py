@@ -10,7 +10,8 @@ The evidence is tried in this order:
 Records get their severity from `stated_severity`, which uses only this evidence. The quickstart's summary is an
 estimate, so it calls `severity_of`, which also accepts doubtful levels and words such as "failed".
 
-A line may take only a few microseconds, so the code relies on literal prefixes, anchored patterns and dictionaries.
+Each line must be handled within a few microseconds, so the code relies on literal prefixes, anchored patterns and
+dictionaries.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _BY_PRIORITY = (CRITICAL, CRITICAL, CRITICAL, ERROR, WARNING, INFO, INFO, DEBUG)
 _STATUS = re.compile(rb'" ([1-5])\d\d (?:\d+|-)')
 _BY_STATUS = {b"5": ERROR, b"4": WARNING}
 _FIELD = re.compile(rb"(?<![a-z_-])(?:log[_.-]?)?level(?:name)?(?:\"\s?:\s?|=)\"?(\w+)", re.IGNORECASE)
-# Only a field of the line itself: not one that is quoted, nested or mentioned in a sentence.
+# Matches only a top-level `level` field, and not one that is quoted, nested or mentioned in a sentence.
 _OWN_FIELD = re.compile(
     rb'(?:[^\s="{]++\s++)*?(?:\{[^{]*?"(?:log[_.-]?)?level(?:name)?"\s?:\s?"'
     rb'|(?<![a-z]\s)(?:[\w.@/-]++=(?:"(?>(?:[^"\\]|\\.)*)"|[^\s"]*+)\s++)*?(?:log[_.-]?)?level(?:name)?="?)(\w+)'
@@ -63,7 +64,7 @@ _PROSE = {
     b"deprecated": WARNING,
     b"denied": WARNING,
 }
-# Abbreviations, which are levels only in capitals or as the value of a level's field.
+# These abbreviations count as levels only in capitals, or as the value of a level field.
 _SHORT_LEVELS = {
     word: severity
     for severity, words in {
@@ -102,7 +103,7 @@ _AFTER_CONTEXT = re.compile(
     rb'(?:(?:[\d\[][^\s"]*+|UTC|(?!msg=|message=)[\w.-]++=[^\s"]*+) ++)*?(?:\S*:\[\d++\]:)?'
     rb"(?:(DEBUG|INFO|WARN|WARNING|ERROR|FATAL)|\[(debug|info|warn|warning|error)\]):? "
 )
-_PROCESS_FIELDS = (b"pid=", b"tid=", b"class=", b"jid=")  # Sidekiq writes them before the level
+_PROCESS_FIELDS = (b"pid=", b"tid=", b"class=", b"jid=")  # Sidekiq writes these fields before the level
 _AROUND = b"[](){}<>|:,;.\"'=*"
 _BRACKETS = b"[](){}<>:*"
 _UNMISTAKABLE = frozenset(b"critical fatal error warn warning info notice debug".split())
@@ -168,7 +169,7 @@ def _leading_level(tokens: list[bytes], head: bytes, *, guess: bool) -> str | No
     """
     words = in_a_row = 0
     for number, token in enumerate(tokens):
-        if token in (b"-", b"|") and in_a_row <= 2:  # between fields: my app - INFO - text
+        if token in (b"-", b"|") and in_a_row <= 2:  # a separator between fields, as in "my app - INFO - text"
             in_a_row = 0
         if b'"' in token or (b"=" in token and not token.startswith(_PROCESS_FIELDS)) or in_a_row == 2:
             return None
@@ -177,7 +178,7 @@ def _leading_level(tokens: list[bytes], head: bytes, *, guess: bool) -> str | No
         for part in (token,) if token.isalnum() else _BETWEEN_PARTS.split(token):
             word = part.strip(_BRACKETS + b",")
             is_marked = word.isupper() or part.strip(_BRACKETS) != part or part != token
-            if b":" in word:  # WARNING:root:text, [core:error]
+            if b":" in word:  # as in "WARNING:root:text" or "[core:error]"
                 first, _, last = word.partition(b":")
                 word = first if first.lower() in _LEVELS else last
             lowered = word.lower()
@@ -186,7 +187,8 @@ def _leading_level(tokens: list[bytes], head: bytes, *, guess: bool) -> str | No
             if lowered in _LEVELS and (is_marked or (not words and lowered in _UNMISTAKABLE)):
                 is_doubtful = not guess and _is_in_sentence(tokens, number, head, after_word=in_a_row > 0)
                 return None if is_doubtful else _LEVELS[lowered]
-        text = token.rstrip(b":,") if in_a_row and not guess else token  # "user wrote: ERROR"
+        # Count a word before a colon too, so that "user wrote: ERROR" has no level.
+        text = token.rstrip(b":,") if in_a_row and not guess else token
         is_word = text.isalpha() and not text.isupper() and text not in _CALENDAR
         words, in_a_row = words + is_word, in_a_row + 1 if is_word else 0
     return None

@@ -58,11 +58,13 @@ _NUMBER = re.compile(r"([0-9]{1,21})(?:[.,]([0-9]*+))?(?:[eE]\+?([0-9]{1,2}))?")
 _UNITS_NS = {
     digits: unit for most, unit in ((10, 10**9), (13, 10**6), (16, 10**3), (19, 1)) for digits in (most - 1, most)
 }
-# Ticks of 100 ns count from the year 1 in .NET, and from 1601 in Windows. As nanoseconds they would be before 1991.
+# Ticks of 100 ns count from the year 1 in .NET, and from 1601 in Windows. They are unlikely to be confused with epoch
+# nanoseconds, because such a number would mean a time before 1991.
 _TICKS_AT_1970 = (621_355_968 * 10**9, 116_444_736 * 10**9)
 _TICK_YEARS_MS = range(946_684_800_000, 4_102_444_800_000)  # 2000 to 2099
 _YEAR_10000_MS = 253_402_300_800_000
-_LEADING_EPOCH = re.compile(r"(?:type=\w+ msg=audit\()?(1\d{9}\.\d{3})")  # audit and squid
+# The time format of Linux's audit log and of Squid.
+_LEADING_EPOCH = re.compile(r"(?:type=\w+ msg=audit\()?(1\d{9}\.\d{3})")
 
 
 class TimestampParser:
@@ -156,7 +158,7 @@ class TimestampParser:
         year = self._year((now_ms + _DAY_MS) // _DAY_MS)
         try:
             time_ms = self._minute(day, clock, zone, str(year))
-        except ValueError:  # 29 February
+        except ValueError:  # this year has no 29 February, so force the previous year
             time_ms = now_ms + 2 * _DAY_MS
         return time_ms if time_ms <= now_ms + _DAY_MS else self._minute(day, clock, zone, str(year - 1))
 

@@ -25,7 +25,7 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _SMALLEST_BATCH = 8  # for fewer lines, the fast path costs more than it saves
-_SKIPPED_BATCHES = 20  # batches that bypass the fast path after it has matched no line
+_SKIPPED_BATCHES = 20  # if the fast path matches no line of a batch, this many batches bypass it
 _ENCODER = msgspec.json.Encoder()
 
 
@@ -177,7 +177,8 @@ class CsvValueParser(DataParser):
         """Return the texts without blank lines and repeated headers, which occur in concatenated files."""
         texts, header = super().without_blanks(texts), self.table.header
         forms = {header.text, f"\ufeff{header.text}"}
-        if len(header.cells) < 2 or forms.isdisjoint(texts):  # in a file with one column, a value may equal the name
+        # With a single column, keep all lines, because a value may equal the column's name.
+        if len(header.cells) < 2 or forms.isdisjoint(texts):
             return texts
         kept = [text for text in texts if text not in forms]
         if not self._counts["repeated_headers"]:

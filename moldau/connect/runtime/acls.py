@@ -35,7 +35,8 @@ def require_source_rights(
     writing = [RequiredAcl("write", TOPIC, offsets_topic, is_vital=is_known, warning=warning)]
     if transactional_id:
         writing.append(RequiredAcl("write", TRANSACTIONAL_ID, transactional_id))
-    if topic and "$" not in topic and not config.given.get("transforms"):  # otherwise the name is not known yet
+    # A placeholder or a transform could change the name.
+    if topic and "$" not in topic and not config.given.get("transforms"):
         writing.append(RequiredAcl("write", TOPIC, topic, is_vital=is_known))
     if any(name.startswith(_LOGIN) for name in config.client):
         require_permissions(connection, reading)

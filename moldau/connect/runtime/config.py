@@ -86,7 +86,7 @@ class _CommonSettings:
         "transforms write text as SimpleHeaderConverter does.",
     )
     retry_ms = Setting(
-        "errors.retry.timeout", int, 0, least=-1, doc="No effect: what can be retried is retried without a limit."
+        "errors.retry.timeout", int, 0, least=-1, doc="No effect: retriable errors are retried without a limit."
     )
     retry_delay_ms = Setting(
         "errors.retry.delay.max.ms", int, 60_000, least=0, doc="No effect: moldau.restart.delay.max.ms applies."
@@ -119,7 +119,7 @@ class SourceSettings(_CommonSettings):
         str,
         "interval",
         allowed=["interval", "poll"],
-        doc="Whether a transaction has the batches of an interval, or a single one.",
+        doc="Whether a transaction is committed after each interval or after each poll.",
     )
     interval_ms = Setting("transaction.boundary.interval.ms", int, 100, least=1, doc="The time between commits.")
     node = Setting(
@@ -165,7 +165,7 @@ class SinkSettings(_CommonSettings):
         "moldau.write.repeated.rows",
         bool,
         False,
-        doc="Whether to write the rows that a capture reads again by itself. Otherwise they count as "
+        doc="Whether to write the rows that change data capture re-reads automatically. Otherwise they count as "
         "`skipped_repeated_rows`, unless the sink replaces rows by their key. The SQL sinks decide for each "
         "table.",
     )
@@ -189,9 +189,9 @@ class ConnectorConfig:
     own: Mapping[str, str]
     key_converter: Converter
     value_converter: Converter
-    client: Mapping[str, str]  # of its producer or consumer, in librdkafka's names
-    admin_client: Mapping[str, str] = field(default_factory=dict)  # of the client that creates its topics
-    dead_letter_client: Mapping[str, str] = field(default_factory=dict)  # of a sink's producer
+    client: Mapping[str, str]  # the settings of its producer or consumer, with librdkafka's names
+    admin_client: Mapping[str, str] = field(default_factory=dict)  # the settings of the client that creates its topics
+    dead_letter_client: Mapping[str, str] = field(default_factory=dict)  # the settings of a sink's dead letter producer
     transform_settings: Mapping[str, str] = field(default_factory=dict)  # includes the predicates' settings
     ignored: Mapping[str, str] = field(default_factory=dict)  # why each of these settings has no effect
 
@@ -201,7 +201,7 @@ class ConnectorConfig:
 
     @property
     def instance(self) -> str:
-        """The name in a source's transactional id and offsets, which differs between the nodes that run it."""
+        """The name in a source's transactional id and offsets: NAME, or NAME@NODE if `node` is set."""
         node = self.common.node if isinstance(self.common, SourceSettings) else None
         return self.name if node is None else f"{self.name}@{node}"
 
@@ -218,6 +218,7 @@ class ConnectorConfig:
             yield
 
     def make(self) -> Connector:
+        """Create a new instance of the connector."""
         return self.kind(self.name, self.own)
 
     def make_source(self) -> SourceConnector:
@@ -240,7 +241,8 @@ def validate_config(given: Mapping[str, str], worker: WorkerSettings) -> Connect
         redactor = worker.redactor(given, {})
         problems = {name: redactor.without_known(why) for name, why in bad.problems.items()}
         for name in problems.keys() & given.keys():
-            # The redactor misses a secret that is too short to search for, or that is quoted only in part.
+            # Hide the whole quoted value, because the redactor misses a secret that is very short or only partly
+            # quoted.
             if config_providers.is_reference(given[name]) or hide_value(name, given[name]) != given[name]:
                 problems[name] = _QUOTED_VALUE.sub(f"Invalid value {HIDDEN}: ", problems[name])
         raise BadSettings(problems) from None

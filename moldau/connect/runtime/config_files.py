@@ -78,7 +78,8 @@ def from_json(content: Any, where: str) -> dict[str, str]:
         raise ConfigError(f"{where}: a connector must be an object with name and config")
     if not isinstance(content.get("config"), dict):
         return texts(content, where)
-    unknown = content.keys() - {"name", "config", "tasks", "type"}  # the last two are in a saved GET response
+    # Allow "tasks" and "type", because a saved GET response has them.
+    unknown = content.keys() - {"name", "config", "tasks", "type"}
     if unknown:
         raise ConfigError(f"{where}: {', '.join(sorted(unknown))}: only name and config are allowed")
     settings = texts(content["config"], where)
@@ -111,7 +112,7 @@ def _toml(name: str, content: bytes) -> Iterator[dict[str, str]]:
     try:
         document = load_toml(decode_text(content, name))
     except tomllib.TOMLDecodeError as error:
-        raise ConfigError(f'{name}: {error} (a name that begins with another one needs quotes: "a.b" = 1)') from None
+        raise ConfigError(f'{name}: {error} (if both a and a.b are set, a.b needs quotes: "a.b" = 1)') from None
     except ValueError as error:
         raise ConfigError(f"{name}: {error}") from None
     connectors = document.pop("connectors", {})

@@ -5,8 +5,8 @@
 Before a change takes effect, a new file is written, synced and renamed. Only the owner may read the file, because
 settings can be literal secrets. Two workers cannot share a file, so a worker locks PATH.lock while it uses the file.
 
-The default file is optional, because many workers run on a read-only file system. A change that cannot be written to it
-takes effect with a warning, and is saved by the next successful write.
+The default file is optional, because many workers run on a read-only file system. If that file cannot be written, a
+change still takes effect, with a warning. The next successful write saves it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from moldau.core.base.syncs import sync_file
 SETTING = "moldau.connectors.file"
 NO_FILE = "none"
 
-_ADVICE = f"set {SETTING} in the worker's file to another path, or to {NO_FILE} to keep connectors only until it stops"
+_ADVICE = f"set {SETTING} in the worker's file to another path, or to {NO_FILE} to keep connectors only in memory"
 
 logger = logging.getLogger("moldau.connect")
 
@@ -75,7 +75,9 @@ class ConnectorFile:
         """
         if not os.path.exists(self.path):
             return
-        with suppress(OSError):  # a read-only directory: the connectors run, and a change reports it
+        # Continue without the lock if the directory is read-only. The first attempt to change a connector reports the
+        # error.
+        with suppress(OSError):
             self._acquire()
         self.connectors = self._read(self.path).connectors
 
@@ -107,7 +109,8 @@ class ConnectorFile:
         except StorageUnavailable as error:
             if not self._is_optional:
                 raise StorageUnavailable(f"nothing was changed, because {error}") from None
-            if connector is None and name not in self.connectors:  # the file never had it
+            # The connector was never saved, so there is nothing to delete.
+            if connector is None and name not in self.connectors:
                 del changes[name]
             self._problem, self._unwritten = str(error), changes
             if name in changes:
@@ -123,6 +126,7 @@ class ConnectorFile:
         return f"{what} will not survive a restart of the worker, because {self._problem}"
 
     def _write(self, changes: Mapping[str, KeptConnector | None]) -> None:
+        """Apply the changes and rewrite the file. Raise StorageUnavailable if that fails."""
         try:
             if self._lock is None:
                 self.path.parent.mkdir(0o700, parents=True, exist_ok=True)
@@ -141,6 +145,7 @@ class ConnectorFile:
             self._lock = None
 
     def _acquire(self) -> None:
+        """Take the file's lock, or raise StorageUnavailable if another worker holds it."""
         lock = os.open(f"{self.path}.lock", os.O_RDWR | os.O_CREAT, 0o600)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

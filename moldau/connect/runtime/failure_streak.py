@@ -1,7 +1,7 @@
 """Tracks a task's consecutive failures, to decide when it has recovered and its restart delay is reset.
 
-A task has recovered when it commits past the record that failed. If that record is unknown, any committed record
-counts. A task has also recovered after running for `moldau.restart.reset.ms`.
+A task has recovered when it commits past the record that failed. If that record is unknown, committing any record is
+enough. A task has also recovered after running for `moldau.restart.reset.ms`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class FailureStreak:
     backoff: Backoff
     stable_s: float = STABLE_S
     clock: Callable[[], float] = time.monotonic
-    _working_since_s: float | None = None  # None while a run starts
+    _working_since_s: float | None = None  # None until the connector has started
     _note: str = ""
     _record: RecordPosition | None = None
     _is_permanent: bool = False
@@ -69,5 +69,6 @@ class FailureStreak:
         return True
 
     def _is_stable(self) -> bool:
+        """Return whether the task has run for `stable_s` without a failure."""
         since_s = self._working_since_s
         return since_s is not None and self.clock() - since_s >= self.stable_s

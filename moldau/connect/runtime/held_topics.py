@@ -1,11 +1,12 @@
 """Lets a sink task pause a topic that fails, and continue with its other topics.
 
-The records of a held topic wait, and none is skipped. One held topic is retried after each restart delay.
+A topic that is paused after a failure is called held. Its records wait, and none is skipped. One held topic is retried
+after each restart delay.
 
 A sink does not have to say which topic failed. If several topics have uncommitted records, all become suspects, and
 each is then written alone:
 
-    written with the others -> suspect: written and committed alone -> held: paused -> suspect again, when it is due
+    normal -> suspect (written and committed alone) -> held (paused) -> suspect again when its retry is due
 
 Each failure ends the task's run, so no sink instance is used after an exception. This state is kept across runs.
 """
@@ -20,7 +21,7 @@ from typing import NamedTuple
 from moldau.client.pipeline.model import PipelineError
 from moldau.core.base.backoff import Backoff
 
-_TURN_S = 1.0  # the least time between retries, in which the other topics are read
+_TURN_S = 1.0  # the minimum time between retries, so that the other topics can be read
 
 
 class TopicFailure(NamedTuple):
@@ -72,7 +73,7 @@ class HeldTopics:
         now_s = self._clock()
         self._due_s = min(self._due_s, now_s + self._wait_s)
         if now_s >= self._due_s:
-            self._forget(self._retried)  # it had no records for this task
+            self._forget(self._retried)  # the topic that was retried last delivered no records, so stop holding it
             self._retried, self._due_s = next(iter(self.failures), None), math.inf
 
     def release(self, topic: str) -> None:

@@ -57,7 +57,7 @@ _RULES = (
     _Rule(
         _ALL,
         "message.max.bytes max.message.bytes replica.fetch.max.bytes retention.ms segment.ms",
-        "it is a setting of brokers or topics; those of a source's new topics begin with topic.creation.default.",
+        "it is a setting of brokers or topics; for a source's new topics, use the prefix topic.creation.default.",
     ),
     _Rule(_SINKS, "database.type", "connection.url decides that"),
     _Rule(_ALL, "autoReconnect", "a failed task is restarted anyway"),

@@ -15,7 +15,8 @@ from moldau.serialization.errors import RegistryUnavailable
 logger = logging.getLogger("moldau.connect")
 
 _REMINDER_S = 60.0
-_REGISTRY_RETRY_S = (0.05, 1.0)  # the converter has its own backoff: an early call sends no request
+# Frequent retries are harmless, because the converter sends no request until its own backoff has passed.
+_REGISTRY_RETRY_S = (0.05, 1.0)
 
 
 class Outage:
@@ -37,11 +38,15 @@ class Outage:
 
     @property
     def is_on(self) -> bool:
+        """Whether the target is currently unavailable."""
         return self.retries.error is not None
 
     @property
     def is_brief(self) -> bool:
-        """Whether the outage is still too short to log it or to pause partitions, which discards fetched records."""
+        """Whether the outage has been too short to react to.
+
+        A brief outage is not logged. Partitions are not paused either, because pausing discards fetched records.
+        """
         return self.is_on and max(self.retries.due_s, time.monotonic()) - self._since_s < self.brief_s
 
     def failed(self, error: TargetUnavailable) -> None:
@@ -51,7 +56,7 @@ class Outage:
             self._since_s = self._failing_s = now_s
         self.failures += 1
         why = task.redactor.without_known(str(error))
-        if error.retry_after_s == 0:  # it is only slow, so --once waits for it
+        if error.retry_after_s == 0:  # the target is only slow, so restart the timeout of --once
             self._failing_s = now_s
         if now_s - self._failing_s >= self._longest_s:
             advice = "No record was skipped; run again when it is back"

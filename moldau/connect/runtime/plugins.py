@@ -45,7 +45,7 @@ BUILT_IN: tuple[Plugin, ...] = (
     _built_in("FileStreamSource", "files.source:FileSource", f"{_KAFKA}.file.FileStreamSourceConnector"),
     _built_in("JdbcSource", "sql.source.connector:SqlSource", f"{_CONFLUENT}.jdbc.JdbcSourceConnector"),
     _built_in("JdbcSink", "sql.sink.connector:SqlSink", f"{_CONFLUENT}.jdbc.JdbcSinkConnector"),
-    # This sink has no short aliases, because they refer to Confluent's sink.
+    # This sink has no short aliases, because JdbcSink and JdbcSinkConnector already mean Confluent's sink.
     Plugin(
         "DebeziumJdbcSink", "moldau.connect.sql.sink.debezium:DebeziumSqlSink", (f"{_DEBEZIUM}.jdbc.JdbcSinkConnector",)
     ),
@@ -97,7 +97,7 @@ def installed() -> list[Plugin]:
 
 
 def loadable() -> Iterator[tuple[Plugin, type[Connector]]]:
-    """Yield each connector that can be imported, with its class. Import errors are reported only on use."""
+    """Yield each connector with its class, skipping connectors that cannot be imported."""
     for plugin in (*BUILT_IN, *installed()):
         with suppress(MoldauError):
             yield plugin, load(plugin.target)

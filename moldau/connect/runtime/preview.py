@@ -1,7 +1,7 @@
 """Runs the transforms of a connector on its first records, and writes nothing.
 
-A source starts without offsets, and is never told of a commit. For a sink only its topics are read, outside any group:
-the connector itself does not start.
+A source starts without stored offsets, and its `committed` method is never called. A sink connector is not started at
+all: its topics are read without joining a consumer group.
 """
 
 from __future__ import annotations
@@ -112,6 +112,7 @@ def _of_source(config: ConnectorConfig, timeout_s: float, *, unsplit: bool) -> I
 
 
 def _source(config: ConnectorConfig) -> SourceConnector:
+    """Create an instance of the source that is set up for a preview."""
     source = config.make_source()
     source.previewing = source.once = True
     if isinstance(config.common, SourceSettings) and config.common.node is not None:
@@ -147,7 +148,7 @@ def _messages(config: ConnectorConfig, connection: Connection, timeout_s: float)
     }
     overrides = {name: value for name, value in config.client.items() if name != MAX_POLL_RECORDS}
     fixed = {
-        "group.id": group_of(config.name),  # librdkafka needs one; nothing joins it or commits to it
+        "group.id": group_of(config.name),  # librdkafka requires a group id, but the preview neither joins nor commits
         "enable.auto.commit": "false",
         "enable.partition.eof": "true",
         "allow.auto.create.topics": "false",

@@ -40,7 +40,9 @@ logger = logging.getLogger("moldau.connect")
 
 
 _ONCE_TRIES = 5
-_UNREADABLE_GRACE_S = 10.0  # for the gap in a rotation, or a short transaction
+# Unreadable input is reported only after this time, because a file rotation or a short transaction can cause it
+# briefly.
+_UNREADABLE_GRACE_S = 10.0
 
 
 class TaskState(StrEnum):
@@ -59,7 +61,11 @@ class ConnectorTaskFailed(MoldauError):
 
 
 class TaskFenced(ConnectorTaskFailed):
-    """Another worker fenced this source. If both restarted at once, they would fence each other forever."""
+    """Raised when another worker has fenced this source.
+
+    Outside a cluster, the task then waits the longest restart delay, so that two workers do not constantly fence each
+    other.
+    """
 
 
 class ClientsOutdated(MoldauError):
@@ -87,11 +93,11 @@ class WorkerTask:
     ) -> None:
         self.name = name
         self.once = once  # stop at the end of the input, or after repeated failures
-        self.index = 0  # among its connector's tasks
-        self.share: Mapping[str, str] = {}  # of a source's work
+        self.index = 0  # the task's number within its connector
+        self.share: Mapping[str, str] = {}  # this task's part of a source's work
         self.stopping = ShutdownFlag()
         self.is_paused = False
-        self.is_draining = False  # a stop is near: a sink holds no records back for a fuller batch
+        self.is_draining = False  # true shortly before a stop; a sink must then write its whole buffer
         self.state = TaskState.UNASSIGNED
         self._trace = ""
         self.stall: PipelineError | None = None  # why a call of the connector does not return
@@ -100,19 +106,19 @@ class WorkerTask:
         self.restarts = 0
         self.progress_s = time.time()  # when a source last committed, or found no input
         self._unreadable_since_s: dict[str, float] = {}
-        self.unreadable_inputs: Sequence[str] = ()  # of a source
-        self.differences = ""  # where a sink knows its target to be wrong
-        self.records = 0  # stored in topics, or in the target
-        self.skipped = 0  # because of errors.tolerance
-        self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # of skipped records
-        self.fatal_error: PipelineError | None = None  # if a record caused it, it outlasts the task's restarts
+        self.unreadable_inputs: Sequence[str] = ()  # a message for each input that a source cannot read
+        self.differences = ""  # describes known differences between a sink's target and its source
+        self.records = 0  # the number of records stored in topics or in the target
+        self.skipped = 0  # the number of records skipped because of errors.tolerance
+        self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # the errors of skipped records
+        self.fatal_error: PipelineError | None = None  # kept across restarts if a record caused it
         self.counts: Counter[str] = Counter()  # the connector's own counters
         self.gauges: dict[str, float] = {}  # the connector's own gauges
-        self.topics: set[str] = set()  # that it wrote to, or read from
+        self.topics: set[str] = set()  # the topics that the task has written or read
         self.connector: Connector | None = None  # the current instance, for `interrupt`
-        self.resource: TaskResource | None = None  # of a source; it outlasts the instances
+        self.resource: TaskResource | None = None  # a source's resource, which stays open across restarts
         self.redactor = Redactor(())  # removes the connector's secrets from its errors
-        self.is_still_assigned: Callable[[], bool] | None = None  # in a cluster: asks the config topic
+        self.is_still_assigned: Callable[[], bool] | None = None  # set in a cluster; checks the config topic
         self._run = run
         self._backoff = backoff
         self._streak = FailureStreak(backoff, stable_s)
@@ -128,7 +134,7 @@ class WorkerTask:
 
     @property
     def trace(self) -> str:
-        """The reason why the task has failed or is waiting, or else its last failure until it has recovered."""
+        """The reason why the task has failed or is waiting. After a restart, the last failure stays until recovery."""
         stall, held = self.stall, [failure.trace for failure in self.held.failures.values()][-RECENT_MAX:]
         return (stall and stall.message) or self._trace or "\n".join(held) or self._streak.note
 
@@ -165,7 +171,7 @@ class WorkerTask:
             self._thread.join(max(0.0, deadline - time.monotonic()))
         return not self._thread.is_alive()
 
-    # Called by `run`.
+    # The methods below are called by the function `run`.
 
     def keep(self, resource: TaskResource) -> None:
         """Keep a source's resource open until this task ends."""
@@ -177,14 +183,16 @@ class WorkerTask:
     def equip(self, connector: Connector) -> None:
         """Give a new connector instance the task's counters and gauges, which are kept across restarts."""
         connector.counts, connector.once = self.counts, self.once
-        vars(connector)["gauges"] = self.gauges  # a user's setting of that name takes precedence
+        # Bypass normal assignment, because a user's connector may declare a setting named `gauges`, which must keep
+        # working.
+        vars(connector)["gauges"] = self.gauges
 
     def working(self, state: TaskState = TaskState.RUNNING) -> None:
         """Set the state of a task that is working again, and clear its trace. Stop it if it was reassigned.
 
-        A source calls this after it has fenced its predecessor and before it writes. A worker that was frozen may have
-        taken the transactional id of a task that has moved, and notices that here. If the task moves later, its
-        producer is fenced (KIP-618).
+        A source calls this after it has taken its transactional id and before it writes. A worker that wakes from a
+        freeze may have taken that id although the task now belongs to another worker, so the assignment is checked
+        here. If the task is reassigned after this check, its producer is fenced (KIP-618).
         """
         if state is TaskState.RUNNING and not self._keeps_running():
             return
@@ -214,7 +222,10 @@ class WorkerTask:
         return True
 
     def note_progress(self, now_s: float, unreadable: Sequence[str]) -> None:
-        """Note that a source has committed all that it could read. Unreadable input is reported only if it lasts."""
+        """Note that a source has committed all that it could read.
+
+        An input in `unreadable` is reported only after it has stayed unreadable for a grace period.
+        """
         since_s = self._unreadable_since_s = {text: self._unreadable_since_s.get(text, now_s) for text in unreadable}
         self.unreadable_inputs = [text for text in unreadable if now_s - since_s[text] >= _UNREADABLE_GRACE_S]
         self.progress_s = now_s
@@ -251,7 +262,8 @@ class WorkerTask:
             except (ClientsOutdated, TopicHeld):
                 continue
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
-                was_stopping = self.stopping.is_requested  # a stop after the failure still gets one more attempt
+                # Read the flag now. If a stop is requested later, during the backoff, the task may still run once more.
+                was_stopping = self.stopping.is_requested
                 self.fatal_error = fatal_error(error, self.redacted(error, summary))
                 is_final = isinstance(error, ConnectorTaskFailed | ConfigError) or is_authorization_error(error)
                 self._streak.failed(self.fatal_error.message, self.fatal_error.record, is_permanent=is_final)
@@ -302,6 +314,6 @@ def trace_of(error: BaseException) -> str:
     """Return the REST API's `trace` for an error: a message if the error is expected, otherwise a traceback."""
     if isinstance(error, ConfigError | ConnectorTaskFailed):
         return _with_notes(str(error), error)
-    if isinstance(error, Unreachable):  # an outage, and no fault in the code
+    if isinstance(error, Unreachable):  # an outage is not a bug, so it needs no traceback
         return summary(error)
     return "".join(traceback.format_exception(error))

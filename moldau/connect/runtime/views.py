@@ -74,7 +74,8 @@ class ConnectorView:
     topics: Collection[str] = ()
     trace: str = ""
     failure: str = ""
-    stored_passwords: Collection[str] = ()  # named by the worker that stored it, which had the class
+    # The names of the secret settings. They are stored with the connector, because this worker may lack its class.
+    stored_passwords: Collection[str] = ()
 
     @property
     def type(self) -> str:

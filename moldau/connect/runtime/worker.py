@@ -42,7 +42,7 @@ __all__ = ["ConnectWorker", "ConnectorExists", "UnknownConnector", "WorkerConnec
 
 logger = logging.getLogger("moldau.connect")
 
-_DIVISION_CHECK_S = 0.5  # how soon the thread that divides again ends after its tasks
+_DIVISION_CHECK_S = 0.5  # how often the thread in `_keep_divided` checks whether it should end
 
 
 @dataclass
@@ -52,9 +52,9 @@ class WorkerConnector:
     config: ConnectorConfig
     state: TaskState = TaskState.RUNNING
     tasks: list[WorkerTask] = field(default_factory=list)
-    former_topics: set[str] = field(default_factory=set)  # of tasks that are gone
-    division: Division | None = None  # of a source that divides its work, once its tasks run
-    is_kept: bool = False  # in the connector file
+    former_topics: set[str] = field(default_factory=set)  # the topics used by tasks that have ended
+    division: Division | None = None  # how a source has divided its work; set once its tasks run
+    is_kept: bool = False  # whether it is stored in the connector file
 
     @property
     def topics(self) -> set[str]:
@@ -88,9 +88,10 @@ class ConnectWorker:
         self._file = file
         self._topics_file = None if file is None else ActiveTopicsFile(file.path)
         self._storing_topics = threading.Lock()
-        self._invalid: dict[str, ConnectorView] = {}  # kept connectors that cannot run, with their target states
+        self._invalid: dict[str, ConnectorView] = {}  # stored connectors that cannot run, with their target states
         self._changing = threading.RLock()
-        self._growing = threading.Lock()  # for a task that starts others; taking `_changing` could deadlock
+        # Held while a task starts its connector's other tasks. Using `_changing` for that could deadlock.
+        self._growing = threading.Lock()
         self._closed = False
 
     @property
@@ -171,6 +172,7 @@ class ConnectWorker:
         return running
 
     def _keep(self, name: str, given: Mapping[str, str], state: TaskState, passwords: Collection[str] = ()) -> None:
+        """Store a connector in the connector file, if this worker has one."""
         if self._file is not None:
             names = list(passwords) or given_passwords(given, self.settings)
             self._file.set(name, KeptConnector(dict(given), state.value, names))
@@ -386,4 +388,5 @@ class ConnectWorker:
 
 
 def _shown_invalid(connector: ConnectorView) -> ConnectorView:
+    """Return the view of an invalid connector with the state FAILED, unless the connector is stopped."""
     return connector if connector.state is TaskState.STOPPED else replace(connector, state=TaskState.FAILED)

@@ -33,7 +33,7 @@ from moldau.security.redaction import Redactor
 from moldau.worker.listener import ListenerSecurity
 from moldau.worker.rest import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
 
-# Settings of the JVM, or of Kafka Connect's rebalance protocol and its requests between workers.
+# These settings are ignored. They concern the JVM, Kafka Connect's rebalance protocol, or its requests between workers.
 _IGNORED = frozenset(
     {
         *("access.control.allow.methods", "access.control.allow.origin", "admin.listeners", "client.dns.lookup"),
@@ -142,7 +142,7 @@ class WorkerSettings:
     )
     offsets_replicas = Setting("offset.storage.replication.factor", int, -1, least=-1, doc=_REPLICAS_DOC)
     commit_ms = Setting(
-        "offset.flush.interval.ms", int, 1000, least=1, doc="How often sinks commit, and sources without transactions."
+        "offset.flush.interval.ms", int, 1000, least=1, doc="How often sinks and non-transactional sources commit."
     )
     exactly_once = Setting(
         "exactly.once.source.support",
@@ -216,9 +216,10 @@ class WorkerSettings:
             self.converter(side, None, {})
         if self.config_topic:
             self._check_cluster()
-            # A dead worker's partitions must be free by the time that its sink tasks start elsewhere.
+            # Sink consumers use the worker's session timeout, so that a dead worker's partitions are free when its
+            # tasks start elsewhere.
             session = {"session.timeout.ms": str(self.session_ms), "heartbeat.interval.ms": str(self.heartbeat_ms)}
-            if "group.protocol" not in self.consumer:  # with KIP-848 the broker sets both
+            if "group.protocol" not in self.consumer:  # with KIP-848, the broker controls these two settings
                 self.consumer = session | self.consumer
 
     def _check_cluster(self) -> None:
@@ -263,7 +264,7 @@ class WorkerSettings:
         """Return the secret values in the settings. Every value from a config provider counts as a secret."""
         secrets = secret_values(settings, passwords)
         for name, text in settings.items():
-            with suppress(ConfigError, ValueError):  # `resolve` reports it
+            with suppress(ConfigError, ValueError):  # ignore a bad reference, because `resolve` reports it
                 for value in self._providers.values(text):
                     secrets |= secret_values({name: value}, [name])
                 secrets |= secret_values({name: self._providers.expanded(text)}, passwords)

@@ -29,12 +29,12 @@ class Record(msgspec.Struct, gc=False):
         topic: The name of the topic. Change it to route the record.
         value: The value, of the types that `SourceRecord` lists. A struct is a dict, and None is a tombstone.
         key: The key.
-        timestamp: The time in epoch milliseconds. Most sources leave it None, for the time of writing.
+        timestamp: The time in epoch milliseconds. Most sources leave it None, which means the time of writing.
         headers: The headers, as pairs of name and value.
         value_schema: The type of the value, or None.
         key_schema: The type of the key, or None.
-        partition: The partition. After a source, None chooses it by the key. Before a sink, a change has no effect.
-        offset: The offset before a sink, and None after a source. A change has no effect.
+        partition: The partition. In a source, None means partitioning by key. In a sink, a change has no effect.
+        offset: The record's offset in a sink, or None in a source. A change has no effect.
     """
 
     topic: str
@@ -124,18 +124,18 @@ class Transform(_Configured, ABC):
     takes_json = False  # whether `apply_same_key` is faster for `JsonValues` than for dicts, with the same result
     # Set if the transform only changes the fields of all values in the same way. See `json_columns`.
     reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
-    removes_data = False  # whether it drops, masks or redacts
+    removes_data = False  # whether it drops, masks or redacts fields
     filters = False  # whether it drops or routes records; it then decides once for all pieces of a value
-    takes_repeated_rows = True  # False if each row that a capture sends again would become a new event
-    named_columns: Sequence[str] = ()  # the fields in the rows of a change event that a setting names
+    takes_repeated_rows = True  # False if it would turn a row that is captured again into a duplicate event
+    named_columns: Sequence[str] = ()  # the columns of a change event's rows that its settings name
     keeps_values = False  # whether each column of a captured row keeps its name and value
-    parses = False  # whether its results are log records, whose fields must not stop a sink
-    masks_copies = False  # whether the chain must track log records, for the masking of copies
+    parses = False  # whether it produces log records; sinks leave out their unsupported fields instead of failing
+    masks_copies = False  # whether it also masks copies of removed values, and so needs `gets_log_records`
     removed_by_name: Collection[str] = ()  # the fields that it drops or masks
-    old_and_new_names: Sequence[tuple[str, str]] = ()  # of the fields that it renames
+    old_and_new_names: Sequence[tuple[str, str]] = ()  # a pair for each field that it renames
     added_fields: Collection[str] = ()  # the fields that it sets by name
-    constant_fields: Collection[str] = ()  # fields that it sets to something that is not from the value
-    event_fields: Collection[str] = ()  # the fields that differ if a row is captured twice
+    constant_fields: Collection[str] = ()  # the fields that it sets independently of the record's value
+    event_fields: Collection[str] = ()  # added fields, such as offsets, that differ if a row is captured twice
     changed_fields: Collection[str] = ()  # the fields that it may give another value
     parsed_fields: Collection[str] = ()  # the fields whose text it parses into other fields
     inputs: Mapping[str, Collection[str]] = {}  # the fields that each added field is computed from
@@ -206,12 +206,12 @@ class Transform(_Configured, ABC):
         return self.keeps_values
 
     def deletes_after(self, forms: Deletes) -> Deletes | None:
-        """Return the forms in which the transform passes deletes on, or None if that depends on the record.
+        """Return whether deletes leave the transform as events or tombstones, or None if that varies by record.
 
         For internal use.
 
         Args:
-            forms: The forms in which they reach it.
+            forms: Whether deletes reach the transform as events, as tombstones, or as both.
         """
         return None if self.filters else forms
 

@@ -80,7 +80,7 @@ class MarkedStep:
         self._lost_texts: set[tuple[str, str]] = set()  # by topic and field
         self._repeated_topics: set[str] = set()
         self._deletes_after = cache(partial(deletes_after, step))
-        self._warned: dict[str, int] = {}  # the last snapshot of each topic
+        self._warned: dict[str, int] = {}  # by topic, the id of the last snapshot that caused a warning
 
     def apply(self, apply: Apply, record: Record) -> Outcome:
         """Transform a captured record with `apply`, and update its capture headers for what the step may change.
@@ -95,7 +95,7 @@ class MarkedStep:
             if repeated == REPEATED_TABLE and record.topic not in self._repeated_topics:
                 self._repeated_topics.add(record.topic)
                 logger.warning(
-                    "The transform %s skips the rows of %s that capture reads again. If some of them never had an "
+                    "The transform %s skips the rows of %s that capture reads again. If some rows never produced an "
                     "event, insert those rows again. A snapshot signal would send every row",
                     *(step.name, record.topic),
                 )
@@ -103,7 +103,8 @@ class MarkedStep:
         if not self._keeps_values and (texts := find_texts(record.headers)) and step.applies_to(record):
             self._filter_texts(record, texts)
         if READS_CASCADES in record.headers and not self._deletes_after(record.topic, Deletes.BOTH):
-            # Child tables will keep their rows after a snapshot, so the target's cascade is still needed.
+            # The step may drop deletes, so a snapshot will not remove rows from child tables. Remove the header, so
+            # that the target still cascades deletes itself.
             record.headers = [header for header in record.headers if header != READS_CASCADES]
         if mark is not None and mark.state is not SnapshotState.KEPT:
             forms = self._deletes_after(record.topic, mark.deletes)
@@ -115,14 +116,14 @@ class MarkedStep:
                 return self._carried(apply, record) if forms else None
         self._renamed.check(record)
         outcome = apply(record)
-        if repeated is not None and step.is_user_code:  # it may build new records, without the headers
+        if repeated is not None and step.is_user_code:  # restore the header, which user code may have dropped
             for result in records_of(outcome):
                 if repeated not in result.headers:
                     result.headers = [*result.headers, repeated]
         return outcome
 
     def _filter_texts(self, record: Record, texts: Texts) -> None:
-        """Remove from the header of original database texts every field that the step may change.
+        """Remove every field that the step may change from the header that holds the database's original values.
 
         Otherwise the header would still carry data that the step removes.
         """
@@ -139,14 +140,15 @@ class MarkedStep:
                 self._lost_texts.add((record.topic, name))
                 logger.warning(
                     "The field %s in %s cannot hold a value of its source, such as a zero date or an interval of "
-                    "months. The transform %s may change that field, so copies get the field's value instead",
+                    "months. The transform %s may change that field, so copies will not get the original value",
                     *(name, record.topic, step.name),
                 )
 
     def _carried(self, apply: Apply, carrier: Record) -> Outcome:
         """Transform the artificial delete that reports an empty table, and warn if the step drops it.
 
-        If it is a tombstone, it also stands for delete events. It therefore bypasses a step that drops only tombstones.
+        A tombstone of this kind represents delete events too. It therefore bypasses a step that drops tombstones,
+        because that step still passes delete events.
         """
         if carrier.value is None and self._deletes_after(carrier.topic, Deletes.TOMBSTONE) == Deletes.NONE:
             return carrier
@@ -157,8 +159,8 @@ class MarkedStep:
             outcome = None
         if not outcome and has_key:
             logger.warning(
-                "The transform %s drops or rejects the delete which says that the source of %s is empty, so copies "
-                "keep its rows until its next change",
+                "The transform %s drops or rejects the delete that reports that the source of %s is empty, so copies "
+                "keep their rows until the table changes again",
                 *(self._step.name, topic),
             )
         return outcome
@@ -170,7 +172,7 @@ class MarkedStep:
         self._warned[mark.topic] = mark.id
         if is_certain:
             logger.warning(
-                "The transform %s drops or rewrites deletes, so copies of %s neither lose nor mark the rows that have "
+                "The transform %s drops or rewrites deletes, so copies of %s cannot delete or mark rows that have "
                 "left the source without a delete event. `moldau connect verify` lists them",
                 *(self._step.name, mark.topic),
             )

@@ -31,7 +31,7 @@ from moldau.worker.user_code import describe_user_error
 
 logger = logging.getLogger(__name__)
 
-_QUIET_S = 10.0  # after its first record, a step waits this long for the fields that it names
+_QUIET_S = 10.0  # how long after the first record a configured field may stay unseen before a warning
 
 
 class Rejection(NamedTuple):
@@ -72,7 +72,7 @@ class Chain:
         self.redacted_keys: dict[str, str] = {}  # the redacted form of each other key, in step order
         self.call_user_code: Callable[[Apply, Record], Outcome] | None = None  # set while a batch has long values
         self._first_batch_s: float | None = None
-        self._stepwise = EarlierValues()  # of the record that `apply_step` follows
+        self._stepwise = EarlierValues()  # the earlier field values of the record that is being previewed
         self._line_decisions = LineDecisions()
         self._marked = {step.name: MarkedStep(step) for step in steps}
         self._warns_of_unparsed = bool(self.removed_by_name)
@@ -113,7 +113,7 @@ class Chain:
         )
 
     def is_constant(self, field: str) -> bool:
-        """Return whether a step sets a field to something that is not from the value."""
+        """Return whether a step sets a field independently of the record's value."""
         return any(field in step.transform.constant_fields for step in self.steps)
 
     def warn_of_missing_fields(self, *, is_last_call: bool, now_s: Callable[[], float] = time.monotonic) -> None:
@@ -141,7 +141,8 @@ class Chain:
         origins: list[int] = []
         rejected: dict[int, Rejection] = {}
         start = 0
-        are_logs = map(_enters_as_log, records) if self._masks_copies else repeat(False)  # a sink may read rows too
+        # Check each record, because a sink may read both log records and table rows.
+        are_logs = map(_enters_as_log, records) if self._masks_copies else repeat(False)
         lines = map((long_lines or {}).get, range(len(records)))
         for (is_log, line), alike in groupby(zip(are_logs, lines, strict=False)):
             if self._masks_copies:
@@ -175,7 +176,7 @@ class Chain:
         given, done = len(records), 0
         self.masked_keys.clear()
         self.redacted_keys.clear()
-        if self._masks_copies and records:  # a source parses all of its lines or none
+        if self._masks_copies and records:  # the first record is enough: a source parses all lines or none
             self._announce(_enters_as_log(Record(records.topic, records.values[0])))
         while done < len(self.steps):
             records, taken = _reshaped(records, self.steps[done:])
@@ -221,7 +222,7 @@ class Chain:
             apply = step.with_predicate(apply) if long_line is None else self._for_piece(step, apply, long_line)
             result = _run(step, partial(self._marked[step.name].apply, apply) if is_marked else apply, result)
         for step in steps:
-            step.transform.earlier_values = {}  # an id is valid only while its record lives
+            step.transform.earlier_values = {}  # clear it, because id() keys become invalid once records are freed
         out = len(result.origins) if isinstance(result.origins, range) else len(set(result.origins))
         self._count(given, out, len(result.rejected), len(result.records) - out)
         return result
@@ -229,7 +230,7 @@ class Chain:
     def _for_piece(self, step: Step, apply: Apply, line: Hashable) -> Apply:
         """Wrap a step so that it treats all pieces of a long line consistently.
 
-        This is needed because only the first piece has the fields by which steps decide.
+        This is needed because only the first piece has the parsed fields that filters and predicates test.
         """
         decisions, transform = self._line_decisions, step.transform
         if transform.filters and not step.is_user_code:
@@ -274,7 +275,7 @@ def _enters_as_log(record: Record) -> bool:
     """Return whether a record is a log record, judging by its fields or its header."""
     try:
         fields = parsed(record.value)
-    except (ValueError, RecursionError, msgspec.DecodeError):  # the steps report it
+    except (ValueError, RecursionError, msgspec.DecodeError):  # leave invalid JSON for the steps to report
         return False
     return type(fields) is dict and (may_hold_line(fields) or PARSED_HEADER in (record.headers or ()))
 
@@ -291,12 +292,14 @@ def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRe
     steps, contents = steps[: len(reshapes)], records.values.utf8
     try:
         result = reshaped(records.values, records.topic, reshapes)
-    except (ValueError, RecursionError, msgspec.DecodeError):  # the steps report it for each record
+    except (ValueError, RecursionError, msgspec.DecodeError):  # fall back to single records, which reports the error
         result = None
     if result is None:
         return records, 0
     _look_at_columns(records, steps)
-    for index in result.suspects:  # the columns have shown that the steps accept every row
+    # Redo the rows that may hold a copy of a removed value. This cannot fail, because the steps have already accepted
+    # all rows.
+    for index in result.suspects:
         record = Record(records.topic, msgspec.Raw(contents[index]), records.key)
         for step in steps:
             step.transform.apply(record)
@@ -330,7 +333,7 @@ def _run(step: Step, apply: Apply, before: Transformed) -> Transformed:
             records.append(outcome)
             origins.append(origin)
         elif isinstance(outcome, list) and all(isinstance(item, Record) for item in outcome):
-            records += [item.replace() for item in outcome]  # the list may have one object twice
+            records += [item.replace() for item in outcome]  # copy, because the list may have one object twice
             origins += repeat(origin, len(outcome))
         else:
             if not isinstance(outcome, Exception):
@@ -344,6 +347,7 @@ def _run(step: Step, apply: Apply, before: Transformed) -> Transformed:
 
 
 def _outcomes(apply: Apply, records: list[Record]) -> list[Outcome | Exception]:
+    """Apply a transform to each record, and return each result or exception."""
     outcomes: list[Outcome | Exception] = []
     for record in records:
         try:

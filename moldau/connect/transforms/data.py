@@ -24,7 +24,7 @@ def parsed(data: Any) -> Any:
 
 
 def fields_of(data: Any, schema: Schema | None = None) -> dict[str, Any]:
-    """Return a key or value as a dict, which the caller must not change. Raise TransformFailed if it is no struct."""
+    """Return a key or value as a dict that must not be modified. Raise TransformFailed if it is not a struct."""
     if schema is not None and schema.type != "struct":
         raise TransformFailed(f"it needs a struct, but the schema has the type {schema.type}")
     if type(data) is dict or isinstance(data := parsed(data), dict):
@@ -65,6 +65,7 @@ def is_captured(schema: Schema) -> bool:
 
 
 def _defaults(of_captured: bool, schema: Schema) -> list[tuple[str, Any]]:
+    """Return the names and defaults of a struct's fields. A captured row has defaults only with `of_captured`."""
     if is_captured(schema) and not of_captured:
         return []
     return [(name, field.default) for name, field in schema.fields.items() if field.default is not None]
@@ -80,7 +81,7 @@ class StructReader:
         self._defaults = SchemaCache(partial(_defaults, in_captured_rows)) if replaces_nulls else None
 
     def read(self, data: Any, schema: Schema | None) -> dict[str, Any]:
-        """Return a copy of a struct's fields, with defaults if enabled. Raise TransformFailed if it is no struct."""
+        """Return a copy of a struct's fields, with defaults if enabled. Raise TransformFailed for any other type."""
         fields = fields_of(data, schema).copy()
         if self._defaults is not None and schema is not None:
             for name, default in self._defaults.get(schema):
@@ -96,7 +97,7 @@ class ReadsStructs(Transform):
         "replace.null.with.default",
         bool,
         True,
-        doc="Whether a null field becomes the default of its schema. In a captured row, it does only if you set this.",
+        doc="Whether a null field becomes the default of its schema. For captured rows, set it explicitly.",
     )
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
@@ -110,7 +111,7 @@ class ReadsStructs(Transform):
 
 
 class DataTransform(Transform):
-    """A stateless function of the key or of the value."""
+    """The base class of stateless transforms that change only the key or only the value."""
 
     skips_null = False  # whether a null and its schema stay as they are
 

@@ -29,8 +29,8 @@ class Column:
 
     index: int
     must_be_text: bool = False
-    is_removed: bool = False  # from a log record, whose other fields may have copies
-    constants: list[str] = field(default_factory=list)  # the inserted texts that may have a copy too
+    is_removed: bool = False  # whether it is removed from a log record, whose other fields may repeat the value
+    constants: list[str] = field(default_factory=list)  # inserted constants, which may also contain the removed value
     signs: set[str] = field(default_factory=set)  # names of removed fields, to search for in each row's text
 
 

@@ -16,7 +16,7 @@ from moldau.connect.transforms.logs.paths import glob_matcher
 logger = logging.getLogger(__name__)
 
 DEFAULT_RECORDS = 1000
-_MOST_KNOWN = 1000  # names to suggest
+_MOST_KNOWN = 1000  # the maximum number of field names that are kept for suggestions
 _DEEPEST = 32
 _OF_TEXT = ("message", "severity")
 _BECOMES = {
@@ -73,7 +73,7 @@ class MissingFields:
         """Return a hint for the warning about a missing field, such as a similar name."""
         if _BECOMES.get(field.name) in self._known:
             return f"parsers turn it into {_BECOMES[field.name]}"
-        # The names come from records, and could be the data that the step is meant to remove.
+        # Suggest only names that look like identifiers. Other names may be sensitive data that the step should remove.
         known = [name for name in self._known if name.replace(".", "_").replace("-", "_").isidentifier()]
         if close := difflib.get_close_matches(field.name, known, 1, 0.75):
             return f"did you mean {close[0]}?"
@@ -83,7 +83,8 @@ class MissingFields:
 def _is_match(field: NamedField, matches: Callable[[str], bool], name: str) -> bool:
     """Return whether a record's field `name` satisfies a field that a setting names.
 
-    The parts of a nested name are joined by NUL, because most of Kafka's transforms do not look into structs.
+    In `name`, nesting levels are separated by NUL instead of dots. A dotted setting then matches a nested field only if
+    `field.is_nested` is set.
     """
     if field.is_nested:
         name = name.replace("\0", ".")

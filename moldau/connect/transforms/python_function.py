@@ -53,7 +53,7 @@ class FunctionTransform(MasksCopies):
         self._removal = FieldRemoval(self, self.copies, NamedValues(()))
         self._function = function
         self._fitter = SchemaFitter()
-        self._valid_topic: object = object()  # the last that was checked
+        self._valid_topic: object = object()  # the last topic name that passed validation
 
     def apply(self, record: Record) -> Outcome:
         given = _private(record)
@@ -63,14 +63,14 @@ class FunctionTransform(MasksCopies):
         if result is None:
             return None
         if isinstance(result, list | tuple | GeneratorType):
-            # Each is copied at once: a generator may change a record and yield it again.
+            # Copy each record immediately, because a generator may change a record and yield it again.
             return [self._checked(_private(_require_record(item)), record) for item in result]
         return _require_record(sync_result(result, "the function"))
 
     def _checked(self, record: Record, before: Record) -> Record:
         """Validate a record that the user's function returned, mask copies of deleted fields, and fit its schemas."""
         if record.topic != self._valid_topic:
-            # A sink's "topic" is only a name, such as that of a table.
+            # Kafka's naming rules apply only in a source. In a sink, the topic may be any name, such as a table's.
             is_name = isinstance(record.topic, str) and record.topic
             if not is_name or (before.offset is None and not TOPIC_NAME.fullmatch(record.topic)):
                 raise TransformFailed(f"{record.topic!r} is not a valid topic name")
@@ -95,7 +95,7 @@ class FunctionTransform(MasksCopies):
         if type(before) is not dict or type(after) is not dict or before.keys() <= after.keys():
             return
         if self._removal.applies_to(before):
-            # A value that is in a new field was renamed or converted.
+            # Do not mask a value that appears in a new field, because the function has only moved it.
             moved = {scalar_text(item) for name in after.keys() - before.keys() for item in scalars(after[name])}
             removed = [
                 (name, value)
@@ -109,7 +109,8 @@ class FunctionTransform(MasksCopies):
         if not isinstance(schema, Schema):
             raise TransformFailed(f"a record's schema must be a Schema or None, not a {type(schema).__name__}")
         if data is None:
-            return schema if before is None else None  # with a schema, JsonConverter would not write a tombstone
+            # Drop the schema of a new null, because JsonConverter writes a tombstone only without a schema.
+            return schema if before is None else None
         return self._fitter.fit(schema, data)
 
 
@@ -183,5 +184,5 @@ def _headers(given: Any) -> list[tuple[str, bytes | None]]:
             case (str(name), bytes() | None as value):
                 headers.append((name, value))
             case _:
-                raise TransformFailed("each header must be a pair of a str and bytes, a str or None")
+                raise TransformFailed("each header must be a pair of a name (str) and a value (bytes, str or None)")
     return headers

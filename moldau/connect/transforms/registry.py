@@ -28,8 +28,8 @@ class TransformPlugin(NamedTuple):
     """A built-in transform or predicate. `name` is its full type name, whose last part also works as an alias."""
 
     name: str
-    module: str  # in this package
-    class_name: str = ""  # if the alias does not name it
+    module: str  # relative to this package
+    class_name: str = ""  # needed only if it differs from the alias
 
     @property
     def alias(self) -> str:
@@ -86,7 +86,8 @@ PREDICATES: tuple[TransformPlugin, ...] = (
     *_logs("conditions", "Condition"),
 )
 
-# Types whose conditions are in JSONPath or Groovy, with what to use instead. A similar name would mislead.
+# Unsupported types, whose conditions use JSONPath or Groovy, and their replacements. Without this table, the error
+# would suggest an unrelated type with a similar name.
 _INSTEAD = {
     "io.confluent.connect.transforms.Filter": "Keep or Drop",
     "io.debezium.transforms.Filter": "Keep",
@@ -101,7 +102,7 @@ _MISSING_FIELDS = Setting(
     int,
     DEFAULT_RECORDS,
     least=0,
-    doc="The step warns of a field that it names if none of this many first records has it. With fewer records, "
+    doc="The step warns if a configured field is still unseen after this many records. With fewer records, "
     "it warns ten seconds after the first, or when the task or preview ends. 0 turns this off.",
 )
 _PASSES_DELETES = Setting(
@@ -146,7 +147,7 @@ def _link(chain: Sequence[Step]) -> None:
             former[new] = former.get(old, old)
             parsed.update([new] if old in parsed else [])
             inputs |= {new: inputs[old]} if old in inputs else {}
-    for index, step in enumerate(chain, 1):  # `removes` needs the former names
+    for index, step in enumerate(chain, 1):  # a second pass, because `removes` needs `former_names`
         removals = [other.transform.removes for other in chain[index:]]
         changed = () if step.transform.on_key else step.transform.changed_fields
         step.transform.changes_removed = [name for name in changed if any(removes(name) for removes in removals)]

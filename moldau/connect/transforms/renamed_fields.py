@@ -58,9 +58,12 @@ class RenamedFields:
 
 @lru_cache(_CACHED_HEADERS)
 def _escaped(header: bytes, names: frozenset[str]) -> list[tuple[str, str]]:
-    """Return (old, new) for each of `names` that the header renames to a name which is not in `names`."""
+    """Return the old and new name of each column in `names` that the header reports as renamed.
+
+    A column is left out if `names` also has its new name.
+    """
     present: dict[str, str] = {name: name for name in sorted(names)}
-    with suppress(msgspec.DecodeError, TypeError, ValueError):  # a SQL sink reports an invalid header
+    with suppress(msgspec.DecodeError, TypeError, ValueError):  # ignore an invalid header; a SQL sink reports it
         for old, new, *_ in msgspec.json.decode(header):
             if isinstance(new, str):
                 present = {name: new if now == old else now for name, now in present.items()}

@@ -1,4 +1,4 @@
-"""Schemas that transforms derive from those of their records."""
+"""Caches the schemas that transforms derive, and adapts schemas to changed values."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from moldau.connect.records import Schema
 
 T = TypeVar("T")
 
-_CACHE_SIZE = 1000  # bounds a source that creates a schema for each record
+_CACHE_SIZE = 1000  # limits memory if a source creates a new schema for each record
 
 INTEGER_BITS = {"int8": 8, "int16": 16, "int32": 32, "int64": 64}
 
@@ -82,7 +82,7 @@ def _holds(schema: Schema, value: Any) -> bool:
         return type(value) is int and -(1 << bits - 1) <= value < 1 << bits - 1
     if type(value) is Decimal and schema.type == "decimal":
         return schema.scale is None or not value.is_finite() or scale_of(value) <= schema.scale
-    # Sources pass times that Python cannot hold, such as "infinity", as text, and JSON as it is.
+    # Two kinds of values always fit: raw JSON, and text for a time that Python cannot represent, such as "infinity".
     is_verbatim = type(value) is msgspec.Raw or (type(value) is str and schema.micros)
-    is_bytes = schema.type == "bytes" and isinstance(value, bytes)  # also a bit string
+    is_bytes = schema.type == "bytes" and isinstance(value, bytes)  # isinstance also accepts a BitString
     return is_verbatim or is_bytes or type(value) in CLASSES_OF_TYPE.get(schema.type, ())

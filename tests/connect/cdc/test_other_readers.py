@@ -135,7 +135,7 @@ def test_soft_deleted_rows_stay_if_the_source_sends_no_tombstones(tmp_path: Path
 
 def test_rows_that_get_no_soft_delete_get_a_warning(caplog):
     Table([REWRITE]).read_again(2).sent()
-    assert caplog.text.count("neither lose nor mark the rows") == 1
+    assert caplog.text.count("cannot delete or mark rows") == 1
 
 
 @pytest.mark.parametrize(("settings", "rows"), [({}, 2), ({"moldau.reread.deletes": "true"}, 0)])

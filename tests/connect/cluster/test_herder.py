@@ -161,7 +161,7 @@ def test_writers_do_not_overwrite_each_other(rig: ConnectRig) -> None:
 
         assert two("PUT", "/admin/loggers/of.the.cluster?scope=cluster", {"level": "ERROR"}) == (204, None)
         logging.getLogger("of.the.cluster").setLevel(logging.NOTSET)
-        with pytest.raises(ConfigError, match="larger than a record"):
+        with pytest.raises(ConfigError, match="exceeds the record size limit"):
             one.herder.add(rig.source(name="large", file="x" * 2_000_000))
     assert (b"logger-cluster-of.the.cluster", b'{"level":"ERROR"}') in committed_records(rig.connection, "team-configs")
 

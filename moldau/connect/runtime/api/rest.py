@@ -55,7 +55,7 @@ _STATUSES: dict[type[Exception], int] = {
     OffsetsNotAltered: 500,
     StorageUnavailable: 503,
 }
-_PLAIN = " /:;,'"  # needs no escape in a header's quoted string
+_PLAIN = " /:;,'"  # these characters need no escape in a header's quoted string
 
 
 class RestApi:
@@ -237,7 +237,8 @@ class RestApi:
         return {"Warning": f'299 - "{quote(warning, safe=_PLAIN)}"'} if warning else {}
 
     def _patch_config(self, request: RestRequest) -> RestResponse:
-        # The secrets are hidden first, so that a patch cannot redirect a stored secret to another address.
+        # Patch the settings with their secrets hidden. Otherwise a patch could change an address, and have the stored
+        # secret sent there.
         changed = {**shown_config(self._get(request), request.caller), **request.json_object()}
         return self._change(request, {name: value for name, value in changed.items() if value is not None})
 
@@ -250,6 +251,7 @@ class RestApi:
         return {"equal": equal}
 
     def _change(self, request: RestRequest, config: dict[str, Any]) -> RestResponse:
+        """Create or update the connector that the request's path names, with the settings in `config`."""
         name, given = request.path["name"], texts(config, "the request")
         if given.setdefault("name", name) != name:
             raise RestError(

@@ -35,7 +35,7 @@ def list_plugins(request: RestRequest) -> list[dict[str, str]]:
 
 def plugin_config(request: RestRequest) -> list[dict[str, Any]]:
     plugin = request.path["plugin"]
-    if ":" in plugin:  # MODULE:CLASS, and importing a module runs it
+    if ":" in plugin:  # MODULE:CLASS needs more permission, because importing a module runs its code
         require_cluster(request, AclOperation.ALTER)
     component = find_component(plugin)
     settings = connector_settings(plugin) if component is None else component.settings
@@ -99,5 +99,6 @@ def _definition(name: str, setting: Setting[Any], order: int) -> dict[str, Any]:
 
 
 def _value(name: str, value: str | None, problems: dict[str, str]) -> dict[str, Any]:
+    """Return one setting's value and errors, in the format of a validation response."""
     errors = [problems[name]] if name in problems else []
     return {"name": name, "value": value, "recommended_values": [], "errors": errors, "visible": True}

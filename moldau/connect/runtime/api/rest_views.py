@@ -16,7 +16,7 @@ from moldau.client.permissions import Permissions
 from moldau.connect.runtime.views import ConnectorView, TaskView
 from moldau.core.base.options import HIDDEN
 
-# What a connector is and which topics it uses: shown to everybody who sees the connector.
+# These settings identify a connector and its topics. Everybody who may see the connector also sees their values.
 _IDENTIFYING = frozenset(
     {
         *("name", "connector.class", "tasks.max", "topic", "topics", "kafka.topic", "topics.regex", "topic.prefix"),

@@ -92,7 +92,7 @@ def _change_source(
     ensure_offsets_topic(Admin(connection), topic, settings.offsets_partitions, settings.offsets_replicas)
     producer_settings: dict[str, Any] = {"partitioner": "murmur2_random", "enable.idempotence": True, "acks": "all"}
     transactional = settings.exactly_once == "enabled"
-    if transactional:  # fences a task that is still running somewhere
+    if transactional:  # using the task's transactional id fences the task, in case it still runs somewhere
         producer_settings["transactional.id"] = transactional_id(settings, config.instance)
     writer = connection.with_settings(config.client)
     if divides(config):

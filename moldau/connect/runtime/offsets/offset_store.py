@@ -19,9 +19,9 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.connect.records import Partition, Position, Positions, Scalar
 
-# Small segments, because a worker or source reads its topics when it starts, and the active segments are not compacted.
+# Use small segments to keep startup fast: these topics are read in full, and active segments are not compacted.
 COMPACTED = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
-_LONGEST_WAIT_S = 120.0  # for other connectors' open transactions to end
+_LONGEST_WAIT_S = 120.0  # how long to wait for other connectors' open transactions to end
 
 
 def ensure_offsets_topic(cluster: Admin, name: str, partitions: int, replicas: int) -> None:
@@ -52,9 +52,10 @@ class SourceOffsetStore:
     def load(self, connection: Connection, topic: str) -> None:
         """Load the connector's committed offsets from the topic. May raise Unreachable or KafkaError."""
         with BulkReader(connection) as reader:
-            # After partitions are added, a key may move to another one. The later timestamp wins.
+            # After partitions are added, a key may have records in two partitions. The later timestamp wins.
             last: dict[bytes | None, tuple[int, int]] = {}
-            # Wait for open transactions, because this connector's records may follow another connector's open one.
+            # Wait for open transactions, because another connector's open transaction can hide this connector's
+            # records.
             for partition, record in reader.whole_topic(topic, _LONGEST_WAIT_S, with_open=True):
                 last_partition, time_ms = last.get(record.key, (partition, 0))
                 if last_partition == partition or record.timestamp >= time_ms:
@@ -90,12 +91,13 @@ class SourceOffsetStore:
 def stored_positions(connection: Connection, topic: str, connector: str) -> list[tuple[Partition, Position]]:
     """Return a source's committed offsets. May raise Unreachable, KafkaError or KafkaException."""
     stored = SourceOffsetStore(connector)
-    if Admin(connection).has_topic(topic):  # the first source that starts creates it
+    if Admin(connection).has_topic(topic):  # the topic does not exist until the first source has started
         stored.load(connection, topic)
     return list(stored.positions)
 
 
 def _scalars(pairs: Mapping[str, Scalar]) -> Mapping[str, Scalar]:
+    """Return `pairs`, or raise TypeError if a name is not a string or a value is not a scalar."""
     for name, value in pairs.items():
         if not isinstance(name, str) or not isinstance(value, str | int | float | None):
             raise TypeError(f"{name!r}: {value!r}: positions may contain only strings, numbers, booleans and None")

@@ -45,10 +45,10 @@ class Failure(NamedTuple):
     stage: FailureStage
     error: Exception
     why: str
-    class_name: str | None = None  # of the transform that failed
+    class_name: str | None = None  # the class of the transform that failed
 
 
-@dataclass(repr=False)  # its settings may have secrets
+@dataclass(repr=False)  # no repr, because the settings may contain secrets
 class DeadLetterQueue:
     """The error handler and dead letter queue of one task."""
 
@@ -65,7 +65,7 @@ class DeadLetterQueue:
 
         Raise ConnectorTaskFailed instead if `errors.tolerance` is `none`.
         """
-        redact = self.task.redactor.without_known  # a transform may have put a secret into what its error quotes
+        redact = self.task.redactor.without_known  # the error may quote a secret that a transform has added
         failure = failure._replace(why=redact(failure.why))
         why = failure.why
         place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
@@ -80,7 +80,7 @@ class DeadLetterQueue:
             shown = f": {message.key()!r} {message.value()!r}" if self.settings.log_records else ""
             logger.error("%s: %s: %s%s", self.config.name, place, why, redact(shown))
         elif self.task.skipped == 1:
-            # The reason is left out, because it may quote the record. Only errors.log.enable allows that.
+            # Leave out the reason, because it may quote the record. Reasons are logged only with errors.log.enable.
             logger.warning("%s skips %s; errors.log.enable=true logs each such record and why", self.config.name, place)
         if self.settings.dead_letters is not None:
             self._keep(self.settings.dead_letters, message, self._headers(message, failure))
@@ -98,10 +98,11 @@ class DeadLetterQueue:
     def close(self) -> None:
         if self._producer is not None:
             self._producer.purge()
-            with suppress(KafkaException):  # a fatal error is raised again here; it was already reported
+            with suppress(KafkaException):  # ignore a repeated fatal error, which was already reported
                 self._producer.flush(1.0)
 
     def _keep(self, topic: str, message: Message, headers: list[tuple[str, Any]]) -> None:
+        """Send a copy of a message to the dead letter topic, waiting while the producer's queue is full."""
         if self._producer is None:
             self._producer = self._open(topic)
         while True:
@@ -115,7 +116,8 @@ class DeadLetterQueue:
         """Check permissions, create the dead letter topic if it is missing, and return a producer for it."""
         writer = self.connection.with_settings(self.config.dead_letter_client)
         admin = self.connection.with_settings(self.config.admin_client)
-        has_own_clients = self.config.dead_letter_client or self.config.admin_client  # they may be different users
+        # With separate clients, the writer may be a different user, and needs no permission to create the topic.
+        has_own_clients = self.config.dead_letter_client or self.config.admin_client
         require_permissions(writer, [RequiredAcl("write" if has_own_clients else "write,create", TOPIC, topic)])
         cluster = Admin(admin)
         if not cluster.has_topic(topic):

@@ -1,4 +1,4 @@
-"""Reports records that were deleted before a sink read them. Its consumer just continues at the log's start."""
+"""Reports records that were deleted before a sink read them, because the consumer skips them silently."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class DeletedRecords:
     def check(self, consumer: Consumer, messages: Sequence[Any], after: Mapping[TopicPartition, int]) -> None:
         """Warn if records were deleted before this poll. `after` holds the next offset of each polled partition."""
         for place in after:
-            with suppress(KafkaException):  # a report must not fail the task
+            with suppress(KafkaException):  # this check only warns, so it must not fail the task
                 self._check_partition(consumer, messages, place)
         self._expected.update(after)
 
@@ -53,7 +53,7 @@ class DeletedRecords:
             self._counts["deleted_before_read"] += count
             logger.warning(
                 "%s has lost up to %d records: offsets %d to %d of %s-%d were deleted before it read them. "
-                "Raise the topic's retention. If it has a captured table, the copy is now outdated: send the source "
-                "a snapshot signal for that table",
+                "Raise the topic's retention. If the topic has a captured table, the copy is now outdated: "
+                "send the source a snapshot signal for that table",
                 *(self._name, count, expected, expected + count - 1, *place),
             )

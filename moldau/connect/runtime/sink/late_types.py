@@ -1,7 +1,8 @@
-"""Restores the types of captured records after a sink's transforms, if these run user code or expressions.
+"""Restores the types of change data capture records after a sink's transforms have run.
 
-Such transforms are written for the plain values in the topic, such as a number for a time, so they receive those
-values. Afterwards, only the unchanged fields get their types. The resulting schema lacks the other fields.
+This is needed for transforms that run user code or expressions. They expect the plain values from the topic, such as a
+number for a time, so they receive the record without types. Afterwards, only the fields that they left unchanged get
+their types, and only these fields are in the schema.
 """
 
 from __future__ import annotations
@@ -48,7 +49,11 @@ class LateTypes:
         self._schemas = SchemaCache(self._partial_schema)
 
     def untyped(self, plain: SinkRecord, typed: SinkRecord) -> SinkRecord:
-        """Return the input for the transforms: `typed`, but with the plain key or value where that had no schema."""
+        """Return the record to pass to the transforms.
+
+        `plain` is the record as it was decoded, and `typed` has the types from its headers. The result is `typed`,
+        except that a key or value that was decoded without a schema is taken from `plain`.
+        """
         if plain.key_schema is None:
             typed = structs.replace(typed, key=plain.key, key_schema=None)
         return typed if plain.value_schema else structs.replace(typed, value=plain.value, value_schema=None)
@@ -73,7 +78,8 @@ class LateTypes:
         before, after, schema = plain.value, typed.value, typed.value_schema
         if type(data) is not dict or type(before) is not dict or schema is None or plain.value_schema is not None:
             return None
-        if (schema.name or "").endswith(".Envelope") and "after" in before and "after" not in data:  # it was flattened
+        # A transform has extracted the row from the change event's envelope.
+        if (schema.name or "").endswith(".Envelope") and "after" in before and "after" not in data:
             side = "before" if before["after"] is None else "after"
             before, after, schema = before.get(side) or {}, after.get(side), schema.fields.get(side, schema)
         return self._struct(data, before, after, schema)

@@ -44,7 +44,10 @@ class SinkHistoryLost(ConnectorTaskFailed):
 
 
 class SinkLogWentBack(MoldauError):
-    """A partition has lost records that a running task has read. Its restart checks the stored offsets."""
+    """Raised when a partition has lost records that a running task has read.
+
+    The task then restarts, and checks its stored offsets.
+    """
 
 
 def last_records(last: Mapping[TopicPartition, Any]) -> dict[TopicPartition, LastRecord]:
@@ -79,7 +82,8 @@ class SinkHistoryCheck:
         sink.last_read = self._last_read
         with self._if_supported(sink.name):
             if lost := self._lost(sink):
-                sink.mark_lost(lost)  # the log grows, and retention or compaction may remove the evidence
+                # Store the finding, because new records, retention or compaction may hide the loss later.
+                sink.mark_lost(lost)
                 raise SinkHistoryLost(self._explanation(sink.name, lost))
 
     def check_new_target(self, name: str, places: Sequence[TopicPartition]) -> Iterator[PipelineError]:
@@ -87,7 +91,7 @@ class SinkHistoryCheck:
 
         The sink does not start over, because it may have taken over its group and target from Kafka Connect.
         """
-        with suppress(KafkaException, MoldauError):  # a report must not fail the task
+        with suppress(KafkaException, MoldauError):  # this check only warns, so it must not fail the task
             if any(map(Admin(self._connection).committed(self._group).get, places)):
                 logger.warning("%s: %s", name, _NEW_TARGET)
                 yield reported_error(_NEW_TARGET)
@@ -100,7 +104,8 @@ class SinkHistoryCheck:
         last = last_records(last_messages)
         if self._is_supported and (places := self.unchecked & last.keys() & self._last_read.keys()):
             before = {place: self._last_read[place] for place in places}
-            # The other offsets may be after the log's end. `advance` rejects them.
+            # Fetch only offsets that this poll has passed. Other offsets may be beyond the log's end, and `advance`
+            # raises an error for them.
             wanted: dict[PartitionKey, int] = {
                 place: record.offset for place, record in before.items() if record.offset < last[place].offset
             }
@@ -157,7 +162,7 @@ class SinkHistoryCheck:
         current = fetch_fingerprints(self._connection, wanted, read_committed=self._read_committed)
         lost |= {place for place in offsets if place in current and current[place] != stored[place]}
         if not lost and (unconfirmed := sorted(place for place in self._next_offsets if place not in current)):
-            with suppress(KafkaException, MoldauError):  # a report must not fail the task
+            with suppress(KafkaException, MoldauError):  # this check only warns, so it must not fail the task
                 self._compare_with_group(sink.name, unconfirmed)
         return {place: offsets[place] for place in sorted(lost)}
 
@@ -172,8 +177,8 @@ class SinkHistoryCheck:
             if committed.get(place, 0) < self._next_offsets[place]:
                 self._counts["unconfirmed_offsets"] += 1
                 logger.warning(
-                    "%s continues %s-%d at offset %d, but its group is at %d, and the record before is removed or "
-                    "unknown. That is harmless after a crash. After a restore from a backup it skips records: set it "
+                    "%s continues %s-%d at offset %d, but its group is at %d, and the previous record cannot be "
+                    "checked. That is harmless after a crash. After a restore, the sink skips records: set it "
                     "back to the group's offset with `moldau connector offsets`",
                     *(name, *place, self._next_offsets[place], committed.get(place, 0)),
                 )
@@ -183,13 +188,13 @@ class SinkHistoryCheck:
         listed = [f"{topic}-{partition} at offset {offset - 1}" for (topic, partition), offset in lost.items()]
         more = f" and {len(listed) - _LISTED_MAX} more" if len(listed) > _LISTED_MAX else ""
         committed: Mapping[PartitionKey, int] = {}
-        with suppress(KafkaException, MoldauError):  # the advice below names the usual case
+        with suppress(KafkaException, MoldauError):  # without the group's offsets, give the advice for the usual case
             committed = Admin(self._connection).committed(self._group)
         if any(committed.get(place, 0) >= offset for place, offset in lost.items()):
             return (
                 f"{name} has written records that its topics no longer have ({', '.join(listed[:_LISTED_MAX])}{more}), "
                 f"as after a lost disk or an unclean election, and would skip records. "
-                "So would its group, whose offsets are also too high. Run `moldau "
+                "Its group's offsets are also too high. Run `moldau "
                 f"connector stop {name}` and `moldau connector offsets {name} --output json > FILE`. In FILE, lower "
                 "each offset to the first lost one, which the broker has logged. Then run `moldau connector offsets "
                 f"{name} --set FILE` and `moldau connector resume {name}`. To write everything again, use --reset"
@@ -198,6 +203,6 @@ class SinkHistoryCheck:
             f"{name} has written records that its topics no longer have ({', '.join(listed[:_LISTED_MAX])}{more}), as "
             f"after a restore from a backup, and would skip or repeat records. To continue at the offsets of the group "
             f"{self._group}, run `moldau connector stop {name}`, `moldau connector offsets {name} --output json > "
-            f"FILE`, `moldau connector offsets {name} --set FILE` and `moldau connector resume {name}`. Give a "
-            "partition that FILE lacks the offset 0. To write everything again, use --reset instead of --set"
+            f"FILE`, `moldau connector offsets {name} --set FILE` and `moldau connector resume {name}`. If FILE lacks "
+            "a partition, add it with offset 0. To write everything again, use --reset instead of --set"
         )

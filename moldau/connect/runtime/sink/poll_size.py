@@ -12,9 +12,12 @@ from confluent_kafka import Message
 
 _USUAL_RECORDS, _MOST_RECORDS = 5000, 20_000
 _ENOUGH_BYTES = 4 << 20  # a batch stops growing when its values reach this size, unless max.poll.records is set
-_BATCHES_AFTER_REJECTION = 100  # stay small, because the search for a bad record writes its batch several times
+# The number of batches that stay small after a bad record, because finding a bad record writes its batch several times.
+_BATCHES_AFTER_REJECTION = 100
 _FAST_RECORD_S = 20e-6
-_FAST_BATCHES = 3  # in a row: the time that the target needs for one batch shows only in the next
+# The number of consecutive fast batches before the size grows. One is not enough, because the target's time for a batch
+# is only measured with the next batch.
+_FAST_BATCHES = 3
 
 
 class PollSize:

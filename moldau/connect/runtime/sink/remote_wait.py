@@ -53,11 +53,11 @@ class RemoteWait:
     def check(self, consumer: Consumer, assigned: Collection[TopicPartition]) -> None:
         """Report the partitions that wait for remote storage, checking at most once every `SILENCE_S`."""
         if self._waiting and self._task.trace.startswith(_WAITING):
-            self._task.waiting(self._task.trace)  # a commit for other partitions has cleared the error
+            self._task.waiting(self._task.trace)  # report again, because a commit for other partitions clears the error
         if time.monotonic() < self._due_s:
             return
         silent = sorted(place for place in assigned if place not in self._active)
-        with suppress(KafkaException, MoldauError, OSError):  # a report must not fail the task
+        with suppress(KafkaException, MoldauError, OSError):  # this check only warns, so it must not fail the task
             self._report(self._remote(consumer, silent) if silent and can_log_in(self._connection.settings) else [])
         self._active.clear()
         self._due_s = time.monotonic() + SILENCE_S
@@ -66,7 +66,7 @@ class RemoteWait:
         """Return the partitions whose next record is only in remote storage and cannot be fetched."""
         with BrokerPool(self._connection) as brokers:
             topics = [describe_topic(brokers, name) for name in {place.topic for place in places}]
-            # In this order, records that are deleted in between do not look remote.
+            # Fetch the local start offset first, so that records deleted between the two requests do not look remote.
             local, earliest = (topic_offsets(brokers, topics, at) for at in (EARLIEST_LOCAL, EARLIEST))
         tiered = [place for place in places if place in earliest and earliest[place] < local.get(place, 0)]
         positions = {place: max(self._position(consumer, place), earliest[place]) for place in tiered}
@@ -93,6 +93,7 @@ class RemoteWait:
         return consumer.committed([KafkaPartition(*place)], _TIMEOUT_S)[0].offset
 
     def _report(self, waiting: list[TopicPartition]) -> None:
+        """Show the partitions that wait for remote storage in the task's status, or clear that status."""
         task = self._task
         if waiting:
             names = some_of([f"{topic}-{partition}" for topic, partition in waiting])

@@ -1,4 +1,4 @@
-"""Skips rows that change data capture has sent again by itself, if the sink would store them twice."""
+"""Skips rows that change data capture has re-read automatically, if the sink would store them twice."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ class RepeatedRows:
         self._warnings = LogLimiter(logger)
 
     def skipped(self, messages: Sequence[Message], headers: Sequence[Headers]) -> dict[int, str]:
-        """Return the messages to skip, by index. The value is the topic for a row of a re-read table, otherwise ""."""
+        """Return a dict whose keys are the indexes of the messages to skip.
+
+        The value is the message's topic if the row comes from re-reading a whole table, and "" otherwise.
+        """
         skipped = {}
         for index, of_message in enumerate(headers) if any(headers) else ():
             for header in of_message:

@@ -34,7 +34,7 @@ from moldau.serialization.json_strings import JSON_STRINGS_HEADER, marked_fields
 
 _HEADERS = frozenset({TYPES_HEADER, BITS_HEADER, VALUES_HEADER, CAPTURE_HEADER, JSON_STRINGS_HEADER})
 _HEADERS_CACHED = 1000
-_BITS_MAX = 2**31 - 1  # PostgreSQL's
+_BITS_MAX = 2**31 - 1  # PostgreSQL's maximum length of a bit string
 _MISMATCH = (ValueError, TypeError, LookupError, ArithmeticError, RecursionError)
 _JSON = msgspec.json.Decoder(float_hook=exact_number)
 
@@ -59,7 +59,7 @@ class RestoredTypes:
         is_whole_key = len(key_fields) == 1 and not any(step.transform.on_key for step in chain.steps)
         self._key_column = key_fields[0] if is_whole_key else None
         self._restorers = lru_cache(_HEADERS_CACHED)(self._new_restorers)
-        self._captured_topics: set[str] = set()  # a tombstone does not show where it is from
+        self._captured_topics: set[str] = set()  # remembered, because a tombstone does not show whether it was captured
 
     def restore_all(self, records: list[SinkRecord]) -> list[SinkRecord]:
         """Return the records with their types restored. Raise ConversionFailed if a header is damaged."""
@@ -70,12 +70,12 @@ class RestoredTypes:
     def restore(self, record: SinkRecord) -> SinkRecord:
         """Return a record with the types and exact values from its headers.
 
-        Raise ConversionFailed if one is damaged.
+        Raise ConversionFailed if a header is damaged.
         """
         headers = dict(record.headers)
         if JSON_STRINGS_HEADER in headers:
             try:
-                marked_fields(record.value, record.headers)  # only a check: the column decides how they are stored
+                marked_fields(record.value, record.headers)  # called only to validate the header
             except ValueError as error:
                 raise ConversionFailed(f"the header {JSON_STRINGS_HEADER} is damaged: {error}") from None
         if (types := headers.get(TYPES_HEADER)) is not None:
@@ -91,7 +91,8 @@ class RestoredTypes:
         if CAPTURE_HEADER in headers or names_connector(record.value):
             self._captured_topics.add(record.topic)
             record = self._with_key_fields(record)
-            if self._has_chain and CAPTURE_HEADER not in headers:  # the transforms may remove the envelope
+            # Add the header, because the transforms may remove the envelope that identifies a captured record.
+            if self._has_chain and CAPTURE_HEADER not in headers:
                 connector = str(record.value["source"]["connector"]).encode()
                 record = structs.replace(record, headers=(*record.headers, (CAPTURE_HEADER, connector)))
         elif record.value is None and record.topic in self._captured_topics:
@@ -155,7 +156,7 @@ def _with_entries(
     except (ValueError, RecursionError) as error:
         raise ConversionFailed(f"the header {name} is damaged: {error}") from None
     for path, content in entries:
-        with suppress(*_MISMATCH):  # a program has changed the record since
+        with suppress(*_MISMATCH):  # skip a path that no longer matches, because a program has changed the record
             side, *steps = path
             data, schema = {"key": (record.key, record.key_schema), "value": (record.value, record.value_schema)}[
                 str(side)
@@ -168,7 +169,11 @@ def _with_entries(
 
 
 def _located(path: _Path, schema: Schema | None) -> tuple[_Path, Schema]:
-    """Return a path with the field names that the format wrote, and the schema at its end, or raise LookupError."""
+    """Follow a path through a schema, and return the path and the schema at its end.
+
+    In the returned path, a name that the converter has scrubbed has its scrubbed form. Raise LookupError if the path
+    does not exist.
+    """
     steps: _Path = []
     for step in path if schema is not None else ():
         assert schema is not None
@@ -188,5 +193,6 @@ def _exact_value(schema: Schema, payload: Any, _written: Any) -> Any:
 
 
 def _bit_string(_schema: Schema, length: Any, written: Any) -> Any:
+    """Return bytes as a BitString of `length` bits, or unchanged if they do not fit that length."""
     fits = type(written) is bytes and int.from_bytes(written, "little").bit_length() <= length <= _BITS_MAX
     return BitString(written, int(length)) if fits else written

@@ -79,7 +79,7 @@ class SinkConversion:
         self._late_types: LateTypes | None = None
         self._plain: dict[int, SinkRecord] = {}  # the untyped records of a batch, by the id() of their typed records
         if hasattr(config.kind, "reads_types_header"):
-            self._repeated = None  # a SQL sink decides for each table
+            self._repeated = None  # a SQL sink handles repeated rows itself, table by table
             sink: Any = config.make()
             if sink.reads_types_header is not False:
                 self._types = RestoredTypes(config.key_converter, config.value_converter, chain, sink.key_fields)
@@ -134,7 +134,7 @@ class SinkConversion:
         late = self._late_types if plain else None
         untyped = given if late is None else [late.untyped(plain[id(typed)], typed) for typed in given]
         inputs = list(map(to_record, untyped))
-        if self._marks_log_records:  # the transforms may rename or drop the fields that show what the record is
+        if self._marks_log_records:  # mark log records now, because transforms may remove their identifying fields
             parses = self._chain.parses
             for record in inputs:
                 if parses or has_log_fields(record.value):
@@ -185,7 +185,7 @@ class SinkConversion:
         rows = self._config.value_converter.decode_rows(list(map(Message.value, messages)))
         if rows is None:
             return None
-        # A bad key is an error here too.
+        # Decode the keys although rows do not use them, so that a bad key also fails on this fast path.
         _decode_all(self._config.key_converter, self._keys(messages), messages, is_key=True)
 
         def record(index: int) -> SinkRecord:

@@ -47,15 +47,16 @@ class SinkDelivery:
     ) -> None:
         self.calls = CallWatch(task)
         self.written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
-        self.unsent: deque[_Batch] = deque()  # only while the target is unavailable
-        self._uncounted: list[tuple[Offsets, _Count]] = []  # of the accepted batches that are not committed
-        self._count = _Count()  # of the batch in flight
+        self.unsent: deque[_Batch] = deque()  # batches that wait while the target is unavailable
+        self._uncounted: list[tuple[Offsets, _Count]] = []  # batches that are accepted but not yet committed
+        self._count = _Count()  # the record count of the batch in flight
         self._sink = sink
         self._task = task
         self._dead = dead
         self._target = target
         self._tracer = tracer
-        self._in_flight: tuple[_Batch, Callable[[], None]] | None = None  # with the function that waits for the result
+        # The batch that is being written, and the function that waits for its result.
+        self._in_flight: tuple[_Batch, Callable[[], None]] | None = None
 
     @property
     def is_in_flight(self) -> bool:
@@ -76,7 +77,8 @@ class SinkDelivery:
             self.unsent.append(_Batch(records, sources, after))
         else:
             self._send(_Batch(records, sources, after))
-        del previous  # freeing a batch takes long, so it happens only when the target has work again
+        # Freeing a batch is slow, so free the previous batch only now, while the target works on the new batch.
+        del previous
 
     def retry(self) -> None:
         """Send the batches that are waiting, until one fails again."""
@@ -101,10 +103,10 @@ class SinkDelivery:
         self._uncounted.clear()
 
     def _write_before_failure(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
-        """Write the records before a bad one, so that the target does not depend on where the batch began.
+        """Write the records that precede a bad record, before the task fails.
 
-        This is done only for a sink that stores its own offsets. Other sinks would write the records again at each
-        restart.
+        The target then has the same contents wherever the batch began. This is done only for a sink that stores its own
+        offsets, because other sinks would write the records again at each restart.
         """
         if records and self._sink.stores_offsets and not self.unsent:
             self._send(_Batch(records, sources, {}))
@@ -115,7 +117,9 @@ class SinkDelivery:
 
         The result is collected later by `await_in_flight`, so that the next batch can be fetched meanwhile.
         """
-        self._dead.flush()  # first: in `put` or `flush`, the sink may store offsets after the skipped records
+        # Store the dead letters first, because the sink's `put` or `flush` may store offsets beyond the skipped
+        # records.
+        self._dead.flush()
         if not batch.records:
             self.written |= batch.after
             return
@@ -162,7 +166,8 @@ class SinkDelivery:
 
         The batch's messages stay in memory for as long as the sink keeps the callback.
         """
-        taken: set[int] = set()  # a message that became several records is one dead letter
+        # Track rejected messages, so that a message that became several records gets only one dead letter.
+        taken: set[int] = set()
 
         def reject(index: int, why: str) -> None:
             message, why = sources[index], self._task.redactor.without_known(why)
@@ -193,6 +198,7 @@ class SinkDelivery:
         self._send(_Batch([records[index] for index in rest], [sources[index] for index in rest], after))
 
     def _trace(self, tracer: Tracer, records: Sequence[SinkRecord]) -> None:
+        """Write the records to the sink inside a tracing span."""
         parents = (value for record in records for name, value in record.headers if name == HEADER)
         with tracer.start(f"process {self._sink.name}", parents, messaging__operation__type="process"):
             self._sink.put(records)

@@ -55,11 +55,11 @@ from moldau.worker.tracing import Tracer
 
 logger = logging.getLogger("moldau.connect")
 
-_POLL_S = 0.25  # the longest that an idle topic delays a stop
-_ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
+_POLL_S = 0.25  # the poll timeout, which limits how long an idle task takes to notice a stop
+_ONCE_SILENCE_S = 60.0  # How long --once waits without progress. It exceeds a rebalance that waits for a killed member.
 _ALONE_S = 60.0  # the longest that other topics wait for the commit of a suspect
 _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
-_NEW_TOPICS_MS = 10_000  # how often a sink looks for new topics, and for those that are gone
+_NEW_TOPICS_MS = 10_000  # how often a sink looks for new and deleted topics
 _REFRESH_MAX_MS = 3_600_000  # librdkafka's limit
 _EOF = KafkaError._PARTITION_EOF
 
@@ -135,7 +135,8 @@ class SinkTask:
         self._committed: dict[TopicPartition, int] = {}
         self._at_end: set[TopicPartition] = set()
         self._assigned: set[TopicPartition] = set()
-        self._ever_assigned: set[TopicPartition] = set()  # a poll may have messages from before a rebalance
+        # Includes revoked partitions, because a poll may return messages from before a rebalance.
+        self._ever_assigned: set[TopicPartition] = set()
         self._ends: dict[TopicPartition, int] = {}  # with --once: the end offsets at the assignment
         # Pass only the consumer's login settings, because an admin client warns about the rest.
         login = {name: value for name, value in client.items() if name.startswith(_LOGIN)}
@@ -148,14 +149,15 @@ class SinkTask:
         self._found_topics: set[str] = set()  # assigned topics, until they are reported missing
         self._outage = RegistryOutage(task, worker)
         self._held: list[Message] = []  # read, but waiting for the schema registry, or for a suspect's commit
-        self._put_offsets: dict[TopicPartition, int] = {}  # after the messages that were passed on
+        self._put_offsets: dict[TopicPartition, int] = {}  # the next offsets after the messages passed to the delivery
         self._alone: str | None = None  # the suspect that is being written; see `held_topics`
         self._alone_until_s = 0.0
         self._paused: set[TopicPartition] = set()
         self._assignments = 0  # the number of assignments so far
         self._connection_failures = 0
-        self._is_joining = True  # while true, --once does not take an empty assignment for the end
-        self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
+        self._is_joining = True  # while this is true, --once must not treat an empty assignment as the end of the input
+        # An error of a rebalance callback, saved because callbacks must not raise.
+        self._failure: BaseException | None = None
         self._sink: SinkConnector
         self._conversion: SinkConversion
         self._delivery: SinkDelivery
@@ -275,7 +277,7 @@ class SinkTask:
             self._read_and_write()
             self._chain.warn_of_missing_fields(is_last_call=True)
         finally:
-            self._delivery.await_in_flight()  # even if reading failed, because the earlier records are good
+            self._delivery.await_in_flight()  # finish the pending write even if reading failed
         if not self._commit(draining=True):
             logger.warning(
                 "%s stops while its target is unavailable; unwritten records stay in the topic", self._task.name
@@ -354,7 +356,7 @@ class SinkTask:
             raise ClientsOutdated
         if self._tls_errors.has_failed:
             self._tls_errors.has_failed = False
-            with suppress(Unreachable):  # the consumer waits for the end of an outage
+            with suppress(Unreachable):  # ignore an outage, because the consumer reconnects by itself
                 self._connection.check()
 
     def _is_at_end(self) -> bool:
@@ -368,7 +370,11 @@ class SinkTask:
         return {place for place in self._assigned if place.topic in topics} if topics else set()
 
     def _follow_suspects(self) -> None:
-        """Commit and clear the topic that is written alone after a failure, or retry a paused topic when it is due."""
+        """Advance the search for the topic that made the task fail.
+
+        If a suspected topic is being written alone, commit its records and stop suspecting it. Otherwise resume a
+        paused topic if its retry is due.
+        """
         held = self._task.held
         if self._target.is_on or self._is_joining or not held.suspects:
             return
@@ -470,7 +476,7 @@ class SinkTask:
         if self._failure is not None:
             raise self._failure
         if first is None:
-            self._delivery.await_in_flight()  # nothing to do meanwhile
+            self._delivery.await_in_flight()  # no new records have arrived, so finish the pending write
             return []
         assignments, connection_failures = self._assignments, self._connection_failures
         messages = [first]
@@ -479,7 +485,8 @@ class SinkTask:
             if self._failure is not None:
                 raise self._failure
             if self._assignments != assignments:
-                messages = more  # the others were read before a rebalance: the new assignment decides where to resume
+                # Drop the messages from before the rebalance; the new assignment decides where to resume.
+                messages = more
                 break
             messages += more
         is_checked = isinstance(self._sink, FingerprintingSink)
@@ -536,7 +543,8 @@ class SinkTask:
         self._task.topics.update(place.topic for place in after)
         self._deleted.check(self._consumer, messages, after)
         self._remote_wait.note_activity(after)
-        # A producer that is faster than the sink would keep --once from ever seeing the end.
+        # Compare with the end offsets from the assignment. Otherwise --once would never end if a producer is faster
+        # than the sink.
         self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
         began_s = time.monotonic()
         converted = self._conversion.convert(messages, after)
@@ -612,9 +620,11 @@ class SinkTask:
         self._deleted.assign(stored)
         self._remote_wait.assign(stored)
         self._paused -= self._assigned
-        self._consumer.resume([KafkaPartition(*place) for place in places])  # a pause outlasts an assignment
+        # Resume explicitly, because a paused partition stays paused when it is assigned again.
+        self._consumer.resume([KafkaPartition(*place) for place in places])
         self._pause_while_waiting()
-        # After a crash the group's offsets may be before the sink's own, and would show lag until the next record.
+        # Have the sink's own offsets committed. After a crash the group's offsets may be lower, and would show lag
+        # until the next record arrives.
         self._delivery.written |= {place: stored[place] for place in places if place in stored}
 
     # Rebalance callbacks, which run inside poll and consume.

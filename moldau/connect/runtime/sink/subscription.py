@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, KafkaException
 
 logger = logging.getLogger("moldau.connect")
 
-_LIST_TIMEOUT_S = 5.0  # the task can neither read nor stop meanwhile
+_LIST_TIMEOUT_S = 5.0  # short, because the task can neither read nor stop while it lists topics
 
 
 class PatternSubscription:

@@ -14,7 +14,7 @@ _RESTORE_ID = "moldau.remote.restore.topic.id"
 
 
 class SinkTopicRecreated(MoldauError):
-    """A topic was deleted while a sink read it. The task's restart begins at the start of the new one."""
+    """Raised when a topic was recreated while a sink read it. The restarted task reads it from the start."""
 
 
 class SinkTopicIds(TopicIdWatch):
@@ -36,7 +36,8 @@ def require_new_topic(cluster: Admin, name: str, place: TopicPartition, offset: 
     except KafkaException as error:
         if error.args[0].code() != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise
-        return  # sinks do not need this permission, and they warn about the changed id anyway
+        # Skip the check. Sinks are not required to have this permission, and they warn about the changed id anyway.
+        return
     if is_restored and offset:
         raise ConnectorTaskFailed(
             f"the topic {place.topic} was restored from remote storage, and {name} has already written partition "

@@ -2,8 +2,8 @@
 
     bulk producer -> any error -> librdkafka, record by record, for a while -> bulk producer ...
 
-The bulk producer takes less than half the time but recovers from nothing, such as a leader change or a rejected record.
-Each run starts from the stored offsets, so switching loses and duplicates nothing.
+The bulk producer is more than twice as fast, but cannot recover from any error, such as a leader change or a rejected
+record. Each run starts from the stored offsets, so switching neither loses nor duplicates records.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ from moldau.worker.tracing import Tracer
 
 logger = logging.getLogger("moldau.connect")
 
-_FIRST_S, _LONGEST_S = 1.0, 600.0  # time on the fallback; doubles while the bulk path keeps failing sooner
+# How long librdkafka is used after an error. The time doubles whenever the bulk producer soon fails again.
+_FIRST_S, _LONGEST_S = 1.0, 600.0
 _FENCED = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED})
 
 
@@ -110,7 +111,7 @@ class BulkSourceTask(SourceTask):
             return
         if isinstance(records, SameKeyRecords) and records.key is not None:
             values = records.values
-            if all(values) or None not in values:  # `all` is several times faster
+            if all(values) or None not in values:  # try `all` first, because it is several times faster
                 with self._producing():
                     self._bulk.append(records.topic, records.key, values, records.headers)
                 self._count(records.topic, len(values))
@@ -121,6 +122,7 @@ class BulkSourceTask(SourceTask):
             self._count(topic, len(batch))
 
     def _skip(self, what: str, value: object) -> None:
+        """Raise BulkInterrupted for a bad record, so that the librdkafka fallback handles it."""
         del value
         raise BulkInterrupted(what)
 

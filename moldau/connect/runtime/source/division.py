@@ -90,7 +90,7 @@ def fence_tasks(name: str, worker: WorkerSettings, connection: Connection, count
         return
     for transaction in listed:
         if pattern.fullmatch(transaction.transactional_id):
-            with suppress(NotFound):  # it has just expired
+            with suppress(NotFound):  # the id has expired since it was listed
                 fence(connection, transaction.transactional_id)
 
 
@@ -100,5 +100,6 @@ def _take_id(connection: Connection, name: str) -> None:
         try:
             producer.open()
         except KafkaError as error:
-            if error.code != ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:  # then no task has used it
+            # Ignore a denied id, because no task can have used it.
+            if error.code != ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
                 raise

@@ -1,6 +1,6 @@
 """Splits the oversized values of a source into pieces, after its transforms have seen them whole.
 
-- Each piece holds a part of the message, even if that field was renamed. If this would lose a field, the pieces hold
+- Each piece holds a part of the message field, which may be renamed. If another field would be lost, the pieces hold
   parts of the value's JSON instead.
 - Each piece has the time, the severity, the source's own fields and the fields that transforms add.
 - Only the first piece has the small parsed fields. Otherwise, pieces with the same id would replace each other, and an
@@ -52,7 +52,7 @@ class LongValues:
         self._measure = split.measure
         self._serialized: dict[int, Callable[[int], list[Any]]] = {}  # splitters for user transforms' results, by id()
         self._has_changed_struct = False  # whether a user's transform has changed an oversized struct
-        self._is_result_split = False  # whether the current value splits text that a transform produced
+        self._is_result_split = False  # whether the text being split was produced by a transform
         self._envelope = COMMON.union(split.own)
         oversized = [value for value in split.whole if split.measure(value) > split.most]
         fields = [item for value in oversized if type(value) is dict for item in value.items()]
@@ -77,7 +77,7 @@ class LongValues:
     def call_user_code(self, apply: Apply, record: Record) -> Outcome:
         """Apply a user's transform to the whole record, and remember how to split any oversized serialized result."""
         given, before = record.value, None
-        if self._is_oversized(given):  # the transform may change the record
+        if self._is_oversized(given):  # keep a copy, because the transform may change the record
             before = record.replace(value=deepcopy(given), key=deepcopy(record.key))
         split_given = self._serialized.get(id(given))
         outcome = apply(record)
@@ -115,7 +115,8 @@ class LongValues:
                     break
         except Exception:  # noqa: BLE001 - a user's transform may raise anything
             return []
-        # The results are much too small if the function has looked for a large field, which no piece has.
+        # Reject results that are much smaller than expected. The transform then probably needs a large field that the
+        # pieces lack.
         share = min(1, sum(map(self._measure, inputs)) / self._measure(before.value))
         return parts if sum(sizes) >= self._measure(values[index]) * share / 2 else []
 
@@ -130,7 +131,7 @@ class LongValues:
         self._is_result_split = False
         try:
             values = self._fitted(value, self._split.most)
-        except _NOT_JSON:  # left for the converter to accept or reject
+        except _NOT_JSON:  # let the converter accept or reject a value that is not JSON
             return [value]
         if self._is_result_split and values[1:]:
             self._chain.counts["split_transform_results"] += 1
@@ -161,7 +162,8 @@ class LongValues:
         for name, content in value.items() if self._split.text_field not in value else ():
             is_wrapped = type(content) is dict and name not in self._line_names and self._split.text_field in content
             is_wrapped = is_wrapped or id(content) in self._serialized
-            if is_wrapped and (others := self._measure(value | {name: None})) <= most // 2:  # as by HoistField
+            # The log record is wrapped in this field, for example by HoistField.
+            if is_wrapped and (others := self._measure(value | {name: None})) <= most // 2:
                 return [value | {name: piece} for piece in self._fitted(content, most - others)]
         return self._struct_pieces(value, most)
 
@@ -172,7 +174,8 @@ class LongValues:
         """
         name = self._name_of_text(value)
         bare, text = {name: ""}, value.get(name)
-        is_complete = type(text) is str  # otherwise it is a data row, whose fields must not be repeated
+        # A value without a text field is a data row, and its fields must not be repeated in each piece.
+        is_complete = type(text) is str
         is_line = is_complete and self._is_line(name, value[name])
         room = most // 2 - self._measure(bare)
         for field, content in value.items() if is_complete else ():
@@ -208,7 +211,7 @@ class LongValues:
             return True
         if self._chain.parses or field in self._line_names or self.is_from_line(content):
             return False
-        # A user's function may have parsed the line.
+        # Do not repeat a field whose name occurs in the line, because a user's function may have parsed it from there.
         return not any(f'"{field}"' in line or f"{field}=" in line for line in self._unparsed)
 
     def _name_of_text(self, value: dict[str, Any]) -> str:

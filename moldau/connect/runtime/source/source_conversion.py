@@ -38,7 +38,7 @@ _ONLY_VALUE = attrgetter("topic", "timestamp", "headers", "value_schema", "key_s
 
 
 class _LogHeaders(NamedTuple):
-    """Builds the headers that mark a batch as log records, and mark keys that name an origin instead of an id."""
+    """Builds the headers that mark log records, and that mark keys which only name a file or sender."""
 
     is_parsed: bool = False
     origin_keys: Set[str] = frozenset()
@@ -89,7 +89,7 @@ class SourceConversion:
         self._fitter = SchemaFitter()
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
         self._types: TypeHeaders | None = None
-        if hasattr(config.kind, "sends_types_header"):  # it captures a database
+        if hasattr(config.kind, "sends_types_header"):  # the source is a change data capture connector
             source: Any = config.make()
             self._types = TypeHeaders(
                 config.key_converter, config.value_converter, is_enabled=source.sends_types_header
@@ -133,7 +133,8 @@ class SourceConversion:
         if self._pending is None or self._pending[0] is not records:
             self._pending = records, self._transformed(records)
         if log_headers.origin_keys and (self.chain.masked_keys or self.chain.redacted_keys):
-            keys = {*log_headers.origin_keys, *self.chain.masked_keys}  # a masked or hashed key is no id either
+            # A masked or hashed origin must not become an id either.
+            keys = {*log_headers.origin_keys, *self.chain.masked_keys}
             for before, after in self.chain.redacted_keys.items():
                 if before in keys:
                     keys.add(after)
@@ -146,7 +147,7 @@ class SourceConversion:
         """Choose the log headers of a batch. It needs none if sinks can recognize log records by their fields."""
         if not records or not getattr(self._config.kind, "gives_log_keys", False):
             return _LogHeaders(self.chain.parses)
-        first = records[0]  # a source parses all of its lines or none
+        first = records[0]  # checking one record is enough, because a source parses all of its lines or none
         key, value = first.key, first.value
         if isinstance(records, EncodedSameKeyRecords):
             key, value = records.plain_key, _fields(value)

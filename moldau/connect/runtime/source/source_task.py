@@ -5,8 +5,8 @@
 Consumers with `read_committed` therefore see each record once, even after a crash. If two workers run a source with the
 same name and `node`, the worker that started last fences the other.
 
-With exactly.once.source.support=disabled there are no transactions. Offsets are then written after the records before
-them are acknowledged.
+With exactly.once.source.support=disabled there are no transactions. The task then waits until its records are
+acknowledged, and writes their offsets afterwards.
 """
 
 from __future__ import annotations
@@ -49,11 +49,11 @@ from moldau.worker.tracing import HEADER, Tracer
 
 logger = logging.getLogger("moldau.connect")
 
-_POLL_S = 0.25  # the longest that an idle source delays a stop
+_POLL_S = 0.25  # the poll timeout, which limits how long an idle source takes to notice a stop
 _REQUEST_TIMEOUT_S = 60.0
-_HEADER_BYTES = 256  # of a batch and its record, with a trace header
-_ENVELOPE_BYTES = 128  # what JsonConverter puts around a key and a value
-TRANSACTION_TIMEOUT_MS = 60_000  # how long a killed worker that is not restarted blocks readers
+_HEADER_BYTES = 256  # the overhead of a batch and its record, including a trace header
+_ENVELOPE_BYTES = 128  # the overhead of JsonConverter's envelope around a key and a value
+TRANSACTION_TIMEOUT_MS = 60_000  # limits how long a killed worker's open transaction blocks readers
 _FENCED = frozenset({KafkaError._FENCED, KafkaError.PRODUCER_FENCED, KafkaError.INVALID_PRODUCER_EPOCH})
 _PURGED = frozenset({KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT})
 
@@ -80,7 +80,7 @@ class SourceTask:
         self._config = config
         self._settings = config.common
         self._worker = worker
-        self._offsets_topic: str = worker.offsets_topic  # `_open` decides
+        self._offsets_topic: str = worker.offsets_topic  # `_open` may choose another topic
         self._connection = connection
         self._task = task
         self._tracer = tracer
@@ -89,14 +89,15 @@ class SourceTask:
         self._destinations = WorkerDestinations(self._conversion.chain, connection)
         self._new_topics = TopicCreation(self._settings.topic_creation, connection.with_settings(config.admin_client))
         self._longest_s = longest_s
-        # Data that cannot be compressed grows a little.
+        # Leave a margin of 1 %, because compression slightly enlarges incompressible data.
         self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
         self.began_s = math.inf  # when work began, after the possibly slow start
         self._transactional = worker.exactly_once == "enabled"
         self._transactional_id = transactional_id(worker, config.instance, task.index)
         self._stored = SourceOffsetStore(config.instance)
-        self._new: dict[bytes, tuple[Partition, Position | None, bytes | None]] = {}  # by the key of their record
-        self._place: tuple[Partition, Position | None] = {}, None  # of the batch that is being produced
+        # The uncommitted source offsets, by the key of their record in the offsets topic.
+        self._new: dict[bytes, tuple[Partition, Position | None, bytes | None]] = {}
+        self._place: tuple[Partition, Position | None] = {}, None  # the source offset of the current batch
         self._records = 0  # since the last commit
         self._in_transaction = False
         # A commit fails if a record was rejected, but does not say why. Delivery reports do, but cost too much for
@@ -114,7 +115,8 @@ class SourceTask:
         self._task.equip(source)
         if self._settings.node is not None:
             source.node = self._settings.node
-        # A user's source may have attributes of its own with these three names.
+        # Set these three attributes only when needed, because a user's source may use the same names for something
+        # else.
         if self._task.share:
             source.share = self._task.share
         if self._task.resource is not None:
@@ -213,8 +215,8 @@ class SourceTask:
         if self._transactional:
             settings["transactional.id"] = self._transactional_id
             settings["transaction.timeout.ms"] = TRANSACTION_TIMEOUT_MS
-            # A commit flushes the rest, so only full batches are sent before it. librdkafka spins a whole core while a
-            # due batch waits for the previous one.
+            # Linger long, so that only full batches are sent until the commit flushes the rest. With a short linger,
+            # librdkafka busy-waits on a whole core while a batch waits for the previous batch.
             settings["linger.ms"] = 1000
         else:
             settings |= {"delivery.report.only.error": True, "on_delivery": self._delivered}
@@ -237,7 +239,7 @@ class SourceTask:
             with unwrap_fatal_errors():
                 producer.purge()
                 producer.flush(1.0)
-        except KafkaException as error:  # a fatal error is raised again here; the first one says more
+        except KafkaException as error:  # this only repeats an earlier fatal error, which had more detail
             logger.debug("the producer of %s has failed: %s", self._config.name, error)
 
     def _work(self, source: SourceConnector) -> bool:
@@ -264,7 +266,7 @@ class SourceTask:
             self._conversion.chain.warn_of_missing_fields(is_last_call=False)
             if batch is None and self._task.once:
                 break
-            # Only after a commit: otherwise short runs could follow each other forever without progress.
+            # End the run only after a commit. Otherwise short runs could follow each other forever without progress.
             if not self._new and time.monotonic() - self.began_s >= self._longest_s:
                 return False
             if not self._new and (self._certificates.is_outdated() or self._destinations.has_added_partitions()):
@@ -315,13 +317,14 @@ class SourceTask:
         """Commit the produced records and their source offsets."""
         if not self._new:
             return
-        # A stored stop is deleted only now, together with the commit that replaces the offsets it applies to.
+        # If an earlier run stored a permanent stop, delete that marker in the same commit as the new offsets.
         if self._stored.positions.get(stored_stop.PARTITION) is not None:
             self._note_offset(stored_stop.PARTITION, None)
         self._commit_offsets()
         source.committed(self._stored.positions)
 
     def _commit_offsets(self) -> None:
+        """Write the new source offsets, commit them with the produced records, and update the counters."""
         if not self._transactional:
             self._flush()
         for key, (_, _, value) in self._new.items():
@@ -356,7 +359,7 @@ class SourceTask:
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"{left} records are not acknowledged"))
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
-        # A purge follows another error, which the next call raises.
+        # Ignore purged records. A purge is caused by another error, which the producer's next call raises.
         if error is not None and error.code() not in _PURGED and not self._rejected:
             self._rejected.append(KafkaError(error.code(), f"topic {message.topic()}: {error.str()}"))
 
@@ -370,7 +373,8 @@ class SourceTask:
             try:
                 converted, failed = self._conversion.convert(records)
             except RegistryUnavailable as error:
-                self._commit(source)  # an open transaction would block readers, and time out
+                # Commit before waiting, because an open transaction would block readers and time out.
+                self._commit(source)
                 self._outage.conversion_failed(error)
                 if self._task.stopping.wait(self._outage.retries.left_s):
                     return None
@@ -436,19 +440,19 @@ class SourceTask:
 
     def _not_sent(self, topic: str, error: KafkaError, value: bytes | None) -> None:
         """Handle an error from `produce`. A record that is too large may be skipped; other errors are raised."""
-        # Any other error is the producer's, not the record's. A source offset is never skipped.
+        # Only the size error is caused by the record itself. A record of the offsets topic is never skipped.
         if error.code() != KafkaError.MSG_SIZE_TOO_LARGE or topic == self._offsets_topic:
             if error.code() == KafkaError._STATE:  # an earlier record has failed the transaction
                 self._producer.poll(0)
                 self._raise_rejected()
-            elif error.code() == KafkaError._UNKNOWN_TOPIC:  # the report of an earlier record has the cause
+            elif error.code() == KafkaError._UNKNOWN_TOPIC:  # an earlier record's delivery report has the cause
                 self._producer.poll(1)
                 self._raise_rejected()
             raise KafkaException(error)
         size = len(value or b"")
         limits = "raise producer.override.max.request.size and the topic's max.message.bytes"
         what = f"a record of {size} bytes for topic {topic} is too large: {error.str()}; {limits}"
-        if self._splits_grown_records:  # as if the broker had rejected it: the next run has a lower limit
+        if self._splits_grown_records:  # fail as if the broker had rejected it, so that the next run splits it
             raise KafkaException(KafkaError(error.code(), what))
         self._skip(what, value)
 
@@ -459,7 +463,7 @@ class SourceTask:
 
     def _skip(self, what: str, value: object) -> None:
         """Skip a bad record if `errors.tolerance` allows it, and otherwise raise ConnectorTaskFailed."""
-        redact = self._task.redactor.without_known  # a transform may have put a secret into what its error quotes
+        redact = self._task.redactor.without_known  # the error may quote a secret that a transform has added
         what, origin = redact(what), _origin(*self._place)
         if self._settings.tolerance == "none":
             raise caused_by(ConnectorTaskFailed(f"{what}; errors.tolerance=all skips such records"), None, origin)

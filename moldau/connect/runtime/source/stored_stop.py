@@ -1,7 +1,7 @@
 """Remembers that a source has stopped permanently, so that a restart does not make it continue.
 
-The stop is stored with the source offsets, under a special source partition. It applies for as long as the offsets and
-the source's origin are unchanged. Resetting or altering the offsets clears it. Naming another server also clears it.
+The stop is stored with the source offsets, under a special source partition. It applies until a user resets or alters
+the offsets, or configures the source to read another server.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ def stop_position(stop: StoredStop, source: SourceConnector, positions: Position
 
 
 def standing_stop(source: SourceConnector, positions: Positions) -> StoredStop | None:
-    """Return the stored stop if it applies to the source's current origin and positions, otherwise None."""
+    """Return the permanent stop that an earlier run has stored, or None.
+
+    The stop is ignored if the offsets or the source's server have changed since then.
+    """
     stored = positions.get(PARTITION)
     if stored is None or stored.get("checksum") != _checksum(source, positions):
         return None

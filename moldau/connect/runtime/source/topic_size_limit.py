@@ -12,7 +12,7 @@ from moldau.connect.runtime.config import ConnectorConfig
 
 logger = logging.getLogger("moldau.connect")
 
-DEFAULT_BYTES = 1_000_000  # librdkafka's limit, which is just below that of Kafka's topics
+DEFAULT_BYTES = 1_000_000  # librdkafka's default limit, slightly below a Kafka topic's default
 _SMALLEST_BYTES = 2048
 
 
@@ -23,7 +23,8 @@ class TopicSizeLimit:
         self._topic = config.make_source().split_topic
         self._name = config.name
         self._connection = connection
-        # With errors.tolerance=all, a limit on the producer is a request to skip larger records.
+        # With errors.tolerance=all, ignore the producer's size limit here: the user wants larger records skipped, not
+        # split.
         settings = {**connection.settings, **config.client} if config.common.tolerance == "none" else {}
         self._producer_bytes = int(settings.get("message.max.bytes", DEFAULT_BYTES))
         self.batch_bytes: int | None = None
@@ -45,14 +46,12 @@ class TopicSizeLimit:
         return True
 
     def _described(self, topic: str) -> int:
-        """Return the topic's `max.message.bytes`, or the producer's limit if the topic is missing or access
-        is denied.
-        """
+        """Return the topic's `max.message.bytes`, or the producer's limit if that setting cannot be read."""
         try:
             configs = Admin(self._connection).topic_configs(topic)
         except KafkaException as error:
             if error.args[0].code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
-                raise  # the task would only wait for the cluster a second time
+                raise  # fail now, or the task would wait for the unreachable cluster a second time
             logger.debug("%s: max.message.bytes of topic %s is not known: %s", self._name, topic, error)
             return self._producer_bytes
         values = (int(config.value) for config in configs if config.name == "max.message.bytes" and config.value)

@@ -47,7 +47,7 @@ class _Part(NamedTuple):
 
 class _Plan(NamedTuple):
     headers: _Headers
-    parts: Sequence[_Part]  # only those whose values must be looked at
+    parts: Sequence[_Part]  # only the parts whose values must be checked in each record
 
 
 class TypeHeaders:
@@ -60,7 +60,7 @@ class TypeHeaders:
         self._warnings = LogLimiter(logger)
 
     def add_to_encoded(self, records: Sequence[SourceRecord]) -> None:
-        """Add the types to records that their source has encoded. They are changed in place, which is faster."""
+        """Add the types header to records that the source has already encoded. For speed, modify them in place."""
         if not self._is_enabled or all(converter.keeps_types for converter in self._converters.values()):
             return
         set_field = structs.force_setattr
@@ -77,7 +77,11 @@ class TypeHeaders:
             set_field(record, "headers", headers)
 
     def prepared(self, record: SourceRecord) -> tuple[Any, Any, _Headers]:
-        """Return a record's key and value as the format can hold them, and its headers with what was lost added."""
+        """Return a record's key, value and headers, ready for the converters.
+
+        A value that the format cannot hold is replaced by the nearest one that it can hold. The exact value and the
+        types are added as headers.
+        """
         plan = self._plans.get(record.value_schema).get(record.key_schema)
         headers = (*record.headers, *plan.headers) if plan.headers else record.headers
         if not plan.parts:
@@ -98,7 +102,7 @@ class TypeHeaders:
                 lengths.append((path, length))
                 data = with_replaced(data, path, bytes)
             for path, schema in part.places:
-                with suppress(LookupError, TypeError, ValueError):  # the converter reports what is wrong with it
+                with suppress(LookupError, TypeError, ValueError):  # leave an invalid value for the converter to report
                     data = with_replaced(data, path, partial(fit, path, schema, part.limits))
         lists = ((VALUES_HEADER, exact), (BITS_HEADER, lengths)) if self._is_enabled else ()
         added = [(name, msgspec.json.encode(entries)) for name, entries in lists if entries]
@@ -114,7 +118,8 @@ class TypeHeaders:
             converter = self._converters[side]
             if self._is_enabled and not converter.keeps_types:
                 lost[side] = schema
-            is_row = self._is_enabled and side == "value" and schema.type == "struct"  # keys must stay distinct
+            # Approximate only values. Approximated keys might no longer be distinct.
+            is_row = self._is_enabled and side == "value" and schema.type == "struct"
             places = list(places_at_risk(schema, converter.limits, (side,))) if is_row else []
             if places or has_bits(schema):
                 parts.append(_Part(side, converter.limits, places, has_bits(schema)))

@@ -26,8 +26,8 @@ class WorkerDestinations(TopicRoutes, Destinations):
         super().__init__(chain)
         self._connection = connection
         self._counts: dict[str, int] = {}
-        self._absent: set[str] = set()  # not looked up again until the task has written to them
-        self._has_written = False  # since the last check
+        self._absent: set[str] = set()  # missing topics, which are looked up again only after the task writes to them
+        self._has_written = False  # whether records were committed since the last check
         self._check_due_s = 0.0
 
     def connection(self) -> Connection:
@@ -54,13 +54,13 @@ class WorkerDestinations(TopicRoutes, Destinations):
         if not (self._has_written and self._counts) or time.monotonic() < self._check_due_s:
             return False
         counts = {}
-        with suppress(KafkaException):  # the producer reports outages
+        with suppress(KafkaException):  # ignore the error, because the producer reports outages
             counts, self._has_written = self._cluster.partition_counts(self._counts), False
         self._check_due_s = time.monotonic() + _CHECK_S
         return any(count > self._counts[topic] for topic, count in counts.items())
 
     def is_compacted(self, topic: str) -> bool:
-        with suppress(KafkaException, MoldauError):  # a source needs no right to describe configs
+        with suppress(KafkaException, MoldauError):  # a source may lack permission to describe configs
             configs = self._cluster.topic_configs(self.route(topic))
             return any(config.name == "cleanup.policy" and "compact" in (config.value or "") for config in configs)
         return False

@@ -8,7 +8,7 @@ from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.data import fields_of, parsed
 from moldau.serialization.changes.wrappers import is_table_change
 
-# The units in a second of each timestamp that is captured as a number, by the name of its schema.
+# The number of units per second for each numeric timestamp type, by schema name.
 UNITS_PER_SECOND: dict[str | None, int] = {
     "io.debezium.time.Timestamp": 10**3,
     "io.debezium.time.MicroTimestamp": 10**6,
@@ -19,7 +19,8 @@ UNITS_PER_SECOND: dict[str | None, int] = {
 def envelope_of(record: Record) -> dict[str, Any] | None:
     """Return the record's value if it is a change event, or None for a tombstone, a heartbeat and the like.
 
-    Debezium checks only the schema's name. Moldau's default converter has no schemas, so without one the fields decide.
+    Debezium checks only the schema's name. Moldau's default converter writes no schemas, so a value without a schema is
+    recognized by its fields.
     """
     schema = record.value_schema
     if schema is not None:

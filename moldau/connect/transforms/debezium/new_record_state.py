@@ -67,7 +67,7 @@ class ExtractNewRecordState(ReadsStructs):
     | `rewrite` | the old row, with `__deleted` set to `"true"` | is dropped |
     | `rewrite-with-tombstone` | the same as with `rewrite` | is kept |
 
-    If only the former settings are given, they work as in Debezium 2, which drops both records by default. Truncate
+    If only the older settings are given, they work as in Debezium 2, which drops both records by default. Truncate
     events are dropped with a warning.
     """
 
@@ -113,7 +113,7 @@ class ExtractNewRecordState(ReadsStructs):
         return StructReader(True, in_captured_rows=self._replaces_captured_nulls)
 
     def deletes_after(self, forms: Deletes) -> Deletes | None:
-        if self._route_by:  # a delete may lack the column
+        if self._route_by:  # unpredictable, because a delete may lack the routing column
             return None
         of_events = Deletes.EVENT in forms and self._deletes in ("none", "tombstone")
         of_tombstones = Deletes.TOMBSTONE in forms and self._keeps_tombstones
@@ -203,6 +203,7 @@ class ExtractNewRecordState(ReadsStructs):
             record.key, record.key_schema = self._without(names, record.key, record.key_schema)
 
     def _without(self, names: frozenset[str], data: Any, schema: Schema | None) -> tuple[Any, Schema | None]:
+        """Return a struct and its schema without the named fields. By default, required fields are kept."""
         if schema is not None and self.drops_compatibly:
             names = frozenset(name for name in names & schema.fields.keys() if schema.fields[name].optional)
         if data is None or not names:
@@ -216,7 +217,7 @@ class UnwrapFromEnvelope(ExtractNewRecordState):
 
     drops_tombstones = Setting("drop.tombstones", bool, True, doc="Whether the tombstone after a delete is dropped.")
     drops_deletes = Setting("drop.deletes", bool, None, doc="false is the same as delete.handling.mode=none.")
-    operation_header = Setting("operation.header", bool, False, doc="Whether the header __debezium-operation has op.")
+    operation_header = Setting("operation.header", bool, False, doc="Whether to add the header __debezium-operation.")
 
     def prepare(self) -> None:
         super().prepare()

@@ -19,7 +19,8 @@ from moldau.connect.transforms.schemas import SchemaFitter
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, RENAMES_HEADER, SNAPSHOT_HEADER, Deletes
 
 _BEHAVIORS = ["warn", "error", "fatal"]
-_TABLE_HEADERS = (SNAPSHOT_HEADER, RENAMES_HEADER, AWAITS_SNAPSHOT[0])  # these describe the table, not the events
+# These headers describe the outbox table, so they are removed from the events.
+_TABLE_HEADERS = (SNAPSHOT_HEADER, RENAMES_HEADER, AWAITS_SNAPSHOT[0])
 
 
 class _Placement(NamedTuple):
@@ -50,12 +51,12 @@ class _Row(NamedTuple):
 class EventRouter(Transform):
     """Sends the payload of each new outbox row to the topic that one of its columns names.
 
-    Updates are dropped and counted. A null becomes the schema's default without a warning. Unlike Debezium's, it also
-    works in sinks, and a payload that cannot be expanded stays text and is counted.
+    Updates are dropped and counted. A null becomes the schema's default without a warning. Unlike in Debezium, the
+    transform also works in sinks. A payload that cannot be expanded stays text and is counted.
     """
 
     takes_repeated_rows = False
-    id_column = Setting("table.field.event.id", str, "id", doc="The column for the header id.")
+    id_column = Setting("table.field.event.id", str, "id", doc="The column for the `id` header.")
     key_column = Setting("table.field.event.key", str, None, doc="The column for the key; by default aggregateid.")
     old_key_column = Setting(
         "table.field.event.payload.id", str, "aggregateid", doc="The former setting for `table.field.event.key`."
@@ -211,6 +212,7 @@ class EventRouter(Transform):
         return truncated_division(value, UNITS_PER_SECOND[schema.name] // 1000)
 
     def _note(self, counter: str, level: int, what: str) -> None:
+        """Increment a counter, and log the message `what` the first time."""
         self.counts[counter] += 1
         if counter not in self._warnings.logged:
             self._warnings.warn("%s; the counter %s counts further cases", what, counter, level=level, key=counter)

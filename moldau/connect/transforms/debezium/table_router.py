@@ -33,7 +33,9 @@ class ByLogicalTableRouter(Transform):
         doc="The name of the key's field that identifies the table.",
     )
     key_regex = Setting("key.field.regex", str, "", doc="A regular expression for the former topic name.")
-    key_replacement = Setting("key.field.replacement", str, "", doc="The field's value; by default that name.")
+    key_replacement = Setting(
+        "key.field.replacement", str, "", doc="The field's value; by default the former topic name."
+    )
     adjustment = Setting(
         "schema.name.adjustment.mode",
         str,

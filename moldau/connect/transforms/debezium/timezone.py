@@ -101,7 +101,7 @@ class TimezoneConverter(Transform):
         return self._zone.utcoffset(local) or timedelta()
 
     def _timestamp(self, moment: object) -> datetime:
-        if not isinstance(moment, datetime):  # sources pass times that Python cannot hold as text
+        if not isinstance(moment, datetime):  # a time outside Python's range arrives as text
             raise OverflowError
         return moment - self._offset(moment.astimezone(UTC).replace(tzinfo=None))
 

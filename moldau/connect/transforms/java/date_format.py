@@ -92,7 +92,7 @@ class DateFormat:
                 part._replace(letter=year) if isinstance(part, _Field) and part.letter in "yY" else part
                 for part in self._parts
             ]
-        # The fields of the time of day stay as placeholders in the text of a day, which is computed once.
+        # Format the date only once per day. The cached text has placeholders for the time of day.
         self._template_of: Callable[[int], str] = lru_cache(1024)(self._template)
 
     def format(self, millis: int) -> str:
@@ -133,7 +133,7 @@ class DateFormat:
             if part.letter == "S" and value and at - start != 3:
                 report("reads a fraction that does not have three digits as a number of milliseconds")
             letter = {"L": "M", "Z": "z", "X": "z", "k": "H", "h": "K", "u": "E"}.get(part.letter, part.letter)
-            fields.pop(letter, None)  # the order decides between fields that contradict each other
+            fields.pop(letter, None)  # move the field to the end, because the last of two conflicting fields wins
             fields[letter] = value
         hour = fields["H"] if "H" in fields else fields.get("K", 0) + 12 * fields.get("a", 0)
         minutes = hour * 60 + fields.get("m", 0) - fields.get("z", 0)
@@ -161,7 +161,7 @@ def _part(token: re.Match[str]) -> _Field | str:
 
 def _day_number(year: int, month: int, day: int) -> int:
     """Return a date as days since 1970. A month or day that is too large carries over."""
-    year, month = divmod(year * 12 + month - 3, 12)  # a year that begins in March has its leap day last
+    year, month = divmod(year * 12 + month - 3, 12)  # start the year in March, so that the leap day comes last
     year += 4800
     common = day + (153 * month + 2) // 5 + 365 * year + year // 4 - _JULIAN_DAY_1970
     gregorian = common - year // 100 + year // 400 - 32_045

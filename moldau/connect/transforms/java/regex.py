@@ -45,7 +45,7 @@ class Rewriter:
         if token["name"] in self._pattern.groupindex:
             return rf"\g<{token['name']}>"
         digits = token["number"] or ""
-        for end in range(len(digits), 0, -1):  # with one group, $12 is $1 and a 2
+        for end in range(len(digits), 0, -1):  # as in Java: if there is only one group, $12 is $1 followed by "2"
             if int(digits[:end]) <= self._pattern.groups:
                 return rf"\g<{int(digits[:end])}>{digits[end:]}"
         if token["name"] or digits:

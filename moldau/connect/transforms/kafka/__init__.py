@@ -2,6 +2,6 @@
 
 Where Java's result loses data, a step warns once and counts `transforms.NAME.lossy_results`.
 
-In a log record, the name of an object stands for its flattened fields: `user` means `user.id` and `user.mail`. This
-does not apply if a field has exactly that name.
+In a log record, the name of an object stands for its flattened fields: `user` means `user.id` and `user.mail`. If the
+record has a field that is itself named `user`, only that field is meant.
 """

@@ -48,17 +48,17 @@ _CONTROLS = "".join(map(chr, range(33)))
 class Cast(ReadsStructs, DataTransform):
     """Changes the type of fields, or of the whole key or value.
 
-    As in Java, a number that does not fit wraps around or is clamped: 300 as `int8` is 44. Any text but `true` is
-    false, and so is 0.5. A date or timestamp before 1970-01-02 as `string` is only its time of day.
+    As in Java, a number that does not fit wraps around or is clamped: 300 as `int8` is 44. As `boolean`, 0.5 and any
+    text other than `true` become false. As `string`, a date or timestamp before 1970-01-02 keeps only its time of day.
 
-    Unlike in Java, `string` keeps the digits of a JSON number that a source has read, such as `19.90`. The whole value
-    may be a time, and a source's times and decimals need no schema. In a log record, a `level` or `time` that cannot be
-    converted becomes null with a warning, and counts as `omitted_log_fields`.
+    Unlike in Java, `string` keeps the digits of a JSON number that a source has read, such as `19.90`. A time can be
+    cast even if it is the whole value. In a source, times and decimals can be cast without a schema. In a log record, a
+    `level` or `time` that cannot be converted becomes null with a warning, and counts as `omitted_log_fields`.
     """
 
     spec = Setting("spec", list[str], doc=f"FIELD:TYPE pairs, or one type for the whole: {', '.join(_TARGETS)}.")
     skips_null = True
-    numeric_times: Collection[str] = ()  # the fields that are times only because a sink has restored their types
+    numeric_times: Collection[str] = ()  # time fields to cast as numbers, because the topic holds them as numbers
 
     def prepare(self) -> None:
         require_items(self.settings, "spec")
@@ -96,8 +96,8 @@ class Cast(ReadsStructs, DataTransform):
     def _cast_field(self, fields: dict[str, Any], name: str, target: SchemaType) -> Any:
         """Cast one field of a schemaless value.
 
-        In a log record, a level or time that cannot be cast becomes null. Parsers of earlier releases removed these
-        fields, so they must not stop the task now.
+        In a log record, a level or time that cannot be cast becomes null. Earlier releases removed these fields before
+        Cast saw them, so failing would break existing configurations.
         """
         try:
             return self._cast(fields.get(name), None, target, name)

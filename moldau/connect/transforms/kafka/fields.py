@@ -31,7 +31,7 @@ from moldau.connect.transforms.removal.names import NamedValues, owners
 from moldau.connect.transforms.schemas import INTEGER_BITS, SchemaCache, SchemaFitter
 
 _SUFFIX = "End it with ! to make it required."
-# By the attribute of the record that is inserted.
+# The type of each record attribute that InsertField can add.
 _INSERTED: dict[str, SchemaType] = {
     "topic": "string",
     "partition": "int32",
@@ -113,6 +113,7 @@ class InsertField(ReadsStructs):
         return SameKeyRecords(records.topic, records.key, [value | added for value in values])
 
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
+        """Add the configured fields to the placeholder columns of a JSON batch."""
         self._insert(fields, Record(topic, None), False)
         return fields
 
@@ -130,6 +131,7 @@ class InsertField(ReadsStructs):
                 fields[name] = None
 
     def _derive(self, schema: Schema) -> Schema:
+        """Return the schema with the inserted fields added."""
         return struct_like(schema, [*schema.fields.items(), *((name, field) for _, name, field in self._inserted)])
 
 
@@ -210,7 +212,7 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
 
 
 class MaskField(_RemovesFields):
-    """Replaces fields by the empty value of their type, or by a fixed one.
+    """Replaces fields by the empty value of their type, or by a fixed replacement.
 
     It fails on a tombstone. In a log record, it also removes the field's flattened parts and masks its copies.
     `copies=keep` gives Java's result.
@@ -235,12 +237,14 @@ class MaskField(_RemovesFields):
         return fields
 
     def _of_dicts(self, values: Sequence[dict[str, Any]]) -> list[Any]:
+        """Mask the named fields in a batch of dicts, with a fast path if all their values are strings."""
         if any(set(map(type, map(dict.get, values, repeat(name)))) != {str} for name in self._names):
             return list(map(self.without_schema, values))
         masks = dict.fromkeys(self._names, self._text or "")
         return [fields | masks for fields in values]
 
     def _simply_removed(self, names: Collection[str]) -> Collection[str] | None:
+        """Return the fields to mask, or None if subfields or keys require masking record by record."""
         return None if self._parts(names) or not self._named.isdisjoint(ORIGIN_FIELDS) else self._named
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
@@ -251,6 +255,7 @@ class MaskField(_RemovesFields):
         return fields, schema
 
     def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
+        """Return a log record's fields with the named fields, their subfields and their copies masked."""
         names = [*(name for name in self._names if name in fields), *self._parts(fields)]
         masked = fields | {name: self._masked_part(name, fields[name]) for name in names}
         return self._removal.without_copies(record, fields, masked, [(name, fields[name]) for name in names])
@@ -297,8 +302,9 @@ class MaskField(_RemovesFields):
 class ReplaceField(_RemovesFields):
     """Removes and renames fields.
 
-    Without a schema, one of two fields with the same resulting name is lost, with a warning but no counter. In a log
-    record, the renamed field wins, and a removed field's parts and copies are treated as by `MaskField`.
+    Without a schema, if two fields get the same name, one of them is lost. This causes a warning, but is not counted.
+    In a log record, the renamed field is the one that stays. As with `MaskField`, removing a field of a log record also
+    removes its flattened parts and masks its copies.
     """
 
     exclude = Setting("exclude", list[str], None, doc="The fields to remove.")
@@ -333,6 +339,7 @@ class ReplaceField(_RemovesFields):
         return name in self._included or super().keeps(name)
 
     def removes(self, name: str) -> bool:
+        """Return whether the transform removes a field and masks its copies, through `exclude` or `include`."""
         names = {name, *(new for new, former in self.former_names.items() if former == name)}
         names.update(owners(name, is_log=False))
         is_omitted = self._removal.is_on and bool(self._included) and self._included.isdisjoint(names)
@@ -352,16 +359,19 @@ class ReplaceField(_RemovesFields):
             return self._included, self._renames
         renames = {
             part: new + part[len(old) :]
-            for old, new in sorted(self._renames.items())  # so `user.id` takes precedence over `user`
+            # Sorted, so that a rename of `user.id` overrides a rename of `user`.
+            for old, new in sorted(self._renames.items())
             for part in (fields_named(self, fields, old) if moves_object(old, new, self.later_fields) else [old])
         }
         return frozenset(part for name in self._included for part in fields_named(self, fields, name)), renames
 
     def _renamed(self, fields: dict[str, Any], renames: dict[str, str]) -> dict[str, Any]:
         result = {renames.get(name, name): field for name, field in fields.items()}
-        if len(result) < len(fields) and may_hold_line(fields):  # a parser may gain a field with one of the new names
+        # In a log record the renamed field wins, because a later parser version may add a field with the new name.
+        if len(result) < len(fields) and may_hold_line(fields):
             result |= {renames[name]: field for name, field in fields.items() if name in renames}
-        elif len(result) < len(fields):  # not counted, because the fast paths call this once for many records
+        # Only warn: a count would be wrong, because fast paths call this once per batch.
+        elif len(result) < len(fields):
             self._warn_of_loss("keeps only one of two fields that get the same name")
         return result
 
@@ -369,7 +379,7 @@ class ReplaceField(_RemovesFields):
         """Remove and rename fields in a batch, computing the mapping once for each run of dicts with equal keys."""
         results: list[dict[str, Any]] = []
         for names, alike in groupby(values, tuple):
-            sources = self.without_schema(dict(zip(names, names, strict=True)))  # the old name of each new one
+            sources = self.without_schema(dict(zip(names, names, strict=True)))  # maps each new name to its old name
             if len(sources) < 2:
                 results += map(self.without_schema, alike)
             else:
@@ -377,13 +387,16 @@ class ReplaceField(_RemovesFields):
         return results
 
     def _simply_removed(self, names: Collection[str]) -> Collection[str] | None:
-        is_mixed = any(name in names and part_names(names, name) for name in self._included)  # it varies by record
+        """Return the fields to remove from a whole batch, or None if each record needs separate handling."""
+        # An included name may be a plain field in some records, and a flattened object in others.
+        is_mixed = any(name in names and part_names(names, name) for name in self._included)
         return None if is_mixed or self._parts(names) else self._removed_names(names)
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
         return self.without_schema(self.read_struct(data, schema)), self._schemas.get(schema)
 
     def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
+        """Return a log record's fields without the removed fields, and with the copies of their values masked."""
         kept = fields.copy()
         removed = [(name, kept.pop(name)) for name in self._removed_names(fields)]
         return self._removal.without_copies(record, fields, kept, removed)

@@ -69,7 +69,7 @@ class HeaderFrom(ReadsStructs):
     def prepare(self) -> None:
         require_items(self.settings, "fields", "headers")
         if len(self.fields) != len(self.headers):
-            raise BadSettings({"headers": "must have one name for each of fields"})
+            raise BadSettings({"headers": "must have one name for each entry of `fields`"})
         self._pairs = list(zip(self.fields, self.headers, strict=True))
         self.named_fields = [NamedField(name, has_parts=True) for name in self.fields]
         self._objects = LogObjects(self, self.fields)
@@ -97,6 +97,7 @@ class HeaderFrom(ReadsStructs):
         return record
 
     def _derive(self, schema: Schema, *moved: str) -> Schema:
+        """Return the schema without the fields that are moved to headers."""
         return struct_like(schema, [(name, field) for name, field in schema.fields.items() if name not in moved])
 
 

@@ -39,6 +39,7 @@ class LogObjects:
         return fields | self._objects(fields), schema and self._schemas.get(schema)
 
     def _objects(self, fields: dict[str, Any]) -> dict[str, Any]:
+        """Return a dict of subfields for each named object that exists only in flattened form."""
         return {
             name: {part[len(name) + 1 :]: fields[part] for part in parts}
             for name in self._names.difference(fields)
@@ -46,6 +47,7 @@ class LogObjects:
         }
 
     def _derive(self, schema: Schema) -> Schema:
+        """Return the schema with a struct added for each named object that was flattened."""
         fields = dict(schema.fields)
         objects = {name: Schema("struct", True, fields=parts) for name, parts in self._objects(fields).items()}
         return structs.replace(schema, fields=fields | objects)

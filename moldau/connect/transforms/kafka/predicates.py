@@ -30,7 +30,7 @@ class RecordIsTombstone(Predicate):
 
 
 class TopicNameMatches(Predicate):
-    """Matches records by their topic, as earlier transforms left it."""
+    """Matches records by their topic name, after any renaming by earlier transforms."""
 
     pattern = Setting("pattern", str, doc="A regular expression for the whole topic name.")
     timeout_ms = timeout_setting()

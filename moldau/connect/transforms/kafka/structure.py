@@ -26,7 +26,7 @@ from moldau.connect.transforms.kafka.log_objects import LogObjects, is_log_value
 from moldau.connect.transforms.schemas import SchemaCache, SchemaFitter
 from moldau.serialization.changes.snapshot_marks import Deletes
 
-# A backtick ends a name only before a dot or the end of the path, and unless a backslash is before it.
+# Matches one name of a field path. A closing backtick must be unescaped, and followed by a dot or the end of the path.
 _STEP = re.compile(r"(?:`(?P<quoted>.*?)(?<!\\)`|(?!`)(?P<plain>[^.]*))(?P<dot>\.|\Z)", re.DOTALL)
 
 
@@ -61,7 +61,7 @@ class ExtractField(ReadsStructs, DataTransform):
         self._objects = LogObjects(self, [self._flat_name])
 
     def deletes_after(self, forms: Deletes) -> Deletes:
-        if self.on_key or self._path == ["payload"]:  # the envelope within JSON that has its schema
+        if self.on_key or self._path == ["payload"]:  # extracting `payload` only unwraps JSON that has a schema
             return forms
         return Deletes.TOMBSTONE if forms and self._path == ["after"] else forms & Deletes.TOMBSTONE
 
@@ -87,6 +87,7 @@ class ExtractField(ReadsStructs, DataTransform):
         return data, schema
 
     def _is_flattened(self, fields: Collection[str]) -> bool:
+        """Return whether this is a log record that lacks the path's first name, so the path may be flattened."""
         return self._path[0] not in fields and is_log_value(self, fields)
 
 
@@ -188,7 +189,7 @@ class SetSchemaMetadata(ReadsStructs):
         changes = {"name": self.name, "version": self.version}
         changes = {attribute: value for attribute, value in changes.items() if value is not None}
         if not changes:
-            raise BadSettings({"schema.name": "set it, schema.version or both"})
+            raise BadSettings({"schema.name": "set schema.name, schema.version or both"})
         self._schemas = SchemaCache(lambda schema: structs.replace(schema, **changes))
         self._inferred = SchemaFitter()
 
@@ -199,7 +200,7 @@ class SetSchemaMetadata(ReadsStructs):
                 return record
             if record.offset is not None:
                 raise TransformFailed("the record has no schema; use a converter that reads one")
-            schema = self._inferred.shared(infer_schema(data))  # Kafka Connect's sources would give one
+            schema = self._inferred.shared(infer_schema(data))  # in Kafka Connect, the source would supply a schema
         if schema.type != "struct":
             raise TransformFailed(f"it needs a struct, but the schema has the type {schema.type}")
         if data is not None:

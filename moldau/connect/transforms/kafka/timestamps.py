@@ -70,6 +70,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
         return data, self._schemas.get(schema, *names)
 
     def _derive(self, schema: Schema, *names: str) -> Schema:
+        """Return the schema in which the named fields, or the whole value, have the target type."""
         if not self._name:
             return Schema(self._target, schema.optional)
         fields = dict(schema.fields)
@@ -82,7 +83,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
             raise TransformFailed(f"{self._name or 'it'} is of type {schema.type}, not a time, a string or an int64")
 
     def _in_own_unit(self, value: Any, schema: Schema) -> Any:
-        """Convert a captured numeric timestamp to a datetime if its schema has another unit than the setting.
+        """Convert a captured numeric timestamp to a datetime if its schema's unit differs from `unix.precision`.
 
         The schema takes precedence, because a column's unit changes when its precision is altered.
         """

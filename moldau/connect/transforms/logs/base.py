@@ -21,7 +21,7 @@ class LogTransform(Transform):
     """A transform with expressions or patterns, and with settings whose names the user chooses."""
 
     timeout_ms = timeout_setting()
-    prefixes: ClassVar[tuple[str, ...]] = ()  # of the settings that are in `named`
+    prefixes: ClassVar[tuple[str, ...]] = ()  # settings with these prefixes are collected in `named`
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
         fixed = declared(type(self))

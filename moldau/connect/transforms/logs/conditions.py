@@ -61,14 +61,14 @@ class Drop(Keep):
 class Route(LogTransform):
     """Sends records to a topic that may depend on their fields.
 
-    A record keeps its topic if an expression in `topic` is null or empty, if the name is invalid, if the data would
-    begin the name with `_`, or if `max.topics` is reached. Such records are counted as `unrouted`. For several routes,
-    use several transforms. The last match wins.
+    A record keeps its topic if an expression in `topic` is null or empty, if the new name is invalid, or if
+    `max.topics` is reached. It also keeps its topic if an expression would put `_` at the start of the name. Such
+    records are counted as `unrouted`. For several routes, use several transforms. The last match wins.
     """
 
     topic = Setting("topic", str, doc="The new topic, with expressions in braces: logs-{namespace}.")
     condition = Setting("condition", str, None, doc="An expression that selects the records. By default all.")
-    copy = Setting("copy", bool, False, doc="Whether the record also goes to the topic that it had.")
+    copy = Setting("copy", bool, False, doc="Whether the record also goes to its original topic.")
     most_topics = Setting(
         "max.topics", int, 1000, least=1, doc="How many different topics one run of a task may choose."
     )

@@ -28,14 +28,14 @@ class Detector(NamedTuple):
     name: str
     find: Callable[[str], Spans]
     hints: Hints | None = None
-    shortest: int = 1  # no shorter text has a match
+    shortest: int = 1  # the minimum length of a match
     reads_escapes: bool = True  # whether it also searches the decoded forms of a text
     is_delimited: bool = False  # whether the text around a match decides where it ends
 
 
 def positions(content: bytes, part: bytes) -> Iterator[int]:
     """Yield each position of `part` in `content`, without overlaps."""
-    at = content.find(part[:1])  # a search for one byte is many times faster
+    at = content.find(part[:1])  # find the first byte first, because that search is many times faster
     while at >= 0 and (at := content.find(part, at)) >= 0:
         yield at
         at += len(part)
@@ -60,16 +60,17 @@ def _checked(pattern: str, length_of: Callable[[re.Match[str]], int]) -> Callabl
             at = match.start()
             if length := length_of(match):
                 yield at, at + length
-            at += 1  # another may begin inside it
+            at += 1  # advance by only one, because another match may begin inside this candidate
 
     return find
 
 
-# Logs are full of escapes: nginx writes a quote as \x22, rsyslog a line break as #012, and our sources write a byte
-# that is not UTF-8 as \xfc.
+# These patterns also accept escapes, which are common in logs. nginx writes a quote as \x22, rsyslog writes a line
+# break as #012, and Moldau's sources write a byte that is not UTF-8 as \xfc.
 AT_SIGN = re.compile(r"\\?@|%(?:25)?40|\\u0040|\\x40|&#(?:0?64|x40);")
 _MARKS = r"\u0300-\u036f\u0900-\u0963\u0981-\u0eff"  # accents and vowel signs, which \w lacks
-_CJK = r"[\u3040-\u30ff\u4e00-\u9fff\uac00-\ud7af]"  # their sentences have no space around an address
+# Chinese, Japanese and Korean characters, which may touch an email address without a space.
+_CJK = r"[\u3040-\u30ff\u4e00-\u9fff\uac00-\ud7af]"
 _DOMAIN = re.compile(
     rf"(?:(?>(?:[\w{_MARKS}-]|\\x[89a-f][0-9a-f]){{1,63}})\.){{1,12}}"
     rf"(xn--[\w-]{{1,59}}|[A-Za-z]{{2,63}}+(?={_CJK})|[^\W\d_](?:[^\W\d_]|[{_MARKS}]){{1,62}})"
@@ -79,7 +80,7 @@ _REVERSED_LOCAL_PART = re.compile(
     rf"""(?:[\w{_MARKS}.%+'-]|(?<=[89a-f]x)\\)*(?:[\w%+-]|(?<=[89a-f]x)\\)|"[^"]{{1,64}}\""""
 )
 _ESCAPE = re.compile(r"\\x[0-7][0-9A-Fa-f]|#0[0-3][0-7]")
-# getty@tty1.service, logo@2x.png
+# These endings are not top-level domains, so getty@tty1.service and logo@2x.png are not email addresses.
 _NO_DOMAINS = {"service", "socket", "slice", "scope", "timer", "mount", "png", "jpg", "jpeg", "gif", "svg", "webp"}
 
 
@@ -113,10 +114,11 @@ _CARD = (
     r"[2-6](?:(?<![0-9].)(?<![0-9]\..)"
     r"|(?<=%[0-9A-F]{2}.)|(?<=%25[0-9A-F]{2}.)|(?<=\\u[0-9a-fA-F]{4}.)|(?<=\\x[0-9a-fA-F]{2}.)|(?<=[#\\]0[0-7]{2}.))"
     r"[0-9]{3}(?:[0-9]{9,15}|(?:[ +-]|%20)[0-9]{4,6}(?:(?:[ +-]|%20)[0-9]{1,6}){1,3}"
-    # A rarer separator must be the same throughout, so that two decimal numbers are no candidate.
+    # A less common separator must be the same between all groups, so that two decimal numbers do not match.
     r"|([._\xa0\u2009-\u2014\u202f\u3000]|\\xa0|  | - )[0-9]{4,6}(?:\1[0-9]{1,6}){1,3})(?![0-9])"
 )
-# With % as a digit, groups that %20 separates are one long number.
+# Maps digits to "0" and separators to spaces. % counts as a digit, so that groups separated by %20 form one long
+# number.
 _OUTLINE = bytes.maketrans(b"%123456789+-._" + bytes(range(128, 256)), b"0" * 10 + b" " * 132)
 _LARGE_INTEGER = re.compile(rb"\xcf(?!\x00\x00[\x00-\x02])")
 _LARGE_FLOAT = _hints_by(rb"\xcb[\x42\x43]")
@@ -137,9 +139,10 @@ def _card_length(match: re.Match[str]) -> int:
             return 0
         text, (start, end) = match.string, match.span()
         around = (_HEXADECIMAL.match(side) for side in (text[max(0, start - 32) : start][::-1], text[end : end + 32]))
-        return 0 if end - start + sum(run.end() for run in around if run) >= 32 else end - start  # a hash or an id
+        # Digits within a run of 32 or more hexadecimal characters belong to a hash or an id.
+        return 0 if end - start + sum(run.end() for run in around if run) >= 32 else end - start
     digits, length = "", 0
-    for group in _GROUP.finditer(match[0]):  # an expiry date or a security code may follow
+    for group in _GROUP.finditer(match[0]):  # test after each group, because an expiry date or security code may follow
         digits += group[1] or ""
         if group[1] and len(digits) >= 13 and is_card(digits):
             length = group.end()
@@ -148,7 +151,7 @@ def _card_length(match: re.Match[str]) -> int:
 
 def _card_hints(content: bytes) -> Iterator[int]:
     """Yield positions in UTF-8 or MessagePack data where a card number may be."""
-    # No card begins with 1, but the timestamp in each value of JSON does.
+    # Skip JSON numbers that begin with 1. Every record has such a timestamp, and no card number begins with 1.
     outline = content.replace(b'":1', b'":x').translate(_OUTLINE)
     yield from positions(outline, b"0" * 13)
     # Without a third group, the digits are more likely a version or a fraction.
@@ -163,15 +166,15 @@ def _card_hints(content: bytes) -> Iterator[int]:
 
 
 _OCTET = r"(?:25[0-5]|2[0-4][0-9]|[01]?[0-9]?[0-9])"
-_PORT = r"\.[1-9][0-9]{1,4}(?!\.?[0-9])"  # as tcpdump and netstat write it
+_PORT = r"\.[1-9][0-9]{1,4}(?!\.?[0-9])"  # tcpdump and netstat append the port with a dot
 _IPV4 = rf"(?<![0-9])(?<![0-9]\.)(?:{_OCTET}\.){{3}}{_OCTET}(?:(?!\.?[0-9])|(?={_PORT}))"
 _IPV6 = r"(?<![0-9A-Za-z])(?:[0-9A-Fa-f]{0,4}:){2,8}(?:(?:[0-9]{1,3}\.){3}[0-9]{1,3}|[0-9A-Fa-f]{0,4})(?![0-9A-Za-z])"
 
 
 def _ipv6_length(match: re.Match[str]) -> int:
     """Return the length of the valid IPv6 address at the start of a candidate, or 0 if there is none."""
-    for text in (match[0], match[0].rpartition(":")[0]):  # a port or a colon may follow
-        # Neither a name such as Face::add, nor a fingerprint.
+    for text in (match[0], match[0].rpartition(":")[0]):  # also try without a trailing port or colon
+        # Exclude names such as Face::add, and fingerprints such as 12:ab:34:cd.
         if any(map(str.isdigit, text)) and ("::" in text or set(map(len, text.split(":"))) != {2}):
             try:
                 socket.inet_pton(socket.AF_INET6, text)
@@ -188,7 +191,7 @@ _LETTERS_AS_NUMBERS = {ord(" "): "", **{ord("A") + index: str(10 + index) for in
 def _iban_length(match: re.Match[str]) -> int:
     """Return the length of the valid IBAN at the start of a candidate, or 0 if there is none."""
     text = match[0]
-    while len(text) - text.count(" ") >= 15:  # a word in capitals may follow
+    while len(text) - text.count(" ") >= 15:  # drop trailing words one by one, because they may not belong to the IBAN
         if int((text[4:] + text[:4]).translate(_LETTERS_AS_NUMBERS)) % 97 == 1:
             return len(text)
         text = text.rpartition(" ")[0]

@@ -14,18 +14,20 @@ from moldau.connect.transforms.logs.detectors import Detector
 from moldau.connect.transforms.removal.assignments import Span
 from moldau.connect.transforms.removal.occurrences import MOST_LEVELS, TextForm
 
-# An ASCII character is decoded alone, so that a match does not take the escapes around it. Escaped quotes and
-# backslashes stay: they hide nothing, and they show where a secret ends.
+# Each escaped ASCII character is decoded separately, so that a match does not include neighbouring escapes. Quotes and
+# backslashes that are escaped by a backslash are not decoded, because they hide no data and show where a secret ends.
 _ESCAPE = re.compile(
     r"%[0-7][0-9a-fA-F]|%[89a-fA-F][0-9a-fA-F](?:%[89a-fA-F][0-9a-fA-F])*|#0[0-3][0-7]|\x1b\[[0-9;:]{0,32}[mK]"
     r"|\\(?:[nrt/]|x[0-7][0-9a-fA-F]|x[89a-fA-F][0-9a-fA-F](?:\\x[89a-fA-F][0-9a-fA-F])*"
     r"|u(?![dD][89a-fA-F])[0-9a-fA-F]{4})"
 )
-_PLUS = re.compile(r"\+(?<=\S.)(?=\S)(?![0-9]{2}:[0-9]{2})")  # a space in a URL's query; not the offset of a time
+# Matches a plus that stands for a space in a URL's query, but not the plus of a time zone offset.
+_PLUS = re.compile(r"\+(?<=\S.)(?=\S)(?![0-9]{2}:[0-9]{2})")
 _QUERY_ESCAPE = re.compile(f"{_ESCAPE.pattern}|{_PLUS.pattern}")
 _LONGEST_ESCAPE = len(r"\u0022")
 _PERCENT_ESCAPE = re.compile(rb"%[0-9a-fA-F]{2}")
-_PACKED_LENGTH = re.compile(rb"%(?:(?<=[\xc4\xd9]%)|(?<=[\xc5\xda][\x00-\x7f]%))")  # 37 in MessagePack; never UTF-8
+# Matches a MessagePack length byte of 37, which looks like "%". These byte sequences never occur in UTF-8.
+_PACKED_LENGTH = re.compile(rb"%(?:(?<=[\xc4\xd9]%)|(?<=[\xc5\xda][\x00-\x7f]%))")
 
 
 def decoded_forms(text: str) -> Sequence[TextForm]:

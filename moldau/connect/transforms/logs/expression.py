@@ -4,9 +4,9 @@
 finds a field with dots in its name, or else a nested field. `user` also finds an object that was flattened to
 `user.email`.
 
-With the field `severity` or a level's name, `<` and `>` use the order debug, info, warning, error, critical. `level`
-also finds fields such as `lvl` and `log.level`, or else the severity. Comparisons with `level` ignore case, and
-understand numbers and abbreviations.
+When `<` or `>` compares the field `severity` or a text such as 'warning', the order is debug, info, warning, error,
+critical. The name `level` also finds fields such as `lvl` and `log.level`, and falls back to the severity. Comparisons
+with `level` ignore case, and understand numbers and abbreviations.
 """
 
 from __future__ import annotations
@@ -77,7 +77,8 @@ class _LogCompiler(ExpressionCompiler):
                 return applied(operations.item_of, self.compile(node.value), self.compile(node.slice))
             case ast.Name() | ast.Attribute() | ast.Subscript():
                 return self._field(node)
-            case ast.BoolOp(op=ast.Or()):  # `or` supplies a default, which must not replace the text "false"
+            # Use Python's truth here: `or` supplies defaults, and a default must not replace the text "false".
+            case ast.BoolOp(op=ast.Or()):
                 return first_with_truth(list(map(self.compile, node.values)), True)
             case ast.BoolOp():
                 return first_with_truth(list(map(self.compile, node.values)), False, operations.is_true)
@@ -198,7 +199,10 @@ def _level_of(value: Any) -> Any:
 
 
 def _spelled_like(level: Any, wanted: Any) -> Any:
-    """Return `wanted`, a name or list of names, with each other spelling of `level` replaced by `level`."""
+    """Respell the level names in `wanted`, a name or a list, so that they can be compared with `level`.
+
+    For example, if `level` is "WARN", then "warning" becomes "WARN".
+    """
     return [as_level(name, level) for name in wanted] if type(wanted) is list else as_level(wanted, level)
 
 

@@ -52,8 +52,8 @@ class AddFields(LogTransform):
     """Adds fields: the setting `fields.NAME` gives a text, and `expressions.NAME` computes a value.
 
     An expression reads the record as it came in, and a null result adds nothing. A value that is only text becomes the
-    field `message`. A new dotted name goes into the structs that it begins with, as far as they exist. Otherwise the
-    name keeps its dots.
+    field `message`. A new field `a.b` is added inside the struct `a` if that struct exists. Otherwise its name keeps
+    the dot.
     """
 
     overwrite = Setting("overwrite", bool, True, doc="With false, only missing and null fields are set.")
@@ -117,7 +117,7 @@ class DropFields(MasksCopies):
         list[str],
         doc="Globs of the dotted names to remove, such as `kubernetes.labels.*`. Lists are searched too.",
     )
-    exceptions = Setting("except", list[str], [], doc="Globs of the fields that stay nevertheless.")
+    exceptions = Setting("except", list[str], [], doc="Globs of the fields to keep even if `fields` matches them.")
     removes_data = True
 
     def prepare(self) -> None:
@@ -149,7 +149,8 @@ class DropFields(MasksCopies):
             record.value = self._removal.without_copies(record, fields, kept, removed)
         if schema is not None:
             record.value_schema = self._schemas.get(schema, is_log)
-            # Whether a map stays depends on its keys, and a name may have been masked.
+            # Fit the schema to the actual value: with `except`, a map's keys decide whether the map stays, and masking
+            # may have changed a field's name.
             if (self._has_exceptions or record.value is not kept) and record.value is not None:
                 fields = complete_fields(record.value, record.value_schema) if record.value_schema.fields else None
                 if record.value is not kept:
@@ -187,7 +188,8 @@ class DropFields(MasksCopies):
             rest = self._without(fields, removed, is_log, prefix) if isinstance(fields, dict | list) else fields
             if rest == fields:
                 return data
-            return msgspec.Raw(msgspec.json.encode(rest)) if prefix else rest  # a nested one may be a string's JSON
+            # Encode nested raw JSON again, because its schema may declare it as a string.
+            return msgspec.Raw(msgspec.json.encode(rest)) if prefix else rest
         if not isinstance(data, dict):
             return data
         names = tuple(map(str, data))
@@ -237,7 +239,7 @@ class RenameFields(Transform):
         doc="Whether a field replaces one that has its new name. With false, such a record is rejected; in a log "
         "record, a parsed field with that name gets an underscore instead.",
     )
-    masks_copies = True  # later steps must still know a log record whose common fields have other names
+    masks_copies = True  # makes the chain track log records, which are unrecognizable once their fields are renamed
 
     def prepare(self) -> None:
         require_items(self.settings, "renames")
@@ -274,7 +276,8 @@ class RenameFields(Transform):
             if not self.overwrite and path_of(fields, new):
                 if new in COMMON or new not in fields or not may_hold_line(given):
                     raise TransformFailed(f"{old} cannot become {new}, which exists; overwrite=true replaces it")
-                set_aside(fields, new)  # a parser may gain a field with this name, which must not stop the task
+                # Keep both fields instead of failing, because a later parser version may add a field with this name.
+                set_aside(fields, new)
             target = place_for(fields, new)
             fields = with_field(fields, target, value)
             if schema is not None:

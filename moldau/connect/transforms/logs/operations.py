@@ -28,7 +28,7 @@ _NUMBER = re.compile(r"[-+]?(?:([0-9]{1,100})|(?:[0-9]{1,100}\.[0-9]{0,100}|\.?[
 _ISO_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _BOOLEANS = {"true": True, "false": False}
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-# A line that states no level is an ordinary one.
+# The order of severities. A line without a level (PLAIN) ranks as INFO.
 _RANKS = {
     severity.DEBUG: 0,
     severity.INFO: 1,
@@ -37,7 +37,7 @@ _RANKS = {
     severity.ERROR: 3,
     severity.CRITICAL: 4,
 }
-# Levels that share their severity with a more common one, and must not be taken for it.
+# These levels have the same severity as a more common level, but are not equal to it: "trace" is not "debug".
 _FINER_GRADES = {
     name: grade
     for grade in (
@@ -78,7 +78,9 @@ def as_text(value: Any) -> str | None:
 
 
 def is_true(value: Any) -> bool:
-    """Return a value's truth as in Python, except that the text "false" is false, as in logfmt and CSV."""
+    """Return a value's truth as in Python, but treat the text "false" as false, because logfmt and CSV have no
+    booleans.
+    """
     return bool(value) and not (type(value) is str and len(value) == 5 and value.lower() == "false")
 
 
@@ -112,11 +114,12 @@ def _alike(left: Any, right: Any) -> tuple[Any, Any]:
             return left, None
         if not isinstance(left, datetime):
             return left, right
-    elif type(left) is int and type(right) is str and _ISO_DATE.match(right):  # a log record's time is a number
+    # Log records hold times as epoch milliseconds.
+    elif type(left) is int and type(right) is str and _ISO_DATE.match(right):
         with suppress(ValueError):
             right = datetime.fromisoformat(right)
     left, right = as_number(left), as_number(right)
-    if {type(left), type(right)} == {Decimal, float}:  # 0.1 is written as a decimal number
+    if {type(left), type(right)} == {Decimal, float}:  # convert through text, so that 0.1 equals Decimal("0.1")
         return Decimal(str(left)), Decimal(str(right))
     return left, right
 
@@ -206,7 +209,8 @@ def _has_affix(method: Callable[[str, str], bool]) -> Binary:
     return has
 
 
-# By name, with the number of their arguments in an expression. `exists` gets a field as its owner and its name.
+# Each function's argument count and implementation, by name. The compiler turns the one argument of `exists` into two:
+# the containing value and the field's name.
 FUNCTIONS: dict[str, tuple[int, Callable[..., Any]]] = {
     "endswith": (2, _has_affix(str.endswith)),
     "exists": (1, lambda data, name: field_or_parts(data, name) is not None or path_of(data, name) is not None),

@@ -55,7 +55,7 @@ class Parse(ParserSettings, Transform):
         return self.value_parser(self.counts)
 
     def apply(self, record: Record) -> Record | None:
-        """Parse the configured field and add the result to the value. `on.failure` decides about other records."""
+        """Parse the configured field and add the result to the value. If that fails, apply `on.failure`."""
         if record.value is None:
             return record
         value = parsed(record.value)

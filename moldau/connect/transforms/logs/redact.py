@@ -74,7 +74,8 @@ class _KeyedHash:
         return f"[{name}:{self._digest(match)[:12].hex()}]"
 
     def number(self, match: str) -> int:
-        return 10**17 + int.from_bytes(self._digest(match)) % 10**17  # no card begins with 1
+        # The result begins with 1, so that it is never mistaken for a card number.
+        return 10**17 + int.from_bytes(self._digest(match)) % 10**17
 
     def _digest(self, match: str) -> bytes:
         return hmac.digest(self._key, match.encode(errors="surrogatepass"), "sha256")
@@ -110,7 +111,10 @@ class Redact(MasksCopies, LogTransform):
     )
     hash_secret = Setting("hash.secret", Secret, None, doc="For mode=hash: a secret of at least 16 characters.")
     keys = Setting(
-        "keys", bool, None, doc="Whether to redact record keys. By default with mode=hash, and those of log sources."
+        "keys",
+        bool,
+        None,
+        doc="Whether to redact record keys. By default, all keys with mode=hash, and otherwise only log sources' keys.",
     )
     headers = Setting("headers", bool, True, doc="Whether to redact the values of headers.")
     prefixes = ("regex.",)
@@ -122,13 +126,15 @@ class Redact(MasksCopies, LogTransform):
         self._is_exempt = glob_matcher(with_parts(self.exceptions, self._is_chosen if self.fields else bool))
         self._takes_all = not self.fields and not self.exceptions
         self.takes_json = self._takes_all and not self.named
-        # A mask would give different entities one key, and compaction or an upsert would then keep only one of them.
+        # By default, keys are redacted only with hashing. A mask would give different entities the same key, and
+        # compaction or an upsert would then keep only one of them.
         self._redacts_keys = self.mode == "hash" if self.keys is None else self.keys
         self._checks_keys = self.keys is None
         self._warnings = LogLimiter(logger)
         self._copies = self.copies
         self.named_fields += [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
-        # Lines are split between words, so only a pattern of several words can be in two pieces.
+        # Long lines are split between words. Only secrets and custom patterns are followed across pieces, because they
+        # may have several words.
         self._reads_across = bool(self.named) or "secret" in (self.patterns or ())
         self._split_lines = SplitLines(follows_keys="secret" in (self.patterns or ()))
         self._fitter = SchemaFitter()
@@ -179,7 +185,7 @@ class Redact(MasksCopies, LogTransform):
             return values, []
         is_encoded = isinstance(values, Texts) or (isinstance(values, JsonValues) and self._takes_all)
         result = list(values.utf8 if is_encoded and isinstance(values, Texts | JsonValues) else values)
-        # The shortcut does not look at the key, and a log record's key repeats a field.
+        # The `hinted_json` shortcut ignores the key, so it is used only if the key has nothing to redact.
         reads_hints = is_encoded and isinstance(values, JsonValues) and not self._reads_across
         reads_hints = reads_hints and not self._redactor.suspects([records.key])
         keys = []
@@ -210,7 +216,7 @@ class Redact(MasksCopies, LogTransform):
             record.value = self._value(self._continued(record, given))
             if self._redactor.matches and (fields := self._log_fields(_as_json(given))) is not None:
                 copies = self._copies_in(fields, self._matches())
-                record.value = copies.in_value("", record.value)  # a converter passed the record's JSON as text
+                record.value = copies.in_value("", record.value)  # the value is a log record's JSON, as text or bytes
                 self._redactor.found["copies_masked"] += copies.masked
             return
         clean = self._log_value(record, fields)
@@ -225,6 +231,7 @@ class Redact(MasksCopies, LogTransform):
         return not self._is_exempt(name) and (not self.fields or self._is_chosen(name))
 
     def _cut_word(self, word: str) -> str:
+        """Return the replacement for a word that was cut where a line was split."""
         return self._redactor.replacement("cut_word", word)
 
     def _log_fields(self, value: Any) -> dict[str, Any] | None:
@@ -314,7 +321,7 @@ class Redact(MasksCopies, LogTransform):
             if isinstance(value, list | tuple):
                 items = [redact(name, item) for item in value]
                 return value if all(new is old for new, old in zip(items, value, strict=True)) else items
-            # JSON that a source passed as it is may have a chosen field, so all of it is redacted.
+            # Raw JSON may contain a selected field, so redact all of it.
             has_fields = not is_chosen and isinstance(parsed(value), dict | list)
             return self._redactor.field(dotted, value) if is_chosen or has_fields else value
 
@@ -333,7 +340,8 @@ class Redact(MasksCopies, LogTransform):
         counts["keys_redacted" if self._redacts_keys else "keys_not_redacted"] += records
         if not self._redacts_keys and "key" not in self._warnings.logged:
             self._warnings.warn(
-                "Redact left a match in a record's key; set mode=hash, or keys to true or false", key="key"
+                "Redact left a match in a record's key; set mode=hash or keys=true, or allow it with keys=false",
+                key="key",
             )
         if self._redacts_keys and type(key) is str:
             self.redacted_keys[key] = clean
@@ -374,6 +382,7 @@ class Redact(MasksCopies, LogTransform):
 
 
 def _as_json(value: Any) -> msgspec.Raw | None:
+    """Return text or bytes that begin with "{" as raw JSON, and None for anything else."""
     if type(value) is str:
         value = value.encode(errors="replace")
     return msgspec.Raw(value) if type(value) is bytes and value.startswith(b"{") else None

@@ -27,14 +27,14 @@ from moldau.connect.transforms.logs.secrets import is_paired_secret, is_secret_n
 from moldau.connect.transforms.removal.copies import scalar_text, unused_name
 from moldau.connect.transforms.removal.occurrences import SearchedText
 
-_PACK = msgspec.msgpack.Encoder().encode  # unlike JSON, it has texts and bytes as they are
+_PACK = msgspec.msgpack.Encoder().encode  # unlike JSON, MessagePack does not escape texts and bytes
 _JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:)?|(-?[0-9][0-9.eE+-]*+)|[{}\[\]]', re.DOTALL)
 _ARRAY_ENDS = re.compile(r"\s*+\]")
-_BINARY = re.compile(r"[\x00-\x08\x0e-\x1a]")  # control characters that neither text nor its colors have
+_BINARY = re.compile(r"[\x00-\x08\x0e-\x1a]")  # these control characters indicate binary data
 _LEAST_CARD, _MOST_CARD = 4 * 10**12, 10**19
 _MOST_NAMES = 4096
-_CHUNK = 64  # values that are searched together; larger copies leave the cache and cause page faults
-_MOST_HINTS = 32  # each costs a pass over its value
+_CHUNK = 64  # the number of values searched at once; larger chunks cause cache misses and page faults
+_MOST_HINTS = 32  # limited, because checking a hint takes a pass over the whole value
 
 
 class Replacer(Protocol):
@@ -54,7 +54,7 @@ class Redactor:
     def __init__(self, detectors: Sequence[Detector], replacer: Replacer) -> None:
         self.found: Counter[str] = Counter()
         self.matches: list[tuple[str, str, str, bool]] = []  # detector, text, replacement, whether it is a number
-        self.secret_fields: list[str] = []  # the matches that only the name of their field revealed
+        self.secret_fields: list[str] = []  # the secrets that were recognized only by their field's name
         self.known_secrets: Sequence[str] = ()  # extra secrets to search for in every text
         self._detectors = detectors
         self._replacer = replacer
@@ -64,7 +64,11 @@ class Redactor:
         self._clean_names: set[str] = set()
 
     def suspects(self, values: Sequence[Any]) -> Mapping[int, Sequence[int]]:
-        """Quickly find the values that may have a match. Return the suspect positions, if known, by value index."""
+        """Quickly find the values that may have a match.
+
+        The result maps the index of each such value to the byte positions of possible matches. The positions are empty
+        if they are unknown.
+        """
         searches = [detector.hints for detector in self._detectors if detector.hints is not None]
         if len(searches) < len(self._detectors):
             return dict.fromkeys(range(len(values)), ())
@@ -76,7 +80,8 @@ class Redactor:
         for first in range(0, len(parts), _CHUNK):
             chunk = parts[first : first + _CHUNK]
             content = b"\n".join(chunk)
-            hints = [*positions(content, b"\\u"), *positions(content, b"\\x")]  # an escape can be any character
+            # Every escape counts as a hint, because it may stand for any character.
+            hints = [*positions(content, b"\\u"), *positions(content, b"\\x")]
             hints += positions(content, LAST_MARK.encode())
             for search in searches:
                 hints += search(content)
@@ -169,9 +174,9 @@ class Redactor:
         for start, negated_end, name, decoded in sorted(spans):
             if start >= at:
                 parts += (text[at:start], replacement := self.replacement(name, decoded))
-                if (written := text[start:-negated_end]) != decoded:  # a copy may have either form
+                if (written := text[start:-negated_end]) != decoded:  # note the escaped form too, to find its copies
                     self.matches.append((name, written, replacement, False))
-            at = max(at, -negated_end)  # a match that overlaps the previous one goes with it
+            at = max(at, -negated_end)  # overlapping matches share one replacement
         return "".join(parts) + text[at:]
 
     def replacement(self, name: str, match: str) -> str:
@@ -189,7 +194,7 @@ class Redactor:
         """Return (start, -end, detector name, decoded text) for each match. Sorting puts longer matches first."""
         forms = decoded_forms(text)
         detectors = [detector for detector in self._detectors if len(text) >= detector.shortest]
-        if not forms:  # the same, but faster
+        if not forms:  # a fast path for text without escapes
             return [
                 (start, -end, detector.name, text[start:end])
                 for detector in detectors
@@ -229,6 +234,7 @@ class Redactor:
         return type(name) is str and is_secret_name(name)
 
     def _secret(self, text: str) -> str:
+        """Return the replacement for a text that is entirely a secret, and remember the text."""
         if not text:
             return text
         self.secret_fields.append(text)
@@ -253,7 +259,8 @@ class Redactor:
         in_secret = [is_secret]  # for each open object and array
         previous: str | None = None  # the string before this one in its array
         opened: list[list[Any]] = []  # each open bracket, and the number of tokens in it
-        recent = deque(("", ""), maxlen=3)  # the last strings, for "name": "DB_PASSWORD", "value":
+        # The last three strings, to recognize {"name": "DB_PASSWORD", "value": ...}.
+        recent = deque(("", ""), maxlen=3)
 
         def redact(token: re.Match[str]) -> str:
             """Return one JSON token redacted, tracking whether the enclosing names mark it as a secret."""

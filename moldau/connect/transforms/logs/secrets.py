@@ -23,7 +23,7 @@ from moldau.connect.transforms.removal.assignments import QUOTE, Span, is_bare, 
 from moldau.connect.transforms.removal.names import owners
 
 _PASSWORDS = ("password", "passwd", "passphrase")
-# The short words must begin a name or a part of it: not bypass, or OLDPWD.
+# "pwd" and "pass" must begin a name or a part of a name, so that "bypass" and "OLDPWD" do not match.
 _WORDS = (
     r"(?i:(?:api|access|private|secret)[_-]?key|secret|token|authorization|cookie"
     r"|(?:password|passwd|passphrase)(?:[_-]?(?:confirmation|confirm|repeat|again|new|old)|[0-9])?)"
@@ -57,19 +57,20 @@ _COOKIE = r"""[^\s=;"']++(?:=(?:\\?"[^";\s]*+"|[^\s;"'\\]*+))?"""
 _COOKIES = re.compile(rf"{_COOKIE}(?:; *+{_COOKIE})*")
 _TO_SEMICOLON = re.compile(r"""[^;="'\n]{1,256}+(?=;)""")
 _REST_OF_LINE = re.compile(r"[^\n=:]*+(?=\n|\Z)")
-_WRAPPED = re.compile(  # as languages print an optional or secret value
+_WRAPPED = re.compile(  # a value in a wrapper, such as Some("x") or Optional[x]
     r"""[A-Z][\w.:]{0,63}+[(\[](?>(?:"[^"\n]{0,256}+"|'[^'\n]{0,256}+'|[^\n)\]]){0,256})[)\]]"""
 )
 _YAML_BLOCK = re.compile(r"[|>][+-]?[ \t]*+\r?\n([ \t]++)[^\n]*+(?>(?:\n++\1[^\n]*+)*)")
 _VALUE_OF_NAME = re.compile(rf"{QUOTE},\s{{0,64}}+{QUOTE}value{QUOTE}:\s{{0,64}}+")
 
-# The last group of each is the secret.
+# Patterns for secrets that have a recognizable form. In each pattern, the last group is the secret.
 _FORMS = [
     re.compile(form, re.ASCII | re.DOTALL)
     for form in (
         r"Bearer ([\w.~+/=-]{8,}+(?:%(?:2[BbFf]|3[Dd])[\w.~+/=-]*+)*)",
         r"://[^\s/:@]{0,256}+:([^\s/]{1,256})@",
-        r"""://[^\s/:@\[]{0,256}+:(?![0-9]*+[/?#])([^\s@"']{1,256}+)@""",  # a slash, unless it follows a port
+        # A URL's password that contains a slash. The lookahead excludes host:port/path.
+        r"""://[^\s/:@\[]{0,256}+:(?![0-9]*+[/?#])([^\s@"']{1,256}+)@""",
         r":([^\s@]{1,256}+)@tcp\(",  # the connection string of Go's MySQL driver
         r"AccountKey=([\w+/=]++)",
         r"""curl [^\n]{0,256}?(?<= )(?:-u|--user) ++["']?[^\s:]{1,256}+:([^\s"']++)""",
@@ -78,7 +79,7 @@ _FORMS = [
         r"|(?:gh[pousr]_|github_pat_|glpat-|xox[abprs]-|[sr]k_live_)[\w-]{16,}+)",
     )
 ]
-# In lower case, a text with a secret has one of these.
+# For a fast prefilter: every text with a secret contains one of these strings, after conversion to lower case.
 SIGNS = (
     *b"pass pwd secret token authorization cookie key identified bearer :// :\\ eyj akia asia".split(),
     *b"ghp_ gho_ ghu_ ghs_ ghr_ github_pat_ glpat- xox k_live_ @tcp(".split(),
@@ -111,7 +112,9 @@ def is_paired_secret(name: object, value: object, *, is_in_pair: bool) -> bool:
 def find_secrets(text: str) -> Iterator[Span]:
     """Yield the start and end of each secret."""
     yield from _secrets_in(text)
-    if "\x1b" in text:  # colour codes may surround a name and its sign; spaces keep the positions
+    # Search again without colour codes, which may separate a name from its value. Replacing them by spaces keeps the
+    # positions.
+    if "\x1b" in text:
         yield from _secrets_in(_COLOUR.sub(lambda code: " " * len(code[0]), text))
 
 
@@ -128,7 +131,7 @@ def _secrets_in(text: str) -> Iterator[Span]:
 
 @lru_cache(4096)
 def _is_secret_name(name: str) -> bool:
-    # PWD is the working directory.
+    # PWD is not a secret, because it names the working directory.
     return any(_NAME.search(part, max(0, len(part) - 32)) and part != "PWD" for part in (name, *owners(name)))
 
 
@@ -144,11 +147,12 @@ def _value_after(word: re.Match[str], text: str) -> Span | None:
         start, end = value_span(text, gap.end())
         is_in_pair = opening["tuple"] or (opening["nested"] and _PAIR_ENDS.match(text, end))
         return (start, end) if is_in_pair or not _LIKE_A_NAME.fullmatch(text, start, end) else None
-    if gap := _VALUE_OF_NAME.match(text, end):  # a variable of Kubernetes or ECS
+    if gap := _VALUE_OF_NAME.match(text, end):  # a {"name": ..., "value": ...} variable of Kubernetes or ECS
         return value_span(text, gap.end(), in_json=True)
     if _BEFORE_ELEMENT.search(before) and (element := _ELEMENT.match(text, end)):
         return element.span(element.lastindex or 0)
-    # SQL literals. Other words are excluded, because of messages such as: unexpected token '<'
+    # Accept SQL such as PASSWORD 'a' only after "password" and "secret". Other words would match messages such as:
+    # unexpected token '<'
     if (name == "secret" or name.startswith(_PASSWORDS)) and (gap := _BEFORE_LITERAL.match(text, end)):
         return value_span(text, gap.end())
     return None
@@ -158,7 +162,7 @@ def _assigned(word: str, before: str, sign: re.Match[str], text: str) -> Span | 
     """Return the span of the secret in an assignment such as `password=...`, or None if it is a false alarm."""
     name, start = word.lower(), sign.end()
     is_whole_word = not (sign["quote"] or before[-1:].isalnum() or before.endswith(("_", "-", ".")))
-    # The working directory in the log of sudo, and the results of tests.
+    # These are not secrets: "PWD=/home/ann" is the working directory in sudo's log, and "PASS: ..." is a test result.
     if is_whole_word and ((word == "PWD" and text.startswith("/", start)) or (name, sign["sign"]) == ("pass", ":")):
         return None
     if not is_bare(text, start):
@@ -172,7 +176,7 @@ def _assigned(word: str, before: str, sign: re.Match[str], text: str) -> Span | 
     if (credentials := _CREDENTIALS.match(text, start)) and (is_header or credentials["scheme"].lower() in _SCHEMES):
         after = credentials.end()
         return start, value_span(text, after)[1] if text[after - 1] == " " or is_bare(text, after) else after
-    # A connection string and a line of settings allow spaces without quotes.
+    # In a connection string or a line of a settings file, an unquoted secret may contain spaces.
     if before.rstrip().endswith(";") and (value := _TO_SEMICOLON.match(text, start)):
         return start, max(end, value.end())
     begins_line = len(before) < _LONGEST_NAME and _AT_LINE_START.search(before)

@@ -38,14 +38,15 @@ logger = logging.getLogger(__name__)
 
 _ENCODE = msgspec.json.Encoder(order="sorted").encode
 _EXCEPT = "An expression for the records that always pass, such as: severity >= 'error'."
-_LEAST_MS, _MOST_MS = 10**11, 10**14  # 1973 to 5138; a number outside is in another unit
+# Epoch milliseconds for the years 1973 to 5138. A number outside this range must be in another unit.
+_LEAST_MS, _MOST_MS = 10**11, 10**14
 
 
 def _digest(value: Any) -> bytes:
     """Return a 16-byte hash of a value, which is the same in every process."""
     try:
         content = _ENCODE(value)
-    except (TypeError, ValueError):  # such as half of a surrogate pair
+    except (TypeError, ValueError):  # JSON cannot encode the value, for example half of a surrogate pair
         content = ascii(value).encode()
     return blake2b(content, digest_size=16).digest()
 
@@ -75,8 +76,8 @@ class Sample(LogTransform):
         "rate.field",
         str,
         "sample_rate",
-        doc="The field that says how many records this one stands for, which is 1 for an exception. An integer in "
-        "that field is multiplied, with a warning; another value moves to the name with an underscore. Only "
+        doc="The field that says how many records this one stands for, which is 1 if `except` matches. If the "
+        "field already has an integer, it is multiplied, with a warning. Any other value moves to `NAME_`. Only "
         "structs get the field. If empty, none is added.",
     )
     most_keys = Setting(
@@ -84,8 +85,8 @@ class Sample(LogTransform):
         int,
         100_000,
         least=1,
-        doc="To tell identical values apart, a source counts the repetitions of this many values since the task's "
-        "start. A sink uses offsets.",
+        doc="How many distinct values a source remembers, so that it can sample their repetitions "
+        "independently. A sink uses offsets instead.",
     )
 
     def prepare(self) -> None:
@@ -108,7 +109,8 @@ class Sample(LogTransform):
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
         shared = Record(records.topic, None, records.key)
-        facts = [self._facts(value, shared) for value in records.values]  # this may raise, so it changes no state
+        # Evaluate all expressions before changing any state, because they may raise.
+        facts = [self._facts(value, shared) for value in records.values]
         rates = zip(records.values, starmap(self._rate_of, facts), strict=True)
         values = [self._noted(value, rate, shared) for value, rate in rates if rate is not None]
         self.counts["dropped"] += len(records) - len(values)
@@ -134,7 +136,7 @@ class Sample(LogTransform):
         """Return how many records a sampled record stands for, or None if it is to be dropped."""
         if digest is None:
             return before
-        if may_repeat:  # a source has no offset that tells identical lines apart
+        if may_repeat:  # a source has no offsets, so number identical lines to give them different hashes
             if len(self._repetitions) >= self._most_keys and digest not in self._repetitions:
                 self._repetitions.clear()
                 self._generation += 1
@@ -149,7 +151,7 @@ class Sample(LogTransform):
         if not self._field or not isinstance(fields := parsed(data), dict):
             return data
         schema = record.value_schema
-        if schema is not None and schema.type == "map":  # its values have one type
+        if schema is not None and schema.type == "map":  # the rate may not fit the map's value type
             return data
         fields = complete_fields(fields, schema).copy()
         if (before := fields.get(self._field)) is not None:
@@ -157,7 +159,8 @@ class Sample(LogTransform):
                 set_aside(fields, self._field)
             elif not self._warnings.logged:
                 self._warnings.warn(
-                    "Sample multiplies the field %s of its input; if that is data, set rate.field", self._field
+                    "Sample multiplies the field %s of its input; to avoid that, set rate.field",
+                    self._field,
                 )
         fields[self._field] = rate
         return fields
@@ -184,7 +187,7 @@ class _Windowed(LogTransform):
         int,
         100_000,
         least=1,
-        doc="How many records, or keys and windows, are remembered. The oldest is forgotten, so more records pass.",
+        doc="The maximum number of remembered entries. Beyond it the oldest is forgotten, so more records pass.",
     )
 
     def prepare(self) -> None:
@@ -193,7 +196,8 @@ class _Windowed(LogTransform):
         self._window_ms: int = self.settings["window.ms"]
         self._known: OrderedDict[Any, Any] = OrderedDict()
         self.now_s = time.time
-        self._times = TimestampParser(UTC, lambda: int(self.now_s() * 1000))  # only differences matter
+        # UTC works for any zone, because only differences between times matter.
+        self._times = TimestampParser(UTC, lambda: int(self.now_s() * 1000))
 
     @abstractmethod
     def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
@@ -253,7 +257,7 @@ class Deduplicate(_Windowed):
 
     def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
         if self.by is None:
-            if type(value) is dict and value.get("timestamp_missing"):  # the time of reading differs for equal lines
+            if type(value) is dict and value.get("timestamp_missing"):  # ignore the time of reading, which varies
                 data = value = value | {"timestamp": None}
             return _digest([record.topic, record.key, data if type(data) is bytes else value])
         identity = self._by(value, record)
@@ -264,7 +268,7 @@ class Deduplicate(_Windowed):
         time_ms = self.now_s() * 1000 if time_ms is None else time_ms
         place = None if record.offset is None else (record.topic, record.partition, record.offset)
         kept_ms, kept_place = self._known.get(identity, (math.inf, None))
-        # After a rebalance, a sink reads records again that it may not have written.
+        # A record that a sink reads again after a rebalance is not a duplicate, because it may not have been written.
         is_reread = place is not None and kept_place is not None and place[:2] == kept_place[:2] and place <= kept_place
         if abs(time_ms - kept_ms) < self._window_ms and not is_reread:
             return False
@@ -303,7 +307,7 @@ class Throttle(_Windowed):
 
     def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool:
         """Count the record in its key's time window, and return whether it is within the limit."""
-        if time_ms is None:  # judged by the current time, a backlog would look like a flood
+        if time_ms is None:  # let it pass, because using the current time would throttle a backlog
             self.counts["without_time"] += 1
             if not self._warnings.logged:
                 self._warnings.warn("Throttle passes records that have no time; set a parser, or clock=worker")

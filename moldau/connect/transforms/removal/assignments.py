@@ -11,9 +11,10 @@ Span = tuple[int, int]
 
 # A quote character: plain, escaped for nested JSON, or escaped as by nginx, .NET, URLs and HTML.
 QUOTE = r"""(?:\\{0,15}+["'`]|\\{1,8}+(?:x2[27]|u002[27])|%2[27]|&quot;)"""
-_OPENING_QUOTE = re.compile(rf"[bruEN]?({QUOTE})")  # with a prefix of Python or SQL
+_OPENING_QUOTE = re.compile(rf"[bruEN]?({QUOTE})")  # allows a string prefix of Python or SQL
 _IN_BRACKETS = re.compile(r'\\.|"(?:[^"\\]++|\\.)*("?)|[\[\]{}()]', re.DOTALL)
-# The next parameter of a URL and a closing quote end it. Any other & or quote may be a part of a password.
+# An unquoted value ends at whitespace, at a URL's next parameter, or at a closing quote. Any other & or quote may be
+# part of a password.
 _BARE = re.compile(r"""(?:[^\s&"'\\]++|&(?![\w.\[\]%-]{1,64}+=)|\\*+["'](?![\s,;:)\]}>]|\Z)|\\++(?!["']))*""")
 _BARE_IN_JSON = re.compile(r"[^\s,}\]]*+")
 _LONGEST_KEPT = 512

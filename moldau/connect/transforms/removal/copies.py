@@ -31,13 +31,13 @@ from moldau.connect.transforms.removal.names import NamedValues, json_text, json
 from moldau.connect.transforms.removal.occurrences import Mask, SearchedText, replaced, with_query_forms
 
 MASK = "[REDACTED]"
-COMPUTED = COMMON - {"message"}  # parsers compute these, so they neither have nor are copies
+COMPUTED = COMMON - {"message"}  # parsers compute these fields, so they are never searched or masked
 
 _MESSAGES = ("message", "rest")  # `rest` has the parts of a line that a parser has no field for
 _NO_VALUES = frozenset(("", "-", "null"))
 _SHORTEST_WORD, _SHORTEST_CODE, _SHORTEST_DISTINCTIVE = 3, 6, 12
 _FIELD_NAME = re.compile(r"[A-Za-z_][A-Za-z_.-]*+[0-9]{0,2}")
-_MOST_SIGNS = 64  # with more names, it is faster to read each text than to search it for them
+_MOST_SIGNS = 64  # with more names than this, the quick substring check is slower than a full search
 _NOTHING_NAMED = NamedValues(())
 
 
@@ -217,10 +217,11 @@ class Copies:
                 clean = self.replacement
             elif is_name:
                 clean = self._in_name(value)
-            elif value in self._distinctive and name not in self.kept:  # probably the removed field's former name
+            # Mask it, because this is probably the removed field under an earlier name.
+            elif value in self._distinctive and name not in self.kept:
                 clean = self._distinctive[value].replacement
                 self.masked += 1
-            else:  # the names of a message's own fields vary, such as msg and text
+            else:  # treat any string with a space as a message, because message fields have many names
                 clean = self.in_value(name if token[0] != '"' or " " not in value else "message", value)
             if clean != value:
                 self.masked += is_removed
@@ -233,7 +234,10 @@ class Copies:
 
     @cached_property
     def _emptied(self) -> set[str]:
-        """The JSON objects whose flattened fields were all removed. They are masked whole, as keys may be data too."""
+        """The names of the JSON objects whose flattened fields were all removed.
+
+        Such an object is masked as a whole, because its keys may be sensitive too.
+        """
         parents = {parent for name in self.names for parent in owners(name, is_log=False)}
         parents -= {parent for name in self.kept for parent in owners(str(name), is_log=False)}
         return {name for name in parents if not any(map(self.kept.__contains__, (name, *owners(name, is_log=False))))}

@@ -15,7 +15,7 @@ from typing import Any
 from moldau.connect.parsing.parsed_line import LAST_MARK
 from moldau.connect.transforms.removal.copies import unused_name
 
-# A word, and the groups of digits next to it, as in a card's number. It reads the same in a reversed text.
+# Matches a word and adjacent groups of digits, as in a card number. The pattern also works on reversed text.
 _EDGE = re.compile(r"[\w.%+@:'\\()-]{0,320}+(?: (?=\S{0,3}[0-9])[0-9A-Z()+-]{1,12}+(?!\w)){0,8}")
 
 

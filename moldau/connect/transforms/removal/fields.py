@@ -52,13 +52,16 @@ _encode = msgspec.json.Encoder().encode
 _MOST_WARNINGS = 20
 _LINES = frozenset(("message", UNPARSED))
 _IS_EQUAL = "has the same value"
-_MOST_COLUMNS = 64  # with more, a search of each record alone is faster
+_MOST_COLUMNS = 64  # with more removed fields than this, searching record by record is faster
 _LEVEL_FIELD = re.compile("level|lvl|severity|priority", re.IGNORECASE)
-# Their values name the workload, so the names of its pods, images and files contain them by design.
+# The values of Kubernetes labels are not searched for, because the names of pods, images and files are meant to contain
+# them.
 _KUBERNETES_LABEL = re.compile(r"(?:kubernetes|k8s)\.(?:\w+\.)?\w*labels(?:\.|$)")
-# With an underscore appended, each of these names is the line's own field, not a repetition.
+# The source sets these fields itself. A field such as `host_` is therefore the line's own `host`, and not a repetition
+# of the source's field.
 _SOURCE_FIELDS = COMMON.union(ORIGIN_FIELDS)
-_SHORTEST_NUMBER = 9  # shorter numbers are too often equal by chance, and their mask 0 would pass for data
+# A number with fewer digits is not masked: it is too often equal by chance, and its mask 0 would look like real data.
+_SHORTEST_NUMBER = 9
 
 
 class MasksCopies(Transform):
@@ -131,7 +134,10 @@ class FieldRemoval:
 
     @cached_property
     def _built_fields(self) -> set[str]:
-        """The fields that the user computed from dropped fields to keep their data, excluding copies of the line."""
+        """The fields that an earlier step computed from fields that this step drops.
+
+        The user evidently wants to keep their data. Fields that were computed from the whole line are not included.
+        """
         return {
             name
             for name, inputs in self._transform.earlier_inputs.items()
@@ -152,7 +158,7 @@ class FieldRemoval:
         for name in names:
             if type(name) is not str or not ("." in name or "_" in name):
                 continue
-            # The third field with one name gets an underscore and a number.
+            # Parsers name repeated fields `user`, `user_`, and then `user_` followed by a number.
             numbered = name.rstrip("0123456789")
             own = numbered if is_log and numbered[-1] == "_" and numbered in names else name
             may_repeat = is_log and name not in self._transform.later_fields
@@ -164,7 +170,7 @@ class FieldRemoval:
                 yield name
                 continue
             elif may_repeat and numbered[-1] == "_" and is_named(numbered[:-1]):
-                doubt = f"may be a second column named {numbered[:-1]}"  # or another one, such as address_2
+                doubt = f"may be a second column named {numbered[:-1]}"  # or an unrelated column, such as address_2
             else:
                 continue
             if self.is_on and not is_named(name) and not self._transform.keeps(name):
@@ -220,7 +226,7 @@ class FieldRemoval:
         kept, built = after, self._built_fields.intersection(after) if self._built_fields else ()
         copies = copies_without(())
         after = copies.in_fields(kept, built.__contains__ if built else None)
-        for name in built:  # it keeps only the values that it was built from
+        for name in built:  # in a computed field, mask all removed values except those it was computed from
             others = copies_without(self._transform.earlier_inputs[name])
             if (clean := others.in_value(name, kept[name])) is not kept[name]:
                 after = after | {name: clean}
@@ -264,14 +270,14 @@ class FieldRemoval:
         return SameKeyRecords(records.topic, records.key, results)
 
     def pair_names(self, removed: Iterable[str]) -> set[str]:
-        """Return substrings for a quick search: every `name=value` pair that must be masked has one in its name."""
+        """Return substrings for a fast prefilter. The name of every `name=value` pair to mask contains one of them."""
         return {*self.named.literals, *(name.rstrip("_").rpartition(".")[2] for name in self._with_former(removed))}
 
     def _searched_after_drop(self, removed: Sequence[tuple[str, Any]], after: dict[str, Any]) -> list[tuple[str, Any]]:
         """Return the dropped fields whose values must be searched for in the rest of the record.
 
-        A dropped message is left out, because the user keeps the fields that repeat it. Kubernetes labels are left out
-        too, and so is a value that equals a message which the user wants to keep.
+        Three kinds are not searched for: a dropped `message`, because the user keeps the fields parsed from it;
+        Kubernetes labels; and a value that equals a `message` that the user explicitly keeps.
         """
         former = self._transform.former_names
         removed = [(name, value) for name, value in removed if former.get(name, name) != "message"]

@@ -16,8 +16,9 @@ from moldau.connect.transforms.removal.assignments import QUOTE, Span, value_spa
 
 _PAIR = re.compile(rf"(?<![\w.@-])(?P<name>[\w.@-]{{1,256}}+)(?:=|(?P<quoted>{QUOTE})\s{{0,64}}+:\s{{0,64}}+)")
 _JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:\s*+)?|[{}\[\]]|[^\s,{}\[\]"]++', re.DOTALL)
-_LONGEST_NAME = 1024  # with longer ones, the work for all of a name's parents would be quadratic
-_ALL_VALUES = re.compile(r"(upstream_.+|.+\..+)_all")  # of nginx's upstreams, or of a repeated parameter of syslog
+_LONGEST_NAME = 1024  # names are truncated, because listing a name's parents takes quadratic time
+# The fields that list all values of an nginx upstream variable, or of a repeated syslog parameter.
+_ALL_VALUES = re.compile(r"(upstream_.+|.+\..+)_all")
 _WILDCARD = re.compile(r"[*?]|\[[^\]]*\]")
 
 
@@ -43,12 +44,12 @@ class NamedValues:
     """Finds the values of some fields in texts that were not parsed, such as the pieces of a long line."""
 
     def __init__(self, globs: Iterable[str], is_exception: Callable[[str], bool] | None = None) -> None:
-        # A glob such as * says nothing about a text: any pair in a sentence would match it.
+        # Globs without literal text, such as *, are not used, because they would match every pair in a text.
         self._globs = globs = list(globs)
         leaves = {glob: glob.removesuffix(".*").rpartition(".")[2] for glob in globs}
         literals = {glob: max(_WILDCARD.split(leaf), key=len) for glob, leaf in leaves.items()}
         usable = [glob for glob, literal in literals.items() if literal]
-        self.literals = frozenset(literals[glob] for glob in usable)  # a text with a match has one of them
+        self.literals = frozenset(literals[glob] for glob in usable)  # every matching text contains one of these
         self._matches = glob_matcher(usable)
         self._matches_leaf = glob_matcher([leaves[glob] for glob in usable])
         self._is_exception = is_exception
@@ -70,7 +71,7 @@ class NamedValues:
         position = 0
         while pair := _PAIR.search(text, position):
             name, position, in_json = pair["name"], pair.end(), pair["quoted"] is not None
-            # A fragment of JSON does not show which object a name is in.
+            # In JSON, the last part of a dotted name is enough, because a fragment does not show the enclosing objects.
             if name in also or self.selects(name) or (in_json and self._matches_leaf(name)):
                 start, position = value_span(text, position, in_json=in_json)
                 if start < position or position == len(text):

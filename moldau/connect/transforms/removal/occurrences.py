@@ -21,7 +21,7 @@ _ZEROS = re.compile(r"(?:\.0)?0*+")
 
 
 class SearchedText:
-    """A text and its decoded forms, which know the position of each character in the original."""
+    """Searches a text and its unescaped forms, and reports matches by their positions in the original text."""
 
     def __init__(self, text: str) -> None:
         self._forms = [TextForm(text)]
@@ -36,7 +36,7 @@ class SearchedText:
         return next(self.find(value), None) is not None
 
     def find(self, value: str, *, is_number: bool = False, within_words: bool = False) -> Iterator[Span]:
-        """Yield the spans of `value`. A number may have more zeros at its ends."""
+        """Yield the spans of `value`. With `is_number`, leading zeros and trailing decimal zeros are included."""
         for form in (*self._forms, self._query) if " " in value and "+" in self._url.text else self._forms:
             text, end = form.text, 0
             while (start := text.find(value, end)) >= 0:
@@ -69,7 +69,7 @@ class TextForm:
     def __init__(self, text: str, encoded: TextForm | None = None, changes: Sequence[tuple[Span, Span]] = ()) -> None:
         self.text = text
         self._encoded = encoded
-        self._changes = changes  # the span of each escape here, and in the encoded form
+        self._changes = changes  # for each escape, its span in this text and its span in the encoded text
         self._starts = [start for (start, _), _ in changes]
 
     def decoded(self, escapes: re.Pattern[str]) -> TextForm:
@@ -105,7 +105,7 @@ def with_query_forms(texts: Iterable[str]) -> Iterator[str]:
 
 
 def replaced(text: str, masks: Iterable[Mask]) -> tuple[str, int]:
-    """Return the text with the spans replaced, and their number. Spans that overlap become one."""
+    """Replace the spans in a text, merging overlaps. Return the new text and the number of replacements."""
     parts: list[str] = []
     done = 0
     for start, end, replacement in sorted(masks, key=lambda mask: (mask[0], -mask[1])):
@@ -117,8 +117,9 @@ def replaced(text: str, masks: Iterable[Mask]) -> tuple[str, int]:
 
 
 def _is_within_word(text: str, position: int) -> bool:
+    """Return whether `position` is between two letters or between two digits."""
     pair = text[position - 1 : position + 1] if position else ""
-    # Chinese and Japanese have no spaces between words.
+    # Chinese and Japanese have no spaces between words, so any position there counts as a word boundary.
     return len(pair) == 2 and (pair.isdigit() or (pair.isalpha() and max(pair) < "\u3000"))
 
 

@@ -22,6 +22,6 @@ def mask_origin_key(transform: Transform, record: Record, before: dict[str, Any]
             record.key = masked
             transform.masked_keys.add(masked)
             transform.counts["keys_redacted"] += 1
-            if record.headers:  # a checksum would reveal an address
+            if record.headers:  # update the header too, because its checksum could reveal the original key
                 record.headers = [log_header(masked) if header[0] == HEADER else header for header in record.headers]
             return

@@ -13,10 +13,12 @@ from collections.abc import Callable, Hashable, Iterable
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.removal.assignments import Span, abridged
 
-SHORTEST_PIECE = 1024  # in characters; record.max.bytes is at least 8192, and a line is split in halves
+# The minimum length in characters of any piece but the last. Pieces are longer than this, because record.max.bytes is
+# at least 8192 and lines are split in halves.
+SHORTEST_PIECE = 1024
 _SHORTEST_WITHOUT_BOUNDARY = 3500
 _BOUNDARIES = " \n\t,<>/"
-_CONTEXT = 160  # enough for the name before a value
+_CONTEXT = 160  # the characters kept before an unfinished value, enough to include its name
 _MOST_STREAMS = 4096
 _KEY_BEGINS = re.compile(r"-----BEGIN [A-Z ]{0,20}PRIVATE KEY")
 _KEY_CONTINUES = re.compile(r"\s*+(?:[A-Za-z0-9+/=]*+\s*+\Z|-----END |Proc-Type: |DEK-Info: )")
@@ -66,4 +68,5 @@ class SplitLines:
 
 
 def _stream(record: Record) -> Hashable:
+    """Return a key that identifies the file or sender of a record."""
     return record.topic, record.partition, hash(repr(record.key))

@@ -12,9 +12,9 @@ from operator import contains
 
 from moldau.connect.transforms.removal.pieces import SHORTEST_PIECE
 
-# An escape can be any character, and a name in quotes begins a pair.
+# A row with any of these is suspect: an escape can hide any character, and a quote can begin a name-value pair.
 _SIGNS = (b"\\", b"%", b"'", b"`", b"&quot;")
-_ABSENT = b"\xff"  # no JSON has it
+_ABSENT = b"\xff"  # a search text that never matches, because JSON cannot contain this byte
 
 
 def suspect_rows(contents: Sequence[bytes], columns: Iterable[Sequence[bytes]], names: Collection[str]) -> set[int]:
@@ -23,7 +23,8 @@ def suspect_rows(contents: Sequence[bytes], columns: Iterable[Sequence[bytes]], 
     `columns` holds, for each removed field, the bytes to search for in each row. `names` are the field names to look
     for in `name=value` pairs.
     """
-    suspects = {0}  # the first row may continue the last batch, and it triggers the step's warnings
+    # Always include the first row: it may continue a line of the previous batch, and it triggers the step's warnings.
+    suspects = {0}
     batch = b"".join(contents)
     for sign in _SIGNS:
         if sign[0] in batch:
@@ -37,7 +38,7 @@ def suspect_rows(contents: Sequence[bytes], columns: Iterable[Sequence[bytes]], 
         suspects.update(long_rows, (index + 1 for index in long_rows if index + 1 < len(contents)))
     for texts in columns:
         suspects.update(indexes(map((1).__lt__, map(bytes.count, contents, texts))))
-        if b"+" in batch and b" " in b"".join(texts):  # a space in a URL's query
+        if b"+" in batch and b" " in b"".join(texts):  # also search with + for spaces, as in a URL's query
             in_query = (text.replace(b" ", b"+") if b" " in text else _ABSENT for text in texts)
             suspects.update(indexes(map(contains, contents, in_query)))
     return suspects
@@ -63,5 +64,5 @@ def _searched_text(value: bytes) -> bytes:
     if value.startswith(b'"'):
         return value[1:-1]
     if value.startswith((b"[", b"{")):
-        return b""  # every row has it
+        return b""  # matches anything, so that a row with a removed list or object is always suspect
     return _ABSENT if value == b"null" else value.rstrip(b"0").rstrip(b".") if b"." in value else value

@@ -323,7 +323,7 @@ def test_the_offsets_of_a_group_that_is_as_far_are_not_advised(node: Node) -> No
     shutil.rmtree(node.directory / "data" / "lines-0")
     node.restore("data")
     node.produce(101, 102, 103)
-    assert "So would its group" in str(node.run_sink())
+    assert "Its group's offsets are also too high" in str(node.run_sink())
 
 
 def test_a_target_that_has_lost_its_offsets_is_reported(node: Node, sqlite: Target) -> None:
