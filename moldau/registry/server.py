@@ -103,7 +103,7 @@ class RegistryServer:
             json_depth_max=settings.json_depth_max,
         )
         scheme, port = "https" if tls else "http", self._listener.address.rpartition(":")[2]
-        self.url = f"{scheme}://{_bracketed(settings.host)}:{port}"  # where it listens
+        self.url = f"{scheme}://{_bracketed(settings.host)}:{port}"  # the URL of the listener
         if not settings.address:
             reached = socket.gethostname() if settings.host in ("0.0.0.0", "::", "") else settings.host
             self.leadership.address = f"{scheme}://{_bracketed(reached)}:{port}"

@@ -10,9 +10,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 DEFAULT_CONTEXT = "."
-GLOBAL_CONTEXT = ".__GLOBAL"  # its level and mode are the defaults of all contexts
+GLOBAL_CONTEXT = ".__GLOBAL"  # All contexts inherit their compatibility level and mode from this context.
 ANY_CONTEXT = ":*:"
-LENGTH_MAX = 16_384  # characters
+LENGTH_MAX = 16_384  # the maximum length of a subject name, in characters
 
 
 class QualifiedSubject(NamedTuple):

@@ -1,6 +1,7 @@
 """Reads and writes record keys and values, for connectors, stream programs, the CLI and the console.
 
-Import from the modules. None of them imports Protobuf or jsonschema before a schema needs it.
+Import names from the submodules, which are listed below. Protobuf and jsonschema are imported only when a schema needs
+them.
 
     formats.FORMATS, format_named(name)    every format by name
         .decode(data), .encode(value)      Python values; formats without a schema
@@ -27,6 +28,7 @@ For people (CLI and console), with JSON values in place of Python values:
     schema_decoder.SchemaDecoder(client).decode(data, headers)    never raises; reports problems
     wire_format.from_text(id, parsed_schema, text)                JSON text to a record
 
-Errors (`errors`): InvalidData is about one record. RegistryUnavailable means: repeat the call later, with the same
-record. A ConfigError, such as SchemaRejected, needs a person; skipping the record does not help.
+The module `errors` defines the exceptions. InvalidData means that one record is bad. After RegistryUnavailable, repeat
+the call later with the same record. A ConfigError, such as SchemaRejected, must be fixed by the user; skipping the
+record does not help.
 """

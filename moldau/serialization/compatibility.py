@@ -1,8 +1,8 @@
 """Explains why a registry rejected a schema as incompatible.
 
-Registries word their reasons differently, and some give none. This module therefore fetches the old version and
-compares the schemas itself. It falls back to the registry's messages if it finds no difference or may not read the
-compatibility level.
+Registries describe incompatibilities in different ways, and some give no reason. This module therefore fetches the old
+version and compares the schemas itself. It falls back to the registry's messages if it finds no difference or may not
+read the compatibility level.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def explain_rejection(
 
 
 def _compared(client: RegistryClient, subject: str, new: ParsedSchema, version: int | str | None) -> list[str]:
-    """Explain the conflicts between `new` and the newest checked version that is incompatible with it."""
+    """Compare `new` with the subject's versions, newest first, and explain the first incompatible version."""
     level, policy = client.compatibility(subject)
     versions = [version or "latest"] if version or not level.endswith("_TRANSITIVE") else client.versions(subject)
     for candidate in reversed(versions):

@@ -4,9 +4,11 @@ A copy keeps its schema id. Imported ids begin at 1 in every tenant, so such an 
 copy therefore gets the header `moldau.schema.origin`, such as `red-orders@TOPICID:KEYCRC:VALUECRC`. Readers pass this
 origin to the registry.
 
-The header includes the topic id, because the name of a shared topic can move to another tenant's topic. The CRC-32
-values keep the header from applying to a key or value that was changed later. A login without `describe-configs` on the
-cluster cannot tell shared topics from its own, and marks copies of both.
+The header includes the topic id, because the name of a shared topic can later be reused for another tenant's topic. The
+CRC-32 checksums let readers ignore the header if the key or value was changed after the copy.
+
+A login without `describe-configs` on the cluster cannot tell shared topics from its own. It therefore marks copies from
+all topics.
 """
 
 from __future__ import annotations
@@ -72,7 +74,7 @@ class OriginMarker:
             with BrokerPool(self._connection) as brokers:
                 return may_be_foreign(brokers, topic)
         except MoldauError:
-            return True  # a needless mark does less harm than none
+            return True  # an unnecessary header does less harm than a missing one
 
     def _look_up_origin(self, topic: str) -> str:
         """Return `TOPIC@ID` for the origin header, or "" if this login cannot see the topic."""
@@ -80,7 +82,7 @@ class OriginMarker:
             with BrokerPool(self._connection) as brokers:
                 return f"{topic}{TOPIC_ID_SEPARATOR}{describe_topic(brokers, topic).id}"
         except Unreachable:
-            return topic  # the name alone is right until a share's name is reused
+            return topic  # Fall back to the name, which is enough as long as it is not reused for another shared topic.
         except MoldauError:
             return ""
 

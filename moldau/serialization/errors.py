@@ -16,7 +16,7 @@ class InvalidData(MoldauError, ValueError):
 class RegistryUnavailable(MoldauError):
     """The schema registry has not given a usable response yet. The record is not at fault: repeat the call.
 
-    Before `retry_after_s` have passed, the call raises again without a request.
+    If the call is repeated within `retry_after_s` seconds, it fails again without contacting the registry.
     """
 
     def __init__(self, message: str, retry_after_s: float = 0.0) -> None:

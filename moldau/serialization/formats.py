@@ -51,7 +51,7 @@ class DataFormat:
     _to_json: Callable[[bytes], Any] = _needs_schema
     _from_text: Callable[[bytes], bytes] = _needs_schema
     schema_type: str = ""
-    is_structured: bool = False  # people read and type it as JSON, so a string has quotes
+    is_structured: bool = False  # If true, values are displayed and entered as JSON, so strings need quotes.
 
     def decode(self, data: bytes) -> Any:
         """Decode a key or value into a Python value."""
@@ -69,6 +69,7 @@ class DataFormat:
         return self._checked(self._from_text, text)
 
     def _checked(self, convert: Callable[[Any], _T], given: Any) -> _T:
+        """Call `convert` on a value, and turn any conversion error into InvalidData."""
         try:
             return convert(given)
         except _FAILURES as error:
@@ -76,6 +77,7 @@ class DataFormat:
 
 
 def _expect(value: Any, *kinds: type) -> Any:
+    """Return `value` if it has one of these types, or raise TypeError. A bool does not count as an int."""
     if not isinstance(value, kinds) or (isinstance(value, bool) and bool not in kinds):
         raise TypeError(f"expected {kinds[0].__name__}, got {excerpt(repr(value))}")
     return value
@@ -109,7 +111,7 @@ def _json_key(key: Any) -> str:
 
 def _encode_json(value: Any) -> bytes:
     data = msgspec.json.encode(value)
-    if b"null" in data:  # the encoder writes NaN and the infinities as null
+    if b"null" in data:  # The encoder silently writes NaN and the infinities as null, so check for them.
         check_finite(value)
     return data
 

@@ -3,8 +3,8 @@
 Captured tables write JSON columns as text, so `{"doc": "123"}` could mean the string "123" or the number 123. The
 header resolves this with a JSON array of field names. Records without such a field have no header.
 
-A string in a list, struct or map is named by a path, such as `/order/doc`. That is a JSON Pointer without the indexes
-of lists, in which `*` matches every key.
+A string in a list, struct or map is named by a path, such as `/order/doc`. The path is a JSON Pointer that omits list
+indexes. The segment `*` matches every key.
 """
 
 from __future__ import annotations
@@ -69,7 +69,8 @@ def marked_values(value: Any, headers: _Headers) -> list[Any]:
 def with_renamed_marks(headers: _Headers, before: dict[str, Any], marked: Sequence[Any], after: Any) -> _Headers:
     """Return the headers with `moldau.json.strings` updated for the fields that a transform has moved.
 
-    `marked` holds the values that the header named in `before`. They are found in `after` by object identity.
+    `before` and `after` are the record's value before and after the transform. `marked` holds the values that the
+    header named in `before`. They are found in `after` by object identity.
     """
     if not (names := _names(after, headers)):
         return headers
@@ -85,12 +86,14 @@ def with_renamed_marks(headers: _Headers, before: dict[str, Any], marked: Sequen
 
 
 def _names(value: Any, headers: _Headers) -> list[str]:
+    """Return the names and paths in the header `moldau.json.strings`, or [] if it is missing or does not apply."""
     if not headers or type(value) is not dict or (header := dict(headers).get(JSON_STRINGS_HEADER)) is None:
         return []
     return _NAMES.decode(header)
 
 
 def _keys(path: str) -> list[str]:
+    """Split a JSON Pointer into its unescaped keys."""
     return [key.replace("~1", "/").replace("~0", "~") for key in path.split("/")[1:]]
 
 
@@ -105,7 +108,8 @@ def _has_string(text: bytes | msgspec.Raw, keys: Sequence[str]) -> bool:
     """
     first = chr(memoryview(text)[0])
     if not keys:
-        return first != "{" and b'"' in bytes(text)  # a list of objects is marked needlessly, which changes no value
+        # This can also be true for a list of objects. Marking such a list is harmless.
+        return first != "{" and b'"' in bytes(text)
     if first == "[":
         return any(_has_string(item, keys) for item in _ITEMS.decode(text))
     return first == "{" and any(_has_string(field, keys[1:]) for field in _matching(_FIELDS.decode(text), keys[0]))

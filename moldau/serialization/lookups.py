@@ -24,9 +24,10 @@ logger = logging.getLogger("moldau.registry")
 
 BLOCK_S: Final = 2.0
 _POLL_S: Final = 0.1  # the retry delay for callers while a request is running
-_VERDICT_S: Final = 10.0  # how long a schema that is known to be missing needs no second check
-_MISSING: Final = (40401, 40402, 40403)  # subject, version, schema
-_FINAL: Final = (409, 413, 422)  # HTTP statuses that say that the request itself is wrong
+# For this long after a schema was confirmed missing, another "not found" response is believed without a second check.
+_VERDICT_S: Final = 10.0
+_MISSING: Final = (40401, 40402, 40403)  # the error codes for an unknown subject, version and schema
+_FINAL: Final = (409, 413, 422)  # These HTTP statuses mean that the request is invalid, so no other registry is tried.
 _NOTHING: Final = object()
 
 _T = TypeVar("_T")
@@ -46,7 +47,7 @@ class _Lookup:
 
     value: Any = _NOTHING
     error: Exception | None = None
-    valid_until_s: float = -math.inf  # of the error if there is one, else of the value
+    valid_until_s: float = -math.inf  # when the cached error or value expires
     failures: int = 0
     missing_since_s: float | None = None
     is_running: bool = False
@@ -63,7 +64,7 @@ class RegistryLookups:
         self, settings: SerializerSettings, clients: Sequence[RegistryClient], now_s: Callable[[], float]
     ) -> None:
         self._settings = settings
-        self._clients = list(clients)  # the one that responded last comes first
+        self._clients = list(clients)  # the registry that responded most recently is tried first
         self._now_s = now_s
         self._lookups: OrderedDict[Hashable, _Lookup] = OrderedDict()
         self._lock = threading.Lock()
@@ -106,7 +107,7 @@ class RegistryLookups:
             client.close()
 
     def _add(self, key: Hashable) -> _Lookup:
-        # Writing with one schema takes up to three lookups, which must not evict each other.
+        # The cache has three entries per schema, because writing with one schema needs up to three lookups.
         if len(self._lookups) >= self._settings.cache_size * 3 + 16:
             self._lookups.popitem(last=False)
         return self._lookups.setdefault(key, _Lookup())
@@ -123,6 +124,7 @@ class RegistryLookups:
         raise error.with_traceback(None)
 
     def _run(self, lookup: _Lookup, request: Callable[[RegistryClient], Any], ttl_s: float) -> None:
+        """Run a request in the background thread, store its outcome in `lookup`, and wake the waiting callers."""
         value, error = _NOTHING, None
         try:
             value = self._with_failover(request)
@@ -144,7 +146,8 @@ class RegistryLookups:
             self.problem = str(error)
             ttl_s = min(settings.retry_wait_ms << min(lookup.failures, 30), settings.retry_wait_max_ms) / 1000
             lookup.failures += 1
-            lookup.missing_since_s = None  # a registry that has just restarted may lag again
+            # Forget an earlier "not found", because a registry that has just restarted may be lagging.
+            lookup.missing_since_s = None
         else:
             if lookup.failures:
                 logger.info("the schema registry is available again")
@@ -154,8 +157,8 @@ class RegistryLookups:
             else:
                 ttl_s = settings.recheck_ms / 1000
         if isinstance(error, SchemaNotFound):
-            # A follower may lag behind the newest registration, so a miss is checked twice. A miss from long ago does
-            # not count as the first check.
+            # Believe "not found" only after a second request, because a follower may lag behind the newest
+            # registration. If the previous "not found" is old, start again with two requests.
             is_outdated = isinstance(lookup.error, SchemaNotFound) and now_s > lookup.valid_until_s + _VERDICT_S
             if lookup.missing_since_s is None or is_outdated:
                 lookup.missing_since_s = now_s
@@ -166,7 +169,8 @@ class RegistryLookups:
     def _with_failover(self, request: Callable[[RegistryClient], Any]) -> Any:
         """Send the request to each registry in turn, and return the first successful result.
 
-        Raise SchemaNotFound only if all registries report a miss, because one that is down may have the schema.
+        Raise SchemaNotFound only if every registry responds with "not found", because an unreachable registry may have
+        the schema.
         """
         problems: list[str] = []
         missing = None
@@ -195,6 +199,7 @@ class RegistryLookups:
 
 
 def _described(client: RegistryClient, error: RegistryRejected) -> str:
+    """Return the message for a registry's error response, with advice if the login failed."""
     text = f"the schema registry at {client.url} responded with HTTP {error.status}: {error}"
     if error.status == 401:
         return f"{text}; check basic.auth.user.info (an inherited login is sent only over https or to this machine)"

@@ -18,8 +18,8 @@ from moldau.serialization.schemas import ParsedSchema
 from moldau.serialization.schemas.avro.codec import is_unambiguous
 from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
 
-# An event store copies keys and fields to places that masking rules do not name: its internal records, and these parts
-# of events.
+# An event store copies keys and fields to places that masking rules do not name, so these places need masking too. They
+# are its internal records, two event headers and the envelope for personal data.
 STORE_PREFIXES = (RECEIPT_PREFIX, "moldau.forgotten.")
 STREAM_HEADERS = ("moldau.metadata", "moldau.expect")
 PERSONAL_ENVELOPE = "moldau.personal"
@@ -28,9 +28,9 @@ PERSONAL_ENVELOPE = "moldau.personal"
 class FieldPaths:
     """Collects from schemas the alternative names under which masking rules must find a field.
 
-    `synonyms` maps each name of a renamed field or record, at any depth, to all its names. `branches` has the type
-    names that wrap records, arrays and maps in the JSON form of an Avro union. `check` is called between registry
-    requests, and may raise to cancel them.
+    `synonyms` maps each name of a renamed field or record to the set of all names that it has had. `branches` holds the
+    type names that appear as wrappers in the JSON form of Avro unions, as in {TYPE_NAME: VALUE}. `check` is called
+    between registry requests, and may raise to cancel them.
     """
 
     def __init__(self, subject: str = "", check: Callable[[], None] = lambda: None) -> None:
@@ -126,14 +126,14 @@ def masked_by_all_paths(value: Any, mask: Callable[[Any], Any], type_names: Coll
         return None
     if type_names:
         value = _rewrapped(masked_by_all_paths(_unwrapped(value, type_names), mask), value, type_names)
-    # The rows come first, because the mask may hide what identifies their envelope.
+    # Mask the inner rows first. Masking the whole value could hide the fields by which the envelope is recognized.
     if rows := ("payload",) if is_wrapped(value) else ("before", "after") if is_envelope(value) else ():
         value = value | {name: masked_by_all_paths(value[name], mask) for name in rows if name in value}
     return mask(value)
 
 
 def _unwrapped(value: Any, type_names: Container[str]) -> Any:
-    """Return a copy in which each {TYPE_NAME: INNER} is only INNER."""
+    """Return a copy of a value with each wrapper {TYPE_NAME: INNER} replaced by INNER."""
     if name := _wrapper(value, type_names):
         return _unwrapped(value[name], type_names)
     if type(value) is dict:

@@ -153,7 +153,8 @@ class RegistryClient:
     def schema(self, schema_id: int, *, subject: str = "", form: str = "", topic: str = "") -> RegisteredSchema:
         """Fetch a schema by its id. `form` is sent as the API's `format` parameter.
 
-        `topic` is the record's topic, from which Moldau's registry finds the id's tenant. Other registries ignore it.
+        `topic` is the record's topic. Moldau's registry uses it to find the tenant that the id belongs to. Other
+        registries ignore it.
         """
         query = _query(subject=subject, format=form, topic=topic)
         response = self.request("GET", f"/schemas/ids/{schema_id}", query=query)
@@ -187,7 +188,7 @@ class RegistryClient:
         normalize: bool = False,
         migration: bool = False,
     ) -> int:
-        """Register the schema under `subject` unless it already is, and return its id.
+        """Register the schema under `subject` if necessary, and return its id.
 
         With `migration`, Moldau's registry checks compatibility only if a level was set. Other registries ignore it.
         """
@@ -343,6 +344,7 @@ def _body(text: str, kind: str, references: Sequence[SchemaReference]) -> dict[s
 
 
 def _query(**options: str | bool) -> dict[str, str]:
+    """Convert options to query parameters, leaving out the empty and false options."""
     return {name: "true" if value is True else str(value) for name, value in options.items() if value}
 
 

@@ -1,10 +1,13 @@
-"""Defines the header `moldau.repeated`, for captured records that no change or user request caused.
+"""Defines the header `moldau.repeated`, which marks records that a capture connector sends on its own.
+
+Such a record does not come from a database change or from a user's request.
 
 These records are for consumers that keep one row per key. A consumer that appends, counts or acts on each record must
 skip them.
 """
 
 REPEATED_HEADER = "moldau.repeated"
-REPEATED_TABLE = (REPEATED_HEADER, b"table")  # a row of a table that is read again
-REPEATED_ROW = (REPEATED_HEADER, b"row")  # one row, to show the table's columns or to end a snapshot
-CARRIER = (REPEATED_HEADER, b"empty")  # no row at all: it only says that the table is empty
+REPEATED_TABLE = (REPEATED_HEADER, b"table")  # The record is a row of a table that is being read again.
+# The record repeats a single row, to show the table's columns or to end a snapshot.
+REPEATED_ROW = (REPEATED_HEADER, b"row")
+CARRIER = (REPEATED_HEADER, b"empty")  # The record has no row. It only says that the table is empty.

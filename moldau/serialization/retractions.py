@@ -1,4 +1,7 @@
-"""Defines the header with which a stream program retracts an earlier result of equal key and value."""
+"""Defines the header that marks a retraction.
+
+A stream program writes a retraction to cancel an earlier result that has the same key and value.
+"""
 
 from __future__ import annotations
 

@@ -1,10 +1,11 @@
 """Caches a registry's schemas for serializers: by id for reading, and by subject for writing.
 
-Records with cached schemas keep flowing during an outage, even if a cached latest version has expired. Requests run in
-the background and block a caller for about two seconds at most, so that it stays in its consumer group.
+While the registry is down, records with cached schemas are still processed, even if the cache entry has expired.
+Requests run in the background and block a caller for about two seconds at most, so that the caller stays in its
+consumer group.
 
 An unknown id is checked again after `missing.schema.recheck.ms`, because a follower of the registry may lag. The record
-counts as bad only when every address confirms that the id is unknown.
+counts as bad only when every configured registry confirms that the id is unknown.
 """
 
 from __future__ import annotations
@@ -88,7 +89,8 @@ class SchemaCache:
         self._follows_migrations = follows_migrations
         self.settings = settings
         self._lookups = RegistryLookups(settings, clients or settings.clients(), now_s)
-        self._fresh_reads = 0  # in the cache key, so that a fresh read never gets an expired result
+        # Counts the reads with `fresh=True`. The count is part of their cache key, so each one sends a new request.
+        self._fresh_reads = 0
         self._own = lru_cache(settings.cache_size)(self._parse_own)
         self._check: Callable[..., CachedSchema] = lru_cache(settings.cache_size)(_check_compatible)
 
@@ -139,7 +141,7 @@ class SchemaCache:
             raise SchemaRejected(f"subject {subject} has no schema to use: {error}") from None
 
     def latest_if_any(self, subject: str, topic: str = "", *, fresh: bool = False) -> CachedSchema | None:
-        """Return a subject's latest schema, or None at once if it has none.
+        """Return a subject's latest schema, or None if it has none. A missing subject is not checked twice.
 
         The result does not expire. `fresh` bypasses the cache.
         """
@@ -191,7 +193,8 @@ class SchemaCache:
             )
         schema_id = self._id_of(subject, kind, text, references)
         if kind == "AVRO" and not references:
-            # Registering cannot change Avro's encoding, and a writer need not have the right to read schemas.
+            # Use the local text instead of fetching the schema, because the writer may lack permission to read schemas.
+            # This is safe because registration cannot change how Avro data is encoded.
             return CachedSchema(schema_id, RegisteredSchema(schema_id, kind, text), ())
         return self._existing(schema_id, topic)
 
@@ -236,7 +239,9 @@ class SchemaCache:
                     error.status, error.code, why if error.status == INCOMPATIBLE else str(error)
                 ) from None
             logger.warning(
-                "%s changed incompatibly with its table; update readers with an older schema: %s", subject, why
+                "%s changed incompatibly because its table changed; update readers that use an older schema: %s",
+                subject,
+                why,
             )
             return schema_id
 
@@ -288,7 +293,7 @@ def _check_compatible(
     if reasons:
         raise SchemaRejected(
             f"schema {chosen.id} cannot read the values to write: {'; '.join(reasons)}. "
-            f"{setting}.compatibility.strict=false checks each value instead"
+            f"Set {setting}.compatibility.strict=false to check each value instead"
         )
     return chosen
 

@@ -27,10 +27,10 @@ from moldau.serialization.wire_format import TOPIC_SEPARATOR, Headers, frame, sc
 
 logger = logging.getLogger("moldau.registry")
 
-SCHEMAS_MAX = 1000  # in the cache
-RETRY_S = 5.0  # before an unreachable registry is tried again
-UNKNOWN_S = 60.0  # before an unknown id is looked up again
-REFERENCES_MAX = 1000  # of one schema, including transitive ones
+SCHEMAS_MAX = 1000  # the maximum number of cached schemas
+RETRY_S = 5.0  # the delay before an unreachable registry is tried again
+UNKNOWN_S = 60.0  # the delay before an unknown id is looked up again
+REFERENCES_MAX = 1000  # the maximum number of direct and indirect references of one schema
 
 
 class DecodedValue(NamedTuple):

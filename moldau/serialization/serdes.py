@@ -20,7 +20,7 @@ from moldau.serialization.wire_format import ID_BYTES, TOPIC_SEPARATOR, Headers,
 
 class TypedValue(NamedTuple):
     value: Any
-    schema: CachedSchema  # the writer's
+    schema: CachedSchema  # the schema that the value was written with
     message_name: str  # the full name of a Protobuf message; empty for the other formats
 
 
@@ -57,7 +57,7 @@ class RegistryDeserializer:
             try:
                 return reader(data, ID_BYTES)
             except SchemaError:
-                pass  # `read` fails again, with a better message
+                pass  # fall through to `read`, which raises the error with a better message
         return self.read(data, headers).value
 
     def read(self, data: bytes, headers: Headers | None = None) -> TypedValue:
@@ -78,6 +78,7 @@ class RegistryDeserializer:
 
     @property
     def _what(self) -> str:
+        """A phrase such as "the key in orders", for error messages."""
         topic = self.topic.partition(TOPIC_SEPARATOR)[0]
         return ("the key" if self.is_key else "the value") + (f" in {topic}" if topic else "")
 

@@ -1,6 +1,6 @@
 """Parses the settings of Confluent's serializers, and creates registry clients from them.
 
-A setting is an error if it is unknown or unsupported, or if another setting leaves it without effect.
+A setting is rejected if it is unknown or unsupported, or if it has no effect because of another setting.
 
 The Kafka client's SASL login is a secret, so it is sent to the registry in only two cases:
 
@@ -36,8 +36,8 @@ TOPIC, RECORD, TOPIC_RECORD = "TopicNameStrategy", "RecordNameStrategy", "TopicR
 _OWN_PREFIX: Final = "schema.registry."  # Confluent's clients accept their settings with or without this prefix
 _SSL: Final = "schema.registry.ssl."
 _STRATEGY_PACKAGE: Final = "io.confluent.kafka.serializers.subject."
-# Prefixes of Confluent's other settings. They count as serializer settings, so that they are rejected with the right
-# message.
+# Prefixes of Confluent's other serializer settings. Recognizing them lets the error say that such a setting is
+# unsupported.
 _PREFIXES: Final = (
     *(_OWN_PREFIX, "basic.auth.", "bearer.auth.", "rule.", "use.latest.", "latest.cache.", "specific.avro."),
     *("specific.protobuf.", "context.name.", "reference.subject.", "key.schema.id.", "value.schema.id."),
@@ -50,7 +50,7 @@ def _strategy_problem(name: str) -> str | None:
     return f"the strategies are {TOPIC}, {RECORD} and {TOPIC_RECORD}"
 
 
-@dataclass(frozen=True, slots=True, repr=False)  # a repr would show passwords
+@dataclass(frozen=True, slots=True, repr=False)  # no repr, because it would show passwords
 class SerializerSettings:
     """The settings for a schema registry and its serializers. Create them with `parse`."""
 
@@ -86,7 +86,7 @@ class SerializerSettings:
         "http.read.timeout.ms", 60_000, at_least=1, at_most=INT_MAX, doc="The longest wait for a response."
     )
     retry_wait_ms: int = option(
-        "retries.wait.ms", 1000, at_least=1, at_most=INT_MAX, doc="The first delay after a failed request. It doubles."
+        "retries.wait.ms", 1000, at_least=1, at_most=INT_MAX, doc="The first retry delay. It doubles with each failure."
     )
     retry_wait_max_ms: int = option(
         "retries.max.wait.ms", 20_000, at_least=1, at_most=INT_MAX, doc="The longest delay between requests."
@@ -96,12 +96,12 @@ class SerializerSettings:
         2000,
         at_least=0,
         at_most=INT_MAX,
-        doc="How long a schema must stay unknown to the registry before that is an error. Moldau's own setting.",
+        doc="The delay before an unknown schema is requested again. A second miss is an error. Moldau only.",
     )
     auto_register: bool = option(
         "auto.register.schemas", True, doc="Register the writer's schema. If false, it must be registered already."
     )
-    normalize: bool = option("normalize.schemas", False, doc="Normalize schemas to register or look up.")
+    normalize: bool = option("normalize.schemas", False, doc="Normalize schemas when registering or looking them up.")
     use_latest: bool = option(
         "use.latest.version", False, doc="Write with the subject's latest version. Needs `auto.register.schemas=false`."
     )
@@ -113,10 +113,10 @@ class SerializerSettings:
         doc="Write with the schema of this id. Needs `auto.register.schemas=false`.",
     )
     latest_strict: bool = option(
-        "latest.compatibility.strict", True, doc="The latest version must be able to read the writer's own schema."
+        "latest.compatibility.strict", True, doc="Require the latest version to be compatible with the writer's schema."
     )
     id_strict: bool = option(
-        "id.compatibility.strict", True, doc="The schema of `use.schema.id` must be able to read the writer's own."
+        "id.compatibility.strict", True, doc="Require `use.schema.id` to be compatible with the writer's schema."
     )
     latest_ttl_s: int = option(
         "latest.cache.ttl.sec",
@@ -129,10 +129,13 @@ class SerializerSettings:
         "key.subject.name.strategy",
         TOPIC,
         check=_strategy_problem,
-        doc=f"The subject of keys: `{TOPIC}`, `{RECORD}` or `{TOPIC_RECORD}`, or the full name of the Java class.",
+        doc=f"How to name key subjects: `{TOPIC}`, `{RECORD}` or `{TOPIC_RECORD}`, or the full name of the Java class.",
     )
     value_strategy: str = option(
-        "value.subject.name.strategy", TOPIC, check=_strategy_problem, doc="The subject of values, as for keys."
+        "value.subject.name.strategy",
+        TOPIC,
+        check=_strategy_problem,
+        doc="How to name value subjects, with the same choices as for keys.",
     )
     cache_size: int = option(
         "max.schemas.per.subject", 1000, at_least=1, at_most=INT_MAX, doc="The number of schemas that are cached."
@@ -140,7 +143,7 @@ class SerializerSettings:
     validate_json: bool = option(
         "json.fail.invalid.schema", False, doc="Validate every JSON value that is read or written against its schema."
     )
-    # The Kafka client's CA settings; all of its settings if its login is inherited too.
+    # The settings taken from the Kafka client. These are only its CA settings, unless its login is inherited too.
     inherited: Mapping[str, str] = field(default_factory=dict, hash=False)
 
     @classmethod
@@ -152,8 +155,9 @@ class SerializerSettings:
     ) -> Self:
         """Parse and validate serializer settings. Raise ConfigError if they are invalid or name no registry.
 
-        `client_settings` are the Kafka client's settings, with librdkafka's names. Their CAs are inherited. Their login
-        is inherited only for the registry in MOLDAU_REGISTRY, or if the credentials source asks for it.
+        `client_settings` are the Kafka client's settings, with librdkafka's names. The client's CAs are always
+        inherited. Its login is inherited only for the registry in MOLDAU_REGISTRY, or if the credentials source asks
+        for it.
         """
         texts = dict(_renamed(key, _text(value)) for key, value in given.items() if value is not None)
         for key in _STORE_TYPES:
@@ -163,7 +167,8 @@ class SerializerSettings:
         changes: dict[str, Any] = {}
         if not parsed.urls:
             changes["urls"] = options.parse_value(environ.get(REGISTRY_VARIABLE, ""), tuple, "LIST")
-        # A login is a secret, and may be meant for the cluster only. Trusting the cluster's CA gives nothing away.
+        # Do not always inherit the login, because it is a secret that may be meant only for the cluster. The CAs are
+        # not secret.
         with_login = not parsed.urls or parsed._asks_to_inherit
         changes["inherited"] = {
             key: _text(value) for key, value in (client_settings or {}).items() if with_login or key in CA_SETTINGS
@@ -244,7 +249,7 @@ class SerializerSettings:
                     access_token.SCOPE: self.scope,
                 }
             )
-        # If the user asked for the login to be inherited, the address is their choice.
+        # If the user explicitly asked to inherit the login, send it to any address. Otherwise the address must be safe.
         return _sasl_login(self.inherited) if self._asks_to_inherit or takes_login(url) else {}
 
     @property
@@ -252,6 +257,7 @@ class SerializerSettings:
         return self.credentials_source == "SASL_INHERIT" or self.token_source == "SASL_OAUTHBEARER_INHERIT"
 
     def _tls(self) -> ssl.SSLContext:
+        """Create the TLS context for the registry. It is reloaded when its files change."""
         cas = cluster_cas({} if self.ca_file else self.inherited)
         own = filter(None, (self.ca_file, self.certificate_file, self.key_file))
         paths = [*trust_files(**cas), *own]
@@ -295,7 +301,7 @@ def _text(value: Any) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-# Java's names for PEM files. Its JKS and PKCS12 stores are not supported.
+# Maps Java's setting names to Moldau's. The files must be PEM; JKS and PKCS12 stores are not supported.
 _JAVA_NAMES: Final = {
     f"{_SSL}truststore.location": f"{_SSL}ca.location",
     f"{_SSL}keystore.location": f"{_SSL}certificate.location",

@@ -22,16 +22,19 @@ from moldau.serialization.errors import InvalidData
 from moldau.serialization.schemas import ParsedSchema, exact_json
 from moldau.serialization.schemas.errors import SchemaError
 
-BY_ID, BY_GUID = 0, 1  # the first byte
-ID_BYTES, GUID_BYTES = 5, 17  # including the first byte
+BY_ID, BY_GUID = 0, 1  # the values of the first byte
+ID_BYTES, GUID_BYTES = 5, 17  # the sizes of the two prefixes, including the first byte
 KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
-UNIQUE_IDS_FROM = 1_000_000  # lower ids are imported, so they can mean another schema in another tenant
-ORIGIN_HEADER = "moldau.schema.origin"  # NAME@ID:KEYCRC:VALUECRC, the topic that these bytes were copied from
-# Kafka's dead-letter headers have only the topic's name.
+# Schema ids from this number up are unique across tenants. Lower ids come from imports, and may clash.
+UNIQUE_IDS_FROM = 1_000_000
+# Names the topic that a record was copied from. Its value is NAME@ID:KEYCRC:VALUECRC.
+ORIGIN_HEADER = "moldau.schema.origin"
+# All headers that name a record's original topic. Kafka's dead-letter headers have no topic id or checksums.
 ORIGIN_HEADERS = (ORIGIN_HEADER, "__connect.errors.topic", "__streams.errors.topic", "__dlq.errors.topic")
 ORIGINS_MAX = 4
-TOPIC_SEPARATOR, TOPIC_ID_SEPARATOR = ",", "@"  # no topic has them in its name
-TO_WRITE = "*"  # a suffix for the topic in a writer's lookup; that topic need not exist yet
+TOPIC_SEPARATOR, TOPIC_ID_SEPARATOR = ",", "@"  # topic names cannot contain these characters
+# A writer appends this to the topic name in a schema lookup. The registry then accepts a topic that does not exist yet.
+TO_WRITE = "*"
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 _MARK = re.compile(rf"(?P<origin>{_TOPIC.pattern}(@[A-Za-z0-9_-]{{22}})?):(?P<key>[0-9a-f]*):(?P<value>[0-9a-f]*)")
 
@@ -72,7 +75,8 @@ def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) 
         pairs = headers.items() if isinstance(headers, Mapping) else headers
         name = KEY_HEADER if is_key else VALUE_HEADER
         marks = [value for key, value in pairs if key == name and isinstance(value, bytes)]
-        # The last header counts, as for Confluent's deserializers. Protobuf's message indexes follow the id in it.
+        # Use the last header, as Confluent's deserializers do. For Protobuf, the header also holds the message indexes,
+        # which are put in front of the data.
         framed = _split_schema_id(marks[-1]) if marks else None
         if framed is not None:
             return SchemaFrame(framed.schema, framed.payload + data)
@@ -95,12 +99,13 @@ def schema_topics(topic: str, headers: Headers | None, data: bytes | None, is_ke
             names += filter(_TOPIC.fullmatch, [_text(value)])
         elif origin := marked_origin(value, data, is_key=is_key):
             names.append(origin)
-            break  # later copies have kept the same bytes
+            break  # The checksum matches, so the bytes come from this topic. Later headers do not matter.
         else:
-            names.clear()  # the data was serialized again after these copies
+            names.clear()  # The checksum differs, so the data was serialized again. Earlier origins no longer apply.
     if not names:
         return topic
-    origins: dict[str, str] = {}  # by name; the last header wins, and ours comes after Kafka's
+    # Keep only the last entry for each topic name. This prefers Moldau's header, which comes after Kafka's.
+    origins: dict[str, str] = {}
     for origin in reversed(names):
         origins.setdefault(origin.partition(TOPIC_ID_SEPARATOR)[0], origin)
     return TOPIC_SEPARATOR.join([topic, *origins.values()][: ORIGINS_MAX + 1])
@@ -109,7 +114,8 @@ def schema_topics(topic: str, headers: Headers | None, data: bytes | None, is_ke
 def origin_mark(origin: str, key: bytes | None, value: bytes | None) -> bytes:
     """Return the value of the origin header for a copied record.
 
-    Checksums tie it to this key and value, because the header survives if they are serialized again.
+    The header includes checksums of the key and value. If they are later serialized again, readers can tell that the
+    header no longer applies.
     """
     return f"{origin}:{_checksum(key)}:{_checksum(value)}".encode()
 
@@ -123,7 +129,8 @@ def marked_origin(mark: bytes | str | None, data: bytes | None, *, is_key: bool)
 def without_origin(headers: Iterable[tuple[str, bytes | None]], *, is_key: bool) -> list[tuple[str, bytes | None]]:
     """Return the headers with the origin mark disabled for a key or value that was serialized again.
 
-    Its checksum is removed, because the new bytes may equal the old ones by chance.
+    The checksum of that key or value is removed from the header. It could otherwise still match, if the new bytes
+    happen to equal the old bytes.
     """
 
     def revoked(mark: bytes | None) -> bytes | None:

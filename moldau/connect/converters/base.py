@@ -16,7 +16,7 @@ class ConversionFailed(ValueError):
 
 
 class UnsupportedSchema(ConfigError):
-    """No record with this schema can be converted.
+    """The converter cannot convert any record that has this schema.
 
     The records themselves are not at fault, so `errors.tolerance` does not apply.
     """
@@ -26,8 +26,8 @@ class FormatLimit(Flag):
     """The kinds of values that are valid in a schema but that a format cannot represent."""
 
     NONE = 0
-    NULLS_IN_COLLECTIONS = auto()  # a null list or map, or a null in one
-    NAN = auto()  # also the infinities
+    NULLS_IN_COLLECTIONS = auto()  # a list or map that is null or contains a null
+    NAN = auto()  # NaN and the infinities
 
 
 class Converted(NamedTuple):
@@ -48,16 +48,19 @@ class Converter(Protocol):
     Get one from `create_converter`. None, which is a tombstone, stays None in both directions.
     """
 
-    exact_numbers: bool = False  # whether a number without a schema is read as a Decimal if a float would change it
+    exact_numbers: bool = False  # If true, a schemaless number that would lose digits as a float is read as a Decimal.
     is_key: bool = False
     fixed_schemas: bool = False  # whether the schemas of a topic's records must be compatible with each other
-    keeps_types: bool = True  # whether a reader gets the schema that was written, so that no header needs to carry it
+    # If true, the format preserves the schema. Otherwise the schema has to be sent in a header.
+    keeps_types: bool = True
     limits: FormatLimit = FormatLimit.NONE
-    follows_migrations: bool = False  # set by the worker: schemas come from an already migrated database
+    # The worker sets this if the schemas come from a database whose tables have already been migrated.
+    follows_migrations: bool = False
     reads_headers: bool = False  # whether contents must go through `with_schema_id` before they are decoded
     reads_by_topic: bool = False  # whether the same content may mean different values in different topics
-    writes_log_records: bool = False  # set by the worker: the values come from a log parser
-    omitted_log_fields: int = 0  # counts values that the configured schema has no field for; the worker resets it
+    writes_log_records: bool = False  # The worker sets this if the values come from a log parser.
+    # Counts the log fields that were dropped because the configured schema lacks them. The worker resets the count.
+    omitted_log_fields: int = 0
 
     def open(self, client_settings: Mapping[str, str]) -> None:
         """Prepare the converter, before a task uses it.
@@ -72,7 +75,7 @@ class Converter(Protocol):
         return
 
     def with_schema_id(self, content: bytes | None, headers: Sequence[tuple[str, bytes | None]]) -> bytes | None:
-        """Return the bytes with their schema id in front if a header has the id, and otherwise unchanged.
+        """Prepend the schema id to the bytes if the id is in a header. Otherwise return the bytes unchanged.
 
         Args:
             content: The bytes of a key or a value, or None.
@@ -123,12 +126,12 @@ class Converter(Protocol):
         """
 
     def decode_from(self, topic: str, content: bytes | None) -> Converted:
-        """Return the key or value that some bytes of a certain topic hold, with its schema.
+        """Decode a key or value that was read from the given topic, and return it with its schema.
 
         The worker calls it instead of `decode` and `decode_all` if the converter's `reads_by_topic` is true.
 
         Args:
-            topic: The name of the topic. For a dead letter, the topics that it came from follow, separated by commas.
+            topic: The name of the topic. For a dead letter, append its original topics, separated by commas.
             content: The bytes of a key or a value, or None.
 
         Raises:
@@ -154,7 +157,7 @@ class Converter(Protocol):
         return [value for value, _ in decoded], [schema for _, schema in decoded]
 
     def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
-        """Decode objects that all have the same fields as rows, or return None if this fast path does not apply.
+        """Decode a batch of objects into rows. Return None if that is not possible, as when their fields differ.
 
         For internal use.
 

@@ -21,7 +21,7 @@ Path = tuple[str | int, ...]  # "key" or "value", then field names and list inde
 
 
 class BitString(bytes):
-    """Debezium's bytes of a bit string, with the number of its bits."""
+    """A bit string in Debezium's binary form that also remembers its length in bits."""
 
     length: int
 

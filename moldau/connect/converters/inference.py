@@ -1,4 +1,4 @@
-"""Schemas for values that come without one."""
+"""Infers Connect schemas for values that have no schema."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ TYPE_OF_CLASS: dict[type, SchemaType] = {
     date: "date",
     time: "time",
 }
-# The classes that the values of each scalar type may have, the usual one first. Decimals depend on their scale.
+# Maps each scalar type to the Python classes that its values may have. The usual class comes first. Decimals are not
+# listed, because their handling depends on their scale.
 CLASSES_OF_TYPE: dict[str, tuple[type, ...]] = {
     **{name: (kind,) for kind, name in TYPE_OF_CLASS.items()},
     **dict.fromkeys(("int8", "int16", "int32"), (int,)),

@@ -24,16 +24,18 @@ from moldau.core.base.decoding import prepared
 _DECODER = msgspec.json.Decoder()
 _EXACT_DECODER = msgspec.json.Decoder(float_hook=exact_number)
 
-# The decoder checks these almost for free. A typed float would also take integers, and skip `exact_number`.
+# The field types that the row decoder checks, which costs almost nothing. Floats are left out: a field declared as
+# float would also accept integers, and would bypass `exact_number`.
 _CHECKED_TYPES: dict[type, Any] = {
     bool: bool | None,
     int: Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)] | None,
     str: str | None,
 }
-_SKIPPED_BATCHES = 50  # batches to skip after the row reader failed
-_SAMPLE_STEP = 101  # a prime, because kinds of records often alternate
-_SHAPES_MAX = 100  # each needs a class, which is never freed
-_SCHEMA_CACHE_SIZE = 1000  # cached schemas; bounds a source that creates one per record
+_SKIPPED_BATCHES = 50  # After the row reader fails, it is not used for this many batches.
+# Every Nth record is sampled. N is prime, so that the sample covers kinds of records that alternate.
+_SAMPLE_STEP = 101
+_SHAPES_MAX = 100  # Limits the cached row decoders. Each set of field names needs its own class, which is never freed.
+_SCHEMA_CACHE_SIZE = 1000  # The cache is bounded because a source may create a new schema for each record.
 
 
 class _Envelope(msgspec.Struct, forbid_unknown_fields=True):
@@ -96,8 +98,9 @@ class JsonConverter(Converter):
             return list(map(msgspec.json.encode, values))
         if not self._with_schemas and set(map(type, values)) == {dict}:
             types = set(map(type, chain.from_iterable(map(dict.values, values))))
-            if types <= PLAIN and float not in types:  # msgspec writes null for NaN
-                with suppress(TypeError, ValueError):  # `encode` reports it
+            # Floats take the slow path, because msgspec would write NaN as null.
+            if types <= PLAIN and float not in types:
+                with suppress(TypeError, ValueError):  # on failure, the slow path below reports the error
                     return list(map(msgspec.json.encode, values))
         return super().encode_all(values)
 
@@ -111,10 +114,7 @@ class JsonConverter(Converter):
         return known[1]
 
     def _schema_of(self, value: Any, schema: Schema | None) -> bytes:
-        """Return the JSON of the value's schema, which is inferred if it is None.
-
-        The result is cached where possible.
-        """
+        """Return the schema as JSON, from the cache if possible. If `schema` is None, infer it from `value`."""
         key: Any
         if schema is not None:
             key = id(schema)  # the cache holds the object, so its id is not reused
@@ -155,7 +155,7 @@ class JsonConverter(Converter):
                 f"schemas.enable=true needs {{'schema': ..., 'payload': ...}}, and this is something else ({error}); "
                 "set schemas.enable=false for plain JSON"
             ) from None
-        except (ValueError, RecursionError) as error:  # also invalid UTF-8
+        except (ValueError, RecursionError) as error:  # ValueError includes invalid UTF-8
             raise ConversionFailed(f"it is not valid JSON: {error}") from None
 
     def _decode_plain(self, content: bytes | msgspec.Raw) -> Any:
@@ -164,8 +164,8 @@ class JsonConverter(Converter):
     def _uses_exact_decoder(self, contents: Sequence[bytes | None]) -> bool:
         """Return whether to read this batch with the decoder that keeps all digits of numbers.
 
-        That decoder is always correct. It is also chosen if a sample has few fractions, which saves scanning the whole
-        batch.
+        The exact decoder is always correct, but slow for numbers with fractions. If a sample of the batch has few such
+        numbers, it is chosen at once. Otherwise the whole batch is scanned for numbers that need it.
         """
         if not self.exact_numbers:
             return False
@@ -209,7 +209,7 @@ class _RowReader:
 
     def __init__(self) -> None:
         self._decoders: dict[tuple[str, ...], _RowDecoders] = {}  # by the names of the fields
-        self._passes = 0  # batches left to skip after the fields differed
+        self._passes = 0  # how many more batches to skip after a failure
 
     def read(self, contents: Sequence[bytes | None], exact: bool) -> Rows | None:
         """Return the batch as rows, or None if that fails. After a failure, the next batches are not tried."""
@@ -225,9 +225,11 @@ class _RowReader:
             except msgspec.ValidationError:
                 if not decoders.types:
                     raise
-            decoders = self._decoders[fields] = _row_decoders(fields, {})  # the types vary, so the sink checks them
+            # The types differ between records. Decode without type checks, and leave the checks to the sink.
+            decoders = self._decoders[fields] = _row_decoders(fields, {})
             return Rows(fields, decoders.decode(contents, exact))
-        except (ValueError, TypeError, RecursionError):  # msgspec's errors are ValueErrors; None is not JSON
+        # Decoding errors are ValueErrors, and a tombstone causes a TypeError.
+        except (ValueError, TypeError, RecursionError):
             self._passes = _SKIPPED_BATCHES
             return None
 
@@ -237,13 +239,14 @@ class _RowReader:
         Raise ValueError if there are no fields, the cache is full, or msgspec rejects a field name.
         """
         if not fields or len(self._decoders) >= _SHAPES_MAX:
-            raise ValueError("no fields, or too many kinds of them")
+            raise ValueError("the object has no fields, or the decoder cache is full")
         types = {field: type(value) for field, value in first.items() if type(value) in _CHECKED_TYPES}
         self._decoders[fields] = _row_decoders(fields, types)
         return self._decoders[fields]
 
 
 def _row_decoders(fields: tuple[str, ...], types: Mapping[str, type]) -> _RowDecoders:
+    """Build decoders for JSON objects with exactly these fields. Only the fields in `types` are type-checked."""
     names = {f"field_{index}": field for index, field in enumerate(fields)}
     annotations = [(name, _CHECKED_TYPES.get(types.get(field, object), Any)) for name, field in names.items()]
     row = msgspec.defstruct("Row", annotations, rename=names, forbid_unknown_fields=True, gc=False)

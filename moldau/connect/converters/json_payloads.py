@@ -51,7 +51,8 @@ def to_json(value: Any, numeric: bool, schema: Schema | None = None, with_schema
             # msgspec writes null for NaN and the infinities.
             if b"null" not in plain or not _has_non_finite(value.values() if kind is dict else (value,)):
                 return plain
-        if schema is None and with_schema and not numeric:  # only the unscaled form of a decimal depends on it
+        # The schema is needed only to get the scale of decimals that are written in Base64.
+        if schema is None and with_schema and not numeric:
             schema = infer_schema(value)
         return msgspec.json.encode(to_payload(value, numeric, schema, with_schema))
     except (TypeError, UnicodeEncodeError, ValueError) as error:
@@ -78,7 +79,7 @@ def to_payload(value: Any, numeric: bool, schema: Schema | None, with_schema: bo
     if isinstance(value, list | tuple):
         return [to_payload(item, numeric, None if schema is None else schema.items, with_schema) for item in value]
     if isinstance(value, bytes):
-        return bytes(value)  # msgspec takes no subclass
+        return bytes(value)  # msgspec rejects subclasses of bytes
     is_number = numeric and not with_schema and isinstance(value, Decimal) and value.is_finite()
     if schema is not None and needs_text(schema) and not is_number:
         return to_text(value)
@@ -105,7 +106,7 @@ def payload_reader(schema: Schema) -> Callable[[msgspec.Raw], Any]:
     if not _has_decimals(schema):
         convert = from_payload(schema)
         return lambda payload: convert(_DECODER.decode(payload))
-    # A number with a fraction may be a decimal: as a float it would lose digits.
+    # Parse numbers with fractions as Decimal, because a decimal field would lose digits as a float.
     exactly, convert_exact = msgspec.json.Decoder(float_hook=Decimal), from_payload(schema, _EXACT_READERS)
     return lambda payload: convert_exact(exactly.decode(payload))
 
@@ -190,7 +191,9 @@ def _timestamp_of_text(text: str) -> datetime | str:
 
 
 def _float(value: Any) -> Any:
-    if isinstance(value, list):  # a multidimensional PostgreSQL array has a one-dimensional schema
+    """Convert a decoded JSON value to a float. The strings for NaN and the infinities are accepted too."""
+    # A list can occur here, because a multidimensional PostgreSQL array has a one-dimensional schema.
+    if isinstance(value, list):
         return [_float(item) for item in value]
     if isinstance(value, str):
         return NON_FINITE.get(value, value)

@@ -18,12 +18,13 @@ from msgspec import structs
 from moldau.connect.records import Schema, SchemaType
 from moldau.serialization.formats import FORMATS
 
-PRECISION = "connect.decimal.precision"  # the parameter with a decimal's number of digits
+PRECISION = "connect.decimal.precision"  # the name of the schema parameter for a decimal's precision
 
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[Inexact])
 _FLOAT = FORMATS["float"]
 _FLOAT32 = struct.Struct("<f")
-_DIGITS_MAX = 200_000  # more than PostgreSQL has; the digits of 1e999999999 would fill the memory
+# Limits the digits of a decimal, because expanding 1e999999999 would exhaust memory. PostgreSQL's limit is lower.
+_DIGITS_MAX = 200_000
 
 
 class _Logical(NamedTuple):

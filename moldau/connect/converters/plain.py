@@ -48,7 +48,7 @@ class StringConverter(Converter):
         self.settings = parse_settings(declared(type(self)), settings, type(self).__name__)
         self._encoding = self.encoding
         try:
-            self._encoding = codecs.lookup(self._encoding).name  # the canonical name is faster
+            self._encoding = codecs.lookup(self._encoding).name  # encoding is faster with the codec's canonical name
         except LookupError:
             raise BadSettings({"converter.encoding": f"unknown encoding {self._encoding}"}) from None
 

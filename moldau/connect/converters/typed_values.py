@@ -20,7 +20,7 @@ from moldau.connect.records import Schema
 Reader = Callable[[Any], Any]
 
 _NULL = type(None)
-# The class of a value that needs no conversion. A decimal may lack its scale.
+# Maps each type to the class of values that need no conversion. Decimals are always converted, to restore their scale.
 _CLASSES = {name: classes[0] for name, classes in CLASSES_OF_TYPE.items()}
 
 
@@ -72,6 +72,7 @@ def _reject(value: Any) -> None:
 
 
 def _struct(fields: list[tuple[str, tuple[type, ...], Reader]], value: Any) -> dict[str, Any]:
+    """Return a copy of a struct with its fields converted. The struct must have exactly the given fields."""
     if type(value) is not dict or len(value) != len(fields):
         _reject(value)
     row: dict[str, Any] = value.copy()

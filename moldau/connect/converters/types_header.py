@@ -23,12 +23,16 @@ from moldau.connect.records import Schema, SchemaType
 from moldau.core.base.decoding import prepared
 from moldau.serialization.changes.headers import TYPES_HEADER
 
-BINARY_HEADER = "moldau.binary"  # capture's binary.handling.mode, if it writes bytes as text
-CAPTURE_HEADER = "__debezium.context.connectorName"  # shows that a record without types is captured, even if flattened
+# This header holds the capture connector's binary.handling.mode, if that mode writes bytes as text.
+BINARY_HEADER = "moldau.binary"
+# This header identifies a record from change data capture, even if the record has no types and no envelope.
+CAPTURE_HEADER = "__debezium.context.connectorName"
 
 _ATTRIBUTES = ("name", "version", "scale", "micros", "parameters")
-_LABELS = "allowed"  # the parameter with all labels of an enum, which can be far longer than a row
-_SET = "io.debezium.data.EnumSet"  # keeps its labels: at most 64, and their order defines stored values
+# The schema parameter that lists an enum's labels. It is left out, because it can be far longer than a row.
+_LABELS = "allowed"
+# The labels of this type are not left out. There are at most 64, and the stored values depend on their order.
+_SET = "io.debezium.data.EnumSet"
 
 
 class RecordTypes(NamedTuple):
@@ -97,7 +101,7 @@ def _unpacked(packed: Any) -> Schema:
         fields = {"before": row, "after": row, "source": _unpacked(packed["source"]), **_AFTER_SOURCE}
         return Schema("struct", name=f"{packed['envelope']}.Envelope", fields=fields, version=2)
     overrides = {name: packed[name] for name in _ATTRIBUTES if name in packed}
-    msgspec.convert({"type": "struct", **overrides}, prepared(Schema))  # checks their types
+    msgspec.convert({"type": "struct", **overrides}, prepared(Schema))  # raises if an attribute has the wrong type
     overrides |= {name: _unpacked(packed[name]) for name in ("items", "keys") if name in packed}
     if "fields" in packed:
         overrides["fields"] = _unpacked_fields(packed["fields"])
@@ -112,6 +116,7 @@ _NAMED: dict[str, Schema] = {kind: Schema(kind) for kind in get_args(SchemaType)
 
 
 def _define(label: str, kind: SchemaType, name: str, fields: Mapping[str, Any]) -> None:
+    """Add a type to `_NAMED`, so that a header can refer to it by the short name `label`."""
     _NAMED[label] = Schema(kind, name=name, fields=_unpacked_fields(fields), version=1)
 
 

@@ -1,1 +1,1 @@
-"""Decides the registry's write requests without any I/O: registration, deletion, configs and compatibility."""
+"""Validates the registry's write requests and computes the records to store, without any I/O."""

@@ -13,7 +13,7 @@ import re
 from moldau.serialization.schemas.errors import excerpt
 
 _REASON = re.compile(r"(?P<kind>[A-Z_]+) at (?P<path>\S+): (?P<why>.*)", re.DOTALL)
-OLD_SCHEMA_MAX = 10_000  # the most characters of the old schema that a message quotes
+OLD_SCHEMA_MAX = 10_000  # a message quotes at most this many characters of the old schema
 
 
 def format_reason(kind: str, reason: str, *, reader: str, writer: str) -> str:

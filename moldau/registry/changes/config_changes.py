@@ -1,4 +1,4 @@
-"""Decides requests that change the config or mode of a subject, a context or the whole registry.
+"""Handles requests that change the config or mode of a subject, a context or the whole registry.
 
 A `scope` is a subject, a context such as `:.name:`, or None for the whole registry. A subject inherits each setting
 except `alias` from its context, and then from the global config. A decision holds the records to append and the
@@ -26,7 +26,7 @@ _MODE_NAMES = f"{', '.join(MODES[:-1])} and {MODES[-1]}"
 _TYPES = {str: "a string", bool: "true or false", dict: "an object"}
 POLICIES = frozenset({"STRICT", "LENIENT"})
 
-# The config fields other than the level, and their types.
+# The types of all config fields except the compatibility level.
 CONFIG_FIELDS: Mapping[str, type] = {
     "alias": str,
     "normalize": bool,
@@ -135,7 +135,7 @@ def delete_mode(state: RegistryState, scope: str | None, *, recursive: bool = Fa
 
 
 def delete_context(state: RegistryState, context: str) -> RegistryDecision:
-    """Delete an empty context with its level and mode."""
+    """Return the records that delete an empty context, together with its config and mode."""
     if context == DEFAULT_CONTEXT or context not in state.contexts():
         raise RegistryError(404, f"There is no context '{context}' that could be deleted")
     if any(subjects.context_of(name) == context for name in state.subjects(deleted=True)):

@@ -1,6 +1,7 @@
 """Data contracts: the metadata and rule set of a schema version. Rules are stored here and executed by serializers.
 
-Both come from the request or else the previous version, merged with the subject config's defaults and overrides.
+A new version takes its metadata and rules from the request. If the request has none, it inherits them from the previous
+version. They are then merged with the defaults and overrides in the subject's config.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ RULES = {
     "domainRules": _READS_AND_WRITES,
     "encodingRules": _READS_AND_WRITES,
 }
-RESERVED = "confluent:reserved"  # a metadata property: comma-separated names that no field may have
+RESERVED = "confluent:reserved"  # This metadata property lists the names that no field may have, separated by commas.
 
 
 def metadata_for(config: Mapping[str, Any], given: Any) -> Any:

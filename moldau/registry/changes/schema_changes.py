@@ -1,4 +1,4 @@
-"""Decides requests that register or delete schemas: returns the records to write and the response, or raises.
+"""Validates requests that register or delete schemas, and computes their records and responses.
 
 The state is only read here. It changes when the written records are replayed.
 """
@@ -62,10 +62,11 @@ def canonical(
 ) -> CanonicalSchema:
     """Parse a submitted schema and return it in the form in which it would be stored.
 
-    Raise RegistryError if it is invalid. `is_new` adds the stricter checks for new schemas, such as of the types of
-    default values.
+    Raise RegistryError if the schema is invalid. `is_new` enables stricter checks, for example that default values have
+    the right type.
     """
-    strict = is_new and state.mode(subject) != "IMPORT"  # an import accepts what another registry accepted
+    # Imports are not strict, because they must accept whatever the original registry accepted.
+    strict = is_new and state.mode(subject) != "IMPORT"
     targets = [parser.referred(subject, reference, deleted=not strict) for reference in given.references]
     references = tuple(
         reference._replace(version=version.version)
@@ -79,7 +80,8 @@ def canonical(
         latest = state.latest(subject)
         if latest is None or not given.kind == latest.kind == "AVRO":
             raise
-        # Earlier releases accepted any namespace, and a subject cannot change it without breaking its readers.
+        # Retry, allowing an invalid namespace that the latest version already has. Earlier releases accepted any
+        # namespace, and changing a subject's namespace would break its readers.
         schema, previous = parser.parse(subject, given.kind, given.text, references, strict=False), parser.of(latest)
         assert isinstance(schema, AvroSchema)
         assert isinstance(previous, AvroSchema)

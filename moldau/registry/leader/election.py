@@ -1,7 +1,7 @@
 """Leader election: the registry to which a consumer group assigns the schemas partition is the only writer.
 
-A new leader fences the previous one with their shared transactional id, reads the topic to the end, and writes its
-address. Only then does it decide requests. The other registries forward writes to that address.
+A new leader fences the previous one through their shared transactional id, reads the topic to the end, and writes its
+address to the topic. Only then does it handle write requests. The other registries forward writes to that address.
 
 While Confluent's registry is active on the topic, no Moldau registry becomes leader or writes.
 """
@@ -52,7 +52,7 @@ class LeaderElection:
     """
 
     def __init__(self, connection: Connection, topic: SchemasTopic, group: str, address: str) -> None:
-        self.read_only = ""  # why nothing can be written now
+        self.read_only = ""  # the reason why the registry is read-only, or "" if it is writable
         self.address = address
         self._connection = connection
         self._topic = topic
@@ -82,14 +82,14 @@ class LeaderElection:
         self._confluent.close()
 
     def write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
-        """Decide a request, write its records and return its response.
+        """Call `decide` with the current state, write the records that it returns, and return its response.
 
         Raise NotRegistryLeader on a follower. Raise RegistryError if the request fails or its outcome is unknown.
         """
         with self._writing:
             leader = self._topic.view.state.leader
             if self._writer is not None or self._is_assigned or not leader:
-                self._check_confluent()  # an active Confluent registry may be why there is no leader
+                self._check_confluent()  # If Confluent's registry is active, report that instead of a missing leader.
             writer = self._writer
             if writer is None:
                 raise NotRegistryLeader("" if leader == self.address else leader)
@@ -102,7 +102,10 @@ class LeaderElection:
             return self._retry_write(decide)
 
     def _retry_write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
-        """Retry a failed write with a new producer. The transactional id may have expired, as after an idle week."""
+        """Retry a failed write with a new producer.
+
+        This helps if the transactional id has expired, for example after a week without writes.
+        """
         try:
             return self._decide_and_store(self._become_leader(), decide)
         except RegistryError:
@@ -120,7 +123,8 @@ class LeaderElection:
         if not records:
             return response
         if any(record.value is None for record in records):
-            # A tombstone may remove the largest id, which must never be reused.
+            # Also store the largest schema ids. A tombstone may delete the schema with the largest id, and that id must
+            # never be reused.
             records = [*records, leader_record(self._topic.view.state, self.address)]
         try:
             last = writer.write(records)
@@ -129,7 +133,7 @@ class LeaderElection:
             why = f"It is unknown whether the change was stored; retry the request: {error}"
             raise RegistryError(errors.TIMED_OUT, why) from None
         if not self._topic.wait_until(last + 1, self._connection.timeout_s):
-            # No request may be decided against a state that lacks this write.
+            # Stop leading, because further requests must not be checked against a state that lacks this write.
             self._resign("the written records could not be read back")
             raise RegistryError(errors.TIMED_OUT, "The change was stored but is not readable yet; retry the request")
         return response
@@ -207,7 +211,7 @@ class LeaderElection:
         def assigned(consumer: Consumer, partitions: list[Any]) -> None:
             consumer.assign(partitions)
             if partitions:
-                consumer.pause(partitions)  # the records are read elsewhere
+                consumer.pause(partitions)  # this consumer needs no records; SchemasTopic reads them
             self._is_assigned = bool(partitions)
 
         def revoked(*_: object) -> None:
@@ -236,7 +240,8 @@ class LeaderElection:
                 self._become_leader()
                 self._backoff.succeeded()
             except RegistryError:
-                self._retry_at_s = now_s + CONFLUENT_CHECK_S  # `read_only` says why
+                # Do not log here: `_check_confluent` logs when the registry becomes read-only.
+                self._retry_at_s = now_s + CONFLUENT_CHECK_S
             except (KafkaException, MoldauError) as error:
                 logger.warning("cannot lead yet: %s", self._explained(error))
                 self._retry_at_s = time.monotonic() + self._backoff.failed()
@@ -256,6 +261,7 @@ class LeaderElection:
         return errors.store_error(f"Writing to the schemas topic failed: {self._explained(error)}")
 
     def _explained(self, error: BaseException) -> str:
+        """Return an error's text, with a note if a tenant limit may have caused the error."""
         return with_limit_note(self._connection, _text(error))
 
 

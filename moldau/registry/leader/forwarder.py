@@ -14,7 +14,7 @@ from moldau.serialization.registry_client import (
 )
 from moldau.worker.rest import RestRequest, RestResponse
 
-FORWARDED = "X-Moldau-Forwarded"  # such a request is not forwarded again
+FORWARDED = "X-Moldau-Forwarded"  # marks a forwarded request, so that it is not forwarded again
 OFFSET = "X-Moldau-Offset"  # the offset in the schemas topic at which the write is visible
 NOT_LEADING = "X-Moldau-Not-Leading"
 FORWARDED_HEADERS = ("Authorization", "Accept", "Content-Type", "Confluent-Accept-Unknown-Properties")

@@ -28,7 +28,7 @@ def _topic_of(subject: str) -> str:
 
 
 class Caller:
-    """An authenticated caller's permissions on subjects. All methods raise RegistryError.
+    """Checks an authenticated caller's permissions on subjects. A failed check raises RegistryError.
 
     `tenant_id` is empty if the caller is in the registry's own cluster.
     """

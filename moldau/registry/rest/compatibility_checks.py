@@ -22,7 +22,8 @@ def against_all(asked: RegistryRequest) -> Any:
 def against_one(asked: RegistryRequest) -> Any:
     """Handle a request to check a schema's compatibility with one version of a subject."""
     subject, text = asked.subject, asked.request.path["version"]
-    asked.caller.require(AclOperation.READ, subject)  # first, or the error would tell which versions exist
+    # Check the permission first, or a "not found" error would reveal which versions exist.
+    asked.caller.require(AclOperation.READ, subject)
     if text.lower() in ("latest", "-1"):
         return _checked(asked, asked.state.versions(subject)[-1:])
     number = versions.parse_version(asked.state, subject, text)

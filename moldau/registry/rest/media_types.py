@@ -1,4 +1,7 @@
-"""Content negotiation. All media types are the same JSON, but clients and proxies check their names."""
+"""Negotiates the media types of requests and responses.
+
+All supported types mean the same JSON, but clients and proxies check the type's name.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +11,9 @@ from moldau.registry.errors import RegistryError
 from moldau.worker.rest import JSON, RestRequest
 
 V1 = "application/vnd.schemaregistry.v1+json"
-RESPONSE_TYPES = (V1, "application/vnd.schemaregistry+json", JSON)  # among equally acceptable ones, the first wins
-# Java and curl send the last two if the user gives no type.
+# If the client accepts several of these types equally, the first is used.
+RESPONSE_TYPES = (V1, "application/vnd.schemaregistry+json", JSON)
+# The last two types are accepted because Java and curl send them by default.
 REQUEST_TYPES = ("", *RESPONSE_TYPES, "application/octet-stream", "application/x-www-form-urlencoded")
 
 
@@ -33,6 +37,7 @@ def _accepted(accept: str) -> str:
     weights = {_name(entry): _weight(entry) for entry in accept.split(",")}
 
     def liked(name: str) -> float:
+        """Return the weight that the `Accept` header gives to a media type, or 0 if no pattern matches."""
         kind = name.partition("/")[0]
         return next((weights[pattern] for pattern in (name, f"{kind}/*", "*/*", "*") if pattern in weights), 0.0)
 

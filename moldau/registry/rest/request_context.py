@@ -1,4 +1,4 @@
-"""A request as the handlers see it: the caller, the subject, query parameters and the schema in the body."""
+"""Gives handlers access to a request's caller, subject, query parameters and submitted schema."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from moldau.security.acl import AclOperation
 from moldau.serialization.registry_client import SchemaReference
 from moldau.worker.rest import RestError, RestRequest
 
-ACCEPT_UNKNOWN_HEADER = "Confluent-Accept-Unknown-Properties"  # a client that sends it accepts newer response fields
+# A client sends this header to say that it accepts response fields that it does not know.
+ACCEPT_UNKNOWN_HEADER = "Confluent-Accept-Unknown-Properties"
 _SUBJECT_RIGHTS = (AclOperation.READ, AclOperation.WRITE, AclOperation.ALTER)
 
 
@@ -46,8 +47,8 @@ class RegistryRequest(NamedTuple):
     def context(self) -> str:
         """The schema context in the path, or the default one. `/contexts/abc` means `.abc`.
 
-        Earlier releases stored that path's subjects as `:abc:NAME`. While such names exist, the result is `abc` without
-        the dot, so that they are still found.
+        Earlier releases did not add the dot, and stored the subjects of `/contexts/abc` as `:abc:NAME`. If such
+        subjects exist, the result is `abc`, so that they are still found.
         """
         name = self.request.path.get("context", "").strip(":") or DEFAULT_CONTEXT
         return name if name.startswith(".") or self.state.has_name_with_prefix(f":{name}:") else f".{name}"
@@ -58,7 +59,7 @@ class RegistryRequest(NamedTuple):
         name = self.qualified(self.request.path["subject"])
         target = self.state.resolve_alias(name)
         if target != name and not any(self.caller.allowed(right, [target]) for right in _SUBJECT_RIGHTS):
-            # The usual denial would name the alias's target.
+            # Reject the request here, because the usual permission error would reveal the alias's target.
             raise RegistryError(40301, f"You may not use subject '{name}'")
         return target
 
@@ -89,7 +90,7 @@ class RegistryRequest(NamedTuple):
     def may_read_references(self, versions: Sequence[SchemaVersion]) -> bool:
         """Return whether the caller may read every schema that these versions refer to.
 
-        Incompatibility messages quote those schemas, so they are hidden otherwise.
+        Incompatibility messages quote the referenced schemas. A caller who may not read them must not see the messages.
         """
         try:
             for version in versions:
@@ -126,7 +127,8 @@ class RegistryRequest(NamedTuple):
         in_context = str(subject._replace(context=context))
         if context.startswith(".") or self.state.has_name(in_context):
             return in_context
-        # This is an old context name without a dot. It must not hide the subjects of the context with the dot.
+        # Earlier releases stored context names without the leading dot. The subject does not exist under that old name,
+        # so try the name with the dot.
         dotted = str(subject._replace(context=f".{context}"))
         return dotted if self.state.has_name(dotted) else in_context
 
@@ -137,9 +139,11 @@ class RegistryRequest(NamedTuple):
         return query.get(re.sub("([A-Z])", r"_\1", name).lower()) if value is None else value
 
     def flag(self, name: str) -> bool:
+        """Return whether a query parameter is set to "true"."""
         return (self.text(name) or "").lower() == "true"
 
     def number(self, name: str, default: int) -> int:
+        """Return a query parameter as an integer, or `default` if it is missing."""
         text = self.text(name)
         if text is None:
             return default

@@ -1,7 +1,7 @@
 """Maps the paths of Confluent's schema registry API to their handlers, and authenticates each request.
 
-Most routes also exist below `/contexts/CONTEXT`. On a cluster with logins, they exist below `/tenants/TENANT` and
-`/topics/TOPIC` too. `/health` and `/metrics` are implemented here, and need no login.
+Most routes are also served with the prefix `/contexts/CONTEXT`. If the cluster requires logins, the prefixes
+`/tenants/TENANT` and `/topics/TOPIC` work too. `/health` and `/metrics` are implemented here, and need no login.
 """
 
 from __future__ import annotations
@@ -131,7 +131,10 @@ class RegistryRestApi:
         return handle
 
     def _health(self, _request: RestRequest) -> RestResponse:
-        """Report the registry's health to load balancers and probes. No login is needed, so no subjects are named."""
+        """Report the registry's health to load balancers and probes.
+
+        The response contains no subject names, because anyone can request it without a login.
+        """
         state = self.topic.view.state
         leader = self.leadership.leads or bool(state.leader)
         ok = leader and not self.topic.problem
@@ -144,7 +147,7 @@ class RegistryRestApi:
         return RestResponse(body, 200 if ok else 503)
 
     def _metrics(self, _request: RestRequest) -> RestResponse:
-        """Return the Prometheus metrics. They have no labels, because no login is needed to read them."""
+        """Return the Prometheus metrics. Anyone can read them without a login, so they contain no subject names."""
         lines = [
             _LEADS.alone(int(self.leadership.leads)),
             _READ_ONLY.alone(int(bool(self.leadership.read_only))),

@@ -73,7 +73,8 @@ def _with_id(asked: RegistryRequest) -> list[SchemaVersion]:
     if wanted.name:
         same = [match for match in matches if parse(match.subject).name == wanted.name]
         if not same:
-            # A client of the default context may have read a record whose schema is in another context.
+            # Search the other contexts too. A client of the default context may have read a record whose schema is in
+            # another context.
             others = (match for name in asked.state.contexts() for match in asked.state.with_id(int(text), name))
             same = [match for match in others if parse(match.subject).name == wanted.name]
         matches = same or matches
@@ -86,6 +87,7 @@ def schema_by_guid(asked: RegistryRequest) -> Any:
 
 
 def ids_of_guid(asked: RegistryRequest) -> Any:
+    """Handle `GET /schemas/guids/GUID/ids`: list the schema's id in each context."""
     places = dict.fromkeys((context_of(version.subject), version.id) for version in _with_guid(asked))
     return [{"context": context, "id": schema_id} for context, schema_id in places]
 
@@ -99,6 +101,7 @@ def parse_guid(text: str) -> bytes:
 
 
 def _with_guid(asked: RegistryRequest) -> list[SchemaVersion]:
+    """Return the readable versions with the GUID in the path. Raise RegistryError if there are none."""
     text = asked.request.path["guid"]
     return _readable(asked, asked.state.with_guid(parse_guid(text)), text)
 

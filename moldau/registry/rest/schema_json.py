@@ -25,7 +25,8 @@ def text_of(version: SchemaVersion, asked: RegistryRequest) -> str:
     form = asked.request.query.get("format", "")
     if not form:
         return version.text
-    if form.lower() == "resolved":  # this form contains the referenced schemas
+    # This format inlines the referenced schemas, so the caller must be allowed to read them.
+    if form.lower() == "resolved":
         asked.require_references(version.subject, version.references)
     try:
         return asked.view.parser.of(version).formatted(form)

@@ -27,7 +27,7 @@ def subjects(asked: RegistryRequest) -> Any:
 
 
 def _shared_subjects(asked: RegistryRequest, prefix: str) -> dict[str, RegistryRequest]:
-    """Map the subjects that other tenants share with the caller to requests that can read them.
+    """Return the subjects that other tenants share with the caller, each with a request for reading it.
 
     A shared subject is left out if the caller has its own subject with that name.
     """
@@ -108,6 +108,7 @@ def requested_version(asked: RegistryRequest, *, deleted: bool = False) -> Schem
 
 
 def version(asked: RegistryRequest) -> Any:
+    """Handle `GET /subjects/SUBJECT/versions/VERSION`: return one version of a subject."""
     return version_json(requested_version(asked), asked)
 
 

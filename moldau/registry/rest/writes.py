@@ -1,4 +1,4 @@
-"""Handlers of write requests, which the leader decides.
+"""Handles the registry's write requests. Only the leader executes them.
 
 A follower forwards the request with the caller's credentials, and responds once it has read what the leader wrote.
 """
@@ -56,7 +56,8 @@ class WriteHandlers:
         subject, submitted = asked.subject, submitted_schema(asked)
         asked.caller.require(AclOperation.WRITE, subject)
         asked.require_references(subject, submitted.references)
-        # Skipping the check needs ALTER, which would also allow the caller to change the compatibility level.
+        # A migration skips the compatibility check. That requires ALTER, the same permission as changing the
+        # compatibility level.
         if asked.flag("migration") and asked.caller.allowed(AclOperation.ALTER, [subject]):
             submitted = replace(submitted, is_migration=True)
 
@@ -65,18 +66,20 @@ class WriteHandlers:
             if not asked.accepts_unknown_fields:
                 return {"id": version.id}
             body = {"id": version.id, "version": version.version, "guid": version.guid}
-            # Clients keep using the schema that they sent, so return it if metadata or rules may have been added.
+            # Include the full schema if the registry may have added metadata or rules. Otherwise the client would keep
+            # using the schema as it sent it.
             return {**body, **version_json(version, asked)} if version.metadata or version.rule_set else body
 
         # Serializers mostly register schemas that already exist, and those requests need no leader.
         try:
             known = schema_changes.register(*asked.view, subject, submitted)
         except RegistryError:
-            known = None  # the leader's state may be newer
+            known = None  # Ignore the error and let the leader decide, because its state may be newer.
         if known is not None and not known.records:
             return show(known.answer)
         if submitted.id is not None:
-            # All subjects of a context share its ids: one large id would use them up for everybody.
+            # Choosing an id requires ALTER on the cluster. New ids continue from the largest id in the context, so one
+            # very large id would leave no ids for other subjects.
             asked.caller.require_cluster(AclOperation.ALTER)
         try:
             return self._write(asked, lambda view: schema_changes.register(*view, subject, submitted), show)
@@ -169,7 +172,8 @@ class WriteHandlers:
     def _wait_for_leader(self, deadline: float) -> None:
         """Sleep briefly before the next attempt to reach a leader.
 
-        Raise RegistryError after the deadline, or if more waiting writes would leave no threads for reads.
+        Raise RegistryError if the deadline has passed or too many writes are already waiting. That limit keeps threads
+        free for reads.
         """
         if time.monotonic() > deadline or not self._waiting.acquire(blocking=False):
             raise RegistryError(errors.NO_LEADER, "There is currently no leader; retry the request")

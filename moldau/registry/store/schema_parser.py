@@ -13,7 +13,7 @@ from moldau.serialization.schemas import SCHEMA_TYPES, ParsedSchema, ReferencedT
 from moldau.serialization.schemas.errors import SchemaError
 
 CACHE_MAX = 1000
-DEPTH_MAX = 100  # of transitive references
+DEPTH_MAX = 100  # the longest allowed chain of schema references
 REFERENCES_MAX = 1000
 
 

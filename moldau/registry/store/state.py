@@ -44,6 +44,7 @@ class SchemaVersion:
 
     @property
     def place(self) -> tuple[str, int]:
+        """The subject and version number, which identify this version."""
         return self.subject, self.version
 
     @property
@@ -92,17 +93,18 @@ class RegistryState:
 
     def __init__(self, id_base: int = 0) -> None:
         self.tenants: dict[TenantKey, RegistryState] = {}
-        self.sizes: dict[bytes, int] = {}  # of a tenant's records, by key
-        self.stored_bytes = 0  # their sum
+        self.sizes: dict[bytes, int] = {}  # the size of each of a tenant's records, by record key
+        self.stored_bytes = 0  # the sum of `sizes`
         self._id_base = id_base
         self.leader = ""  # the address in the latest leader record
         self._subjects: dict[str, dict[int, SchemaVersion]] = {}
-        # By context and id. The inner dicts change in place, because thousands of subjects may share a schema such as
-        # "string". Readers must copy them.
+        # The versions that use each schema id, keyed by (context, id). The inner dicts are changed in place, so readers
+        # must copy them. Replacing them would be slow, because thousands of subjects may share one schema.
         self._by_id: dict[tuple[str, int], dict[tuple[str, int], SchemaVersion]] = {}
-        self._by_digest: dict[tuple[str, str, bytes], int] = {}  # context, kind, digest
+        self._by_digest: dict[tuple[str, str, bytes], int] = {}  # maps (context, kind, digest) to a schema id
         self._settings: dict[SchemasKey, dict[str, Any]] = {}
-        # See `keys`; schema keys in the usual encoding are left out.
+        # The byte encodings in which each key occurs in the topic. A schema key is listed only if it has an unusual
+        # encoding.
         self._keys: dict[SchemasKey, tuple[bytes, ...]] = {}
         self._contexts: dict[str, None] = {}
         self._largest: dict[str, int] = {}
@@ -222,6 +224,7 @@ class RegistryState:
                 del self._by_digest[known]
 
     def _soft_delete(self, subject: str, until: Any) -> None:
+        """Mark a subject's versions as deleted, up to and including version `until`."""
         for version in list(self._subjects.get(subject, {}).values()):
             if isinstance(until, int) and version.version <= until and not version.is_deleted:
                 self._put(replace(version, is_deleted=True, fields={**version.fields, "deleted": True}))
@@ -313,9 +316,7 @@ class RegistryState:
         return self._settings.get(SchemasKey(kind, scope))
 
     def effective_setting(self, kind: KeyType, subject: str | None) -> dict[str, Any]:
-        """Return a subject's config or mode, with the fields that it inherits from its context and the global
-        setting.
-        """
+        """Return a subject's config or mode, including the fields inherited from its context or the global setting."""
         context = DEFAULT_CONTEXT if subject is None else context_of(subject)
         above = None if context == DEFAULT_CONTEXT else str(QualifiedSubject(context, ""))
         fields: dict[str, Any] = {}
@@ -366,7 +367,7 @@ def _version(key: SchemasKey, fields: dict[str, Any], stored_at_ms: int) -> Sche
     )
     number, text = fields["id"], fields["schema"]
     if not isinstance(number, int) or not isinstance(text, str):
-        raise TypeError("id or schema has another type")
+        raise TypeError("id must be an integer, and schema a string")
     return SchemaVersion(
         subject=key.name or "",
         version=key.version,

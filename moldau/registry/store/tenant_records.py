@@ -42,8 +42,8 @@ class TenantKey(NamedTuple):
     def id_base(self) -> int:
         """The number after which this tenant's schema ids begin.
 
-        Records carry only a schema id, and not every deserializer says which topic it read. Ranges that lie far apart
-        keep the ids in a shared topic from colliding with the reader's own ids.
+        Each tenant's ids start at a pseudo-random number, so that the ids in a shared topic are unlikely to collide
+        with the reader's own ids. This matters because not every deserializer tells the registry which topic it read.
         """
         number = int.from_bytes(hashlib.sha256(self.id.encode()).digest()[:8], "big")
         return IDS_FROM + number % (IDS_UNTIL - IDS_FROM)

@@ -1,4 +1,4 @@
-"""The topic `_schemas`: created if missing, and replayed continuously into the state by a background thread."""
+"""Creates the topic `_schemas` if it is missing, and replays it into the registry's state in the background."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from moldau.registry.store.state import RegistryState
 logger = logging.getLogger("moldau.registry")
 
 RETRY_S = 1.0
-MAX_WAIT_MS = 1000  # the longest wait of a fetch, and therefore of `close`
+MAX_WAIT_MS = 1000  # How long a fetch waits for records. `close` may block for this long.
 
 
 class RegistryView(NamedTuple):
@@ -52,7 +52,7 @@ class SchemasTopic:
 
     def __init__(self, connection: Connection, name: str) -> None:
         self.name = name
-        self.problem = ""  # why nothing is read now
+        self.problem = ""  # why the topic cannot be read at the moment, or ""
         self._connection = connection
         self.view = self._new_view()
         self.position = -1  # the offset up to which `view` is complete; -1 during the first read
@@ -101,6 +101,7 @@ class SchemasTopic:
                 self._stops.wait(RETRY_S)
 
     def _report(self, problem: str) -> None:
+        """Store the current read problem, and log it if it is new. An empty string means that there is none."""
         if problem and problem != self.problem:
             logger.warning("topic %s cannot be read: %s", self.name, problem)
         self.problem = problem
@@ -127,6 +128,7 @@ class SchemasTopic:
                     self._publish(view, position)
 
     def _publish(self, view: RegistryView, position: int) -> None:
+        """Make `view` the current view, and wake the threads that wait for a position."""
         with self._moved:
             self.view = view
             if position != self.position:

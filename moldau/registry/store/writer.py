@@ -78,13 +78,18 @@ class SchemasWriter:
         self._producer.commit_transaction(self._timeout_s)
 
     def _abort(self, error: KafkaError) -> None:
-        """Abort the transaction after `error`, and raise an exception that says whether anything may be written."""
+        """Abort the transaction after `error`, and always raise.
+
+        Raise WriteOutcomeUnknown if the records may have been written. Otherwise raise NotWritten, or RegistryError if
+        a record is too large.
+        """
         try:
             self._producer.abort_transaction(self._timeout_s)
         except KafkaException as other:
             why = other.args[0].str() if other.args[0].fatal() else error.str()
             if error.code() == KafkaError.OUT_OF_ORDER_SEQUENCE_NUMBER:
-                # The log has lost records, as after a restore. A transaction with a rejected record is never committed.
+                # This error means that the log has lost records, for example after a restore. Although the abort
+                # failed, nothing was written: a transaction with a rejected record is never committed.
                 raise NotWritten("the topic no longer has this writer's earlier records") from None
             raise WriteOutcomeUnknown(why) from None
         if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:

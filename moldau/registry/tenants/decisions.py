@@ -1,4 +1,4 @@
-"""Turns a decision about a tenant's schemas into records for `_schemas`, and enforces the tenant's limits.
+"""Applies a write request to one tenant's schemas, and enforces the tenant's limits.
 
 Each tenant has its own subjects, contexts, schema ids and global settings. A tenant at its limit can still delete. The
 registry's global mode `READONLY_OVERRIDE` stops the writes of all tenants. This module does no I/O.
@@ -18,7 +18,7 @@ from moldau.registry.store.topic import RegistryView
 
 BYTES_MAX = 16 << 20
 CONTEXTS_MAX = 100
-PURGED_AT_ONCE = 5000  # records in one transaction
+PURGED_AT_ONCE = 5000  # a purge deletes at most this many records per transaction
 
 Decide = Callable[[RegistryView], RegistryDecision]
 
@@ -56,7 +56,8 @@ def inside_tenant(
     stored = [to_stored(tenant, record) for record in [*records, *_after_deletion(scoped.state, records)]]
     for wanted, written in zip(records, stored, strict=False):
         if from_stored(written.key, None) != (tenant, SchemasRecord(wanted.key, None)):
-            raise errors.invalid_subject(_key(wanted).name or "")  # such as a context inside a context
+            # The name would not be read back unchanged from its stored form, for example because it nests two contexts.
+            raise errors.invalid_subject(_key(wanted).name or "")
     return RegistryDecision(stored, answer)
 
 
@@ -75,7 +76,10 @@ def _key(record: SchemasRecord) -> SchemasKey:
 def _check_limits(
     tenant: TenantKey, limits: TenantSchemaLimits, state: RegistryState, records: list[SchemasRecord]
 ) -> None:
-    """Raise RegistryError if the records would exceed the tenant's limit on bytes or contexts. Deletions pass."""
+    """Raise RegistryError if the records would exceed the tenant's limit on bytes or contexts.
+
+    Deletions are always allowed.
+    """
     added = [record for record in records if _key(record).kind is not KeyType.DELETE_SUBJECT]
     growth = sum(size_of(record) - state.sizes.get(record.key, 0) for record in added)
     if growth > 0 and state.stored_bytes + growth > limits.bytes_max:
@@ -83,7 +87,7 @@ def _check_limits(
             f"Tenant {tenant.name} is limited by the registry's --tenant-max-bytes={limits.bytes_max}: it stores "
             f"{state.stored_bytes} bytes, and this needs {growth} more. Delete unused subjects with permanent=true"
         )
-    # The largest id of a context is kept after its deletion.
+    # Deleted contexts count towards the limit, because their largest ids stay stored.
     known = state.largest_ids().keys()
     used = {subjects.context_of(key.name or "") for key in map(_key, records) if key.kind is KeyType.SCHEMA}
     if used - known and len(used | known) > limits.contexts_max:

@@ -1,6 +1,7 @@
 """Looks up the cluster's tenants with the registry's own login, which needs DESCRIBE_CONFIGS on the cluster.
 
-Nothing but names is cached, so a new share, a revoked one and a suspension apply to the next request.
+Only the tenants' names are cached. Sharing a topic, revoking a share or suspending a tenant therefore takes effect with
+the next request.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class TenantDirectory:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._names: dict[str, str] = {}  # by id
+        self._names: dict[str, str] = {}  # tenant names by tenant id
         self._brokers = BrokerPool(connection)
         self._lock = threading.Lock()
 

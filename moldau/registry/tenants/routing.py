@@ -1,20 +1,21 @@
-"""Chooses which tenant's schemas a request works on. A handler gets that one state, and cannot reach any other.
+"""Chooses which tenant's schemas a request works on. The handler cannot see any other schemas.
 
     a tenant's user          its tenant's schemas, or the schemas of a topic that is shared with the tenant
     any other user           the schemas outside tenants, or the schemas of a tenant's topic under its full name
     /tenants/NAME/...        that tenant's schemas; only for users without a tenant
     /topics/NAME/...         the same choice as without the prefix, but ids are looked up for that topic
 
-Imports can give the same id to different schemas of two tenants. So the owner of the record's topic decides what an id
-means. A client names the topic with the `topic` parameter, the `subject` parameter or the path prefix. Without a topic,
-an id with several readable meanings fails with HTTP 409.
+After imports, two tenants can use the same id for different schemas. An id is therefore looked up in the tenant that
+owns the record's topic. A client names the topic with the `topic` parameter, the `subject` parameter or the path
+prefix. If it names no topic and may read several different schemas with that id, the request fails with HTTP 409.
 
 GUIDs, and ids of one million or more, are treated as unique across tenants. They are also looked up in the caller's
 other readable topics, so that records can be copied to a dead letter queue. For a copied record, the client can also
 name its origins, the topics that it was copied from.
 
-A client may still hold a record after its topic is no longer shared. So if the topic does not exist, an imported id
-gets 404 when tenants disagree on its schema. A writer avoids this check with `topic=NAME*`.
+A client may still hold a record from a topic that is no longer shared with it. Its own tenant's schema could be wrong
+for that record. So a lookup fails with HTTP 404 if the topic does not exist and tenants use the imported id for
+different schemas. A writer skips this check with `topic=NAME*`.
 """
 
 from __future__ import annotations
@@ -63,7 +64,9 @@ def routed(directory: TenantDirectory, asked: RegistryRequest) -> RegistryReques
     if asked.caller.tenant_id:
         tenant = directory.with_id(asked.caller.tenant_id)
         own = asked._replace(view=tenant_view(asked.view, key_of(tenant)), tenant=key_of(tenant))
-        may_be_foreign = tenant.shares or "id" in asked.request.path  # the record may come from a share that has ended
+        # Check id lookups even if nothing is shared now, because the record may come from a topic that was shared
+        # earlier.
+        may_be_foreign = tenant.shares or "id" in asked.request.path
         return _Reader(directory, asked.view, own, tenant).choose() if may_be_foreign else own
     return _Reader(directory, asked.view, asked, None).choose() if asked.state.tenants else asked
 
@@ -110,7 +113,7 @@ class _Reader:
     def _by_id(self, topic: str) -> RegistryRequest:
         """Return the request with the view in which to look up the schema id for `topic`.
 
-        An id may mean different schemas in different tenants, so the topic's owner decides.
+        An id may mean different schemas in different tenants, so it is looked up in the tenant that owns the topic.
         """
         own, owner = self.own, self._owner(topic)
         if owner is not None:
@@ -125,8 +128,8 @@ class _Reader:
     def _of_record(self, topic: str) -> RegistryRequest:
         """Return the request with the view in which to look up the schema id of a record read from `topic`.
 
-        Raise RegistryError if the topic does not exist and tenants disagree on the id. The record may then come from a
-        topic that is no longer shared.
+        Raise RegistryError if the topic does not exist and tenants use the id for different schemas. The record may
+        then come from a topic that is no longer shared.
         """
         tenant, chosen = self.tenant, self._by_id(topic)
         if tenant is None or not topic or topic in tenant.shares or self._is_unique():
@@ -143,7 +146,7 @@ class _Reader:
         """Choose the schemas for a record that is not marked as a copy from another topic.
 
         The record could still be a copy. So if a shared topic uses the same id for a different schema, add a warning.
-        An error would make the tenant's own records unreadable.
+        This is not an error, because the tenant could then not read its own records.
         """
         chosen = self._of_record(topic)
         is_own_topic = self.tenant is not None and topic not in self.tenant.shares
@@ -181,9 +184,12 @@ class _Reader:
     def _of_copy(self, topic: str, origins: list[str]) -> RegistryRequest:
         """Choose the schemas for a record that was copied into `topic` through the topics `origins`.
 
-        Normally the original topic decides what the schema id means. But a record that was serialized again keeps its
-        origin headers, so the search stops at a topic whose own subject has the id. An origin with a topic id is always
-        followed, because the client has ruled out a new serialization.
+        Normally the schema id is looked up for the topic that the record first came from. However, a record that was
+        serialized again on the way has a new schema id but still has its origin headers. So the search stops at the
+        first topic whose own subject has the id.
+
+        An origin that includes a topic id is always followed, because the client has verified that the bytes are
+        unchanged.
         """
         own, source = self.own, topic
         for origin in origins:
@@ -206,8 +212,10 @@ class _Reader:
     def _callers_name(self, origin: str, topic: str) -> str:
         """Translate the origin of a record in `topic` to the name by which the caller knows that origin.
 
+        If the caller has no name for the origin, return `topic` instead. Raise RegistryError if that could select a
+        wrong schema.
+
         The origin is identified by its topic id if possible, and otherwise by its name in the tenant that owns `topic`.
-        If the caller has no name for it, return `topic`, or raise RegistryError if that could select a wrong schema.
         """
         origin, _, topic_id = origin.partition(TOPIC_ID_SEPARATOR)
         name, local_name = self._stored(topic)
@@ -233,9 +241,10 @@ class _Reader:
         return alias or topic
 
     def _outlasts(self, origin: str, topic: str) -> bool:
-        """Return whether a copied record's schema id can safely be looked up for `topic` after `origin` was deleted.
+        """Return whether it is safe to use the schemas of `topic` for a record copied from a deleted topic.
 
-        The schemas of the origin's owner may have been deleted too.
+        `origin` is the deleted topic. Its tenant's schemas may have been deleted too, which would hide a conflicting
+        use of the schema id.
         """
         if self._is_disputed(self._by_id(topic)):
             return False
@@ -260,7 +269,8 @@ class _Reader:
         own, named = self.own, self._as_shared(topic, owner)
         mine = _resolved(own)
         meant = {content_of(owner, version) for version in self._wanted(owner)}
-        # A user without a tenant may have written to the topic, with a subject of its full name outside tenants.
+        # A user without a tenant may have written the record. Its schema is then stored outside all tenants, under the
+        # topic's full name.
         if self.tenant is None and any(topic_named_by(version.subject) == topic for version in mine):
             if meant - {content_of(own.state, mine[0])}:
                 raise self._ambiguous([f"{topic} inside its tenant", f"{topic} outside tenants"])
@@ -299,10 +309,10 @@ class _Reader:
         return readable[0][0]
 
     def _named_after_records(self) -> Iterator[tuple[str, SchemaContent]]:
-        """Yield a topic and the schema for each use of the requested id in another tenant's record-named subjects.
+        """Yield (topic, schema) for other tenants' subjects that have the requested id and name no topic.
 
-        Subjects that are named after a record type are not shared, but the records of a readable topic may still use
-        them.
+        Such subjects are named after a record type. They are not shared, but the records of a topic that the caller may
+        read can still use them.
         """
         for name, version in self._wanted_of_others():
             if topic_named_by(version.subject) is not None or subjects.context_of(version.subject) != self.own.context:
@@ -317,6 +327,7 @@ class _Reader:
                     yield topic, content_of(owner, version)
 
     def _ambiguous(self, places: list[str], hint: str = _NAME_THE_TOPIC) -> RegistryError:
+        """Build the error for a schema id that means different schemas in the given places."""
         path = self.own.request.path
         return RegistryError(
             AMBIGUOUS_ID,
@@ -399,7 +410,7 @@ class _Reader:
     def _shared(self, alias: str) -> RegistryRequest | None:
         """Return the request with only the schemas of the shared topic `alias`.
 
-        Return None if the topic has no owner with schemas in another tenant.
+        Return None if the topic does not belong to another tenant, or if that tenant has no schemas.
         """
         owner = self._owner(alias)
         return None if owner is None or owner is _NO_SCHEMAS else self._as_shared(alias, owner)

@@ -69,7 +69,7 @@ def shared_state(owner: RegistryState, topic: str, alias: str) -> RegistryState:
             references.append(reference._replace(subject=referenced(target)))
             if (used := owner.version(target, reference.version)) is not None:
                 waiting.append((referenced(target), used))
-        # Records may carry the GUID, which must not change with the references' names.
+        # Store the original digest, so that renaming the references does not change the GUID that records carry.
         fields = {**version.fields, "md5": base64.b64encode(version.digest).decode()}
         shared[name, version.version] = replace(version, subject=name, references=tuple(references), fields=fields)
     return RegistryState.of(shared.values())

@@ -16,7 +16,8 @@ from msgspec import inspect as mi
 from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.structs import shapes
 
-_INTERVAL = re.compile(r"P(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")  # without months
+# Matches an ISO 8601 duration without years or months.
+_INTERVAL = re.compile(r"P(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")
 _ARRAY_TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|[^{},]+|[{}]', re.DOTALL)
 _ZERO_DATE = re.compile(r"0000-00-00[ T0:.+Z]*")
 _AS_JSON = {"{": "[", "}": "]", "NULL": "null"}
@@ -36,6 +37,7 @@ def text_value(text: str, wanted: mi.Type) -> Any:
 
 
 def _parsed(text: str, kind: mi.Type) -> Any:
+    """Parse a database's text as one non-union type. Raise ValueError if the type is not supported."""
     match kind:
         case mi.StrType() | mi.AnyType() | mi.FloatType():
             return text
@@ -52,7 +54,8 @@ def _parsed(text: str, kind: mi.Type) -> Any:
             days, hours, minutes, seconds = interval.groups("0")
             micros = int(Decimal(seconds) * 10**6)
             return timedelta(int(days), hours=int(hours), minutes=int(minutes), microseconds=micros)
-        case mi.CollectionType() if text.startswith("{"):  # a list would lose other bounds, as in [0:1]={1,2}
+        # An array with explicit bounds, such as [0:1]={1,2}, is rejected, because a list would lose the bounds.
+        case mi.CollectionType() if text.startswith("{"):
             return _array(load_json(_ARRAY_TOKEN.sub(_json_token, text)), kind)
     raise ValueError(text)
 

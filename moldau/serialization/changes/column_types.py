@@ -14,7 +14,9 @@ from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroReco
 from moldau.serialization.structs.connect_json import only_branch
 
 _PACKAGES = ("io.debezium.time", "io.debezium.data", "org.apache.kafka.connect.data", "moldau.connect")
-_DEPTH = 4  # an envelope, its row, an array and its items; it also ends recursive schemas
+# How many levels of a schema are converted: an envelope, its row, an array and its items. The limit also stops
+# recursive schemas.
+_DEPTH = 4
 _HEADER_NAMES = {"date": "Date", "time": "Time", "timestamp": "Timestamp", "decimal": "Decimal"}
 _AVRO_NAMES = {
     "date": "Date",
@@ -40,7 +42,8 @@ class ColumnType:
     scale: int | None = None
     fields: Mapping[str, ColumnType] = field(default_factory=dict)
     items: ColumnType | None = None
-    is_local: bool = False  # Debezium's timestamps have no zone, while Kafka Connect's are instants
+    # True for timestamps without a time zone, such as Debezium's. Kafka Connect's timestamps are in UTC.
+    is_local: bool = False
 
     def of(self, name: str) -> ColumnType:
         """Return the type of a field."""
@@ -48,7 +51,8 @@ class ColumnType:
 
 
 UNKNOWN_TYPE = ColumnType()
-MSGPACK_TYPE = ColumnType()  # unknown too, but its decimals are text, where JSON would have Base64
+# The unknown type of a MessagePack value. It is separate because MessagePack has decimals as text, not as Base64.
+MSGPACK_TYPE = ColumnType()
 
 
 def effective_type(own: ColumnType, of_header: ColumnType) -> ColumnType:
@@ -94,14 +98,16 @@ def from_types_header(packed: Any) -> ColumnType:
         packed.get("scale", 0),
         {name: from_types_header(column) for name, column in packed.get("fields", {}).items()},
         from_types_header(packed.get("items")),
-        _is_local(packed.get("name")) or label.endswith("Timestamp"),  # the header abbreviates Debezium's names
+        # In the header, a label that ends in "Timestamp" is the short name of a Debezium type.
+        _is_local(packed.get("name")) or label.endswith("Timestamp"),
     )
 
 
 def from_avro(schema: AvroType, depth: int = _DEPTH) -> ColumnType:
     """Convert an Avro schema to a column type, down to `depth` levels.
 
-    Each named type is converted once per level, because its uses could multiply at each level.
+    Results are cached by type and depth. Otherwise a named type that is used in many places could take exponential
+    time.
     """
 
     @cache
@@ -146,7 +152,7 @@ def _semantic(name: object) -> str:
 
 
 def _is_local(name: object) -> bool:
-    """Return whether a semantic type is one of Debezium's time types, which count as zoneless."""
+    """Return whether `name` is one of Debezium's time types, which are treated as having no time zone."""
     return str(name).startswith("io.debezium.time.")
 
 

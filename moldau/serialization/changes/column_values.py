@@ -38,7 +38,7 @@ _TEMPORAL = (mi.DateType, mi.TimeType, mi.DateTimeType, mi.TimeDeltaType)
 _DOCUMENTS = (mi.DictType, mi.StructType, mi.TypedDictType, mi.DataclassType, mi.CollectionType)
 _NEEDS_SCHEMA = "write the topic with schemas (schemas.enable=true, Avro or JSON Schema)"
 
-# The Python type, and the nanoseconds of one unit.
+# Maps each semantic time type to its Python type and the length of its unit in nanoseconds.
 TIME_UNITS: dict[str, tuple[type, int]] = {
     "Date": (date, _DAY_NS),
     "Time": (time, 10**6),
@@ -124,7 +124,8 @@ def conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
     wanted = shapes.single_type(wanted)
     if column.name == "Json":
         return None if isinstance(wanted, mi.StrType | mi.AnyType) else load_json
-    if column.name in ("string", "") and isinstance(wanted, _DOCUMENTS):  # MariaDB's JSON is text
+    # Parse text columns as JSON too, because MariaDB stores JSON as text.
+    if column.name in ("string", "") and isinstance(wanted, _DOCUMENTS):
         return partial(_document, _conversion(column, wanted))
     return _conversion(column, wanted)
 
@@ -198,9 +199,11 @@ def _time_conversion(name: str, wanted: mi.Type) -> Conversion:
     if isinstance(wanted, mi.StrType | mi.AnyType) and kind in _INFINITIES:
         return lambda value: _INFINITIES[kind].get(value) or temporal(kind, unit_ns, value)
     if not isinstance(wanted, mi.IntType | mi.FloatType):
-        is_span = kind is time and isinstance(wanted, mi.TimeDeltaType)  # MySQL's TIME has up to 838 hours
+        # A time can be read as a timedelta, because MySQL's TIME can be up to 838 hours.
+        is_span = kind is time and isinstance(wanted, mi.TimeDeltaType)
         return partial(temporal, timedelta if is_span else kind, unit_ns)
-    if name == "Timestamp":  # milliseconds, like all integer times in Moldau
+    # A number is allowed only for this type. Its unit is milliseconds, like all integer times in Moldau.
+    if name == "Timestamp":
         return lambda value: shapes.epoch_milliseconds(value) if isinstance(value, datetime) else value
     return partial(_reject, f"its type is {name}, and a number would lose the unit; declare it as a {kind.__name__}")
 
@@ -222,6 +225,7 @@ def _named_floats(value: Any) -> Any:
 
 
 def _items(convert: Conversion, value: Any) -> Any:
+    """Apply `convert` to the non-null items of a list. Return any other value unchanged."""
     return [None if item is None else convert(item) for item in value] if isinstance(value, list) else value
 
 

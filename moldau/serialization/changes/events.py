@@ -1,4 +1,4 @@
-"""Converts a change event, in an envelope or flattened, to the JSON of its row.
+"""Converts a change event to the JSON of its row. The event may have Debezium's envelope or be flattened.
 
 An invalid event raises one of the exceptions in `UNREADABLE`.
 """
@@ -69,11 +69,13 @@ class ChangeEvent(NamedTuple):
 class ChangeEventReader:
     """Decodes record values into ChangeEvents whose rows have the declared fields and types.
 
-    `fields` selects the columns and gives their types. `has_all_columns` includes the other columns too. `is_table`
-    means that the caller keeps earlier rows, so `event` raises ColumnReplaced if a field's name moves to another
-    column.
+    `fields` selects the columns and gives their types. `has_all_columns` includes the other columns too.
 
-    `on_layout` is called for each new row layout, with the fields that have a column and with all column names.
+    `is_table` means that the caller keeps earlier rows. In that case `event` raises ColumnReplaced if a rename makes a
+    field refer to a different column than before.
+
+    `on_layout` is called for each new row layout. It receives the fields for which a column was found, and the names of
+    all columns.
     """
 
     read: PayloadReader
@@ -108,6 +110,7 @@ class ChangeEventReader:
         )
 
     def _of_envelope(self, envelope: dict[str, Any], types: ColumnType, headers: RowHeaders, time: int) -> ChangeEvent:
+        """Convert a Debezium envelope to a ChangeEvent."""
         operation, source, after = envelope["op"], envelope["source"], envelope.get("after")
         table, order = f"{source.get('db')}.{source.get('schema')}.{source.get('table')}", _order(envelope)
         changed_ms = _valid_time(source.get("ts_ms"))

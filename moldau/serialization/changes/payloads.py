@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 Payload = tuple[Any, ColumnType]
 PayloadReader = Callable[[bytes], Payload]
 
-# What reading a record of any content may raise.
+# The exceptions that reading a malformed record can raise.
 UNREADABLE = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError, msgspec.DecodeError)
 CACHED_SCHEMAS = 256
 
@@ -69,7 +69,7 @@ def _registry_reader(schema: CachedSchema) -> tuple[TypedReader, ColumnType]:
     parsed: Any = schema.parsed
     if schema.kind == "JSON":
         return lambda data, start: load_json(data[start:]), column_types.from_json_schema(parsed.document.root)
-    # Without logical types, a date that Python cannot hold fails only if its column is used.
+    # Convert logical types later. A date that Python cannot hold then causes an error only if its column is used.
     read = parsed.typed_reader(ReadOptions(logical_types=False))
     return read, column_types.from_avro(parsed.type) if schema.kind == "AVRO" else UNKNOWN_TYPE
 

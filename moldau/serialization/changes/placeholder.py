@@ -20,7 +20,7 @@ class Placeholder:
         """Derive all forms from the configured text. Raise ValueError if a `hex:` setting is invalid."""
         content = bytes.fromhex(setting[4:]) if setting.startswith("hex:") else setting.encode()
         self.text = text = content.decode(errors="replace")
-        # Bytes are text without schemas, and with some values of binary.handling.mode.
+        # Bytes arrive as text if the record has no schema or binary.handling.mode says so. Match those forms too.
         texts = [text, base64.b64encode(content).decode(), base64.urlsafe_b64encode(content).decode(), content.hex()]
         texts.append(msgspec.json.encode({text: text}).decode())
         name = str(uuid.UUID(bytes=hashlib.md5(content, usedforsecurity=False).digest(), version=3))

@@ -1,11 +1,13 @@
 """Maps declared fields to the columns of change events, across column renames.
 
-Capture reports renames in a header. Users can also declare them, with a time. A declared rename applies to earlier
-records, unless their header already reports it.
+Capture connectors report renames in a header. Users can also declare a rename, together with the time when it happened.
+A declared rename is applied to the records from before that time whose header does not report it.
 
-A field refers to the column that had its name after the declared renames, and follows that column through later
-renames. If a later rename gives the name to another column, earlier rows have the wrong values in that field. A table
-then stops until the user declares the rename. A stream continues.
+Field names are matched against the column names as they are after all declared renames. If the column is renamed again,
+the field keeps reading it.
+
+An undeclared rename may also give the field's name to a different column. Earlier rows then have the wrong values in
+that field. In this case a table stops until the user declares the rename, while a stream continues.
 """
 
 from __future__ import annotations
@@ -13,7 +15,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-DeclaredRename = tuple[str, str | None, int]  # old name, new name, and a time in milliseconds by which it was done
+# (old name, new name, time in milliseconds by which the rename had happened).
+DeclaredRename = tuple[str, str | None, int]
 
 
 class Rename(NamedTuple):
@@ -49,11 +52,13 @@ class ColumnNames:
         for index, (old, new, _) in enumerate(declared):
             if match := next((rename for rename in self._undeclared if rename[:2] == (old, new)), None):
                 self._undeclared.remove(match)
-            elif index >= done:  # the header is not enough: its list starts over when a connector is reset
+            # Check the time too. A past rename can be missing from the header, because resetting a connector clears its
+            # list.
+            elif index >= done:
                 self._pending.append(Rename(old, new))
 
     def of_fields(self, fields: Iterable[str], columns: Collection[str]) -> dict[str, str]:
-        """Return the column of each field that has one in the event."""
+        """Map each field to its column in the event. Fields without a column are left out."""
         matches = {}
         for field in fields:
             column = _name_before(field, self._pending)
@@ -64,7 +69,7 @@ class ColumnNames:
         return matches
 
     def of_all(self, columns: Iterable[str]) -> dict[str, str]:
-        """Return the column for each field name, covering all columns that are not dropped later."""
+        """Map field names to all columns of the event, except columns that are declared as dropped later."""
         return {field: column for column in columns if (field := _name_after(column, self._pending)) is not None}
 
     def check(self, columns: dict[str, str]) -> None:
@@ -88,6 +93,7 @@ def checked_renames(renames: Iterable[Sequence[object]]) -> tuple[DeclaredRename
 
 
 def _name_after(name: str | None, renames: Sequence[Rename]) -> str | None:
+    """Return a column's name after the renames, or None if the column was dropped."""
     for rename in renames:
         name = rename.new if name == rename.old else name
     return name

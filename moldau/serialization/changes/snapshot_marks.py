@@ -9,7 +9,7 @@
     read        a record after the snapshot
     truncated   a truncate, or a record after it
     stopped     a record after a snapshot that did not finish
-    kept        a record of a table whose deletes a transform drops; sinks must delete no rows
+    kept        a transform drops the table's deletes, so sinks must not delete any rows
 
 `rows` counts the `reading` and `last` records in all partitions, so that a sink knows when it has them all. A delete
 has no header while the table is being read.
@@ -34,13 +34,15 @@ from moldau.core.base.decoding import prepared
 
 SNAPSHOT_HEADER = "moldau.snapshot"
 RENAMES_HEADER = "moldau.renames"
-# This header marks changes that wait for a snapshot of their whole table, and deletes during that snapshot. A sink may
-# skip such a record if its table does not have the key yet.
+# This header marks a change to a table whose full snapshot is still pending. It also marks deletes during that
+# snapshot. A sink may skip such a record if its table does not have the key yet.
 AWAITS_SNAPSHOT = ("moldau.reread", b"pending")
-# This header marks deletes whose cascades are missing from the source's log, if the source rereads the affected tables.
+# This header marks a delete whose cascaded changes are not in the database's log. It tells sinks that the source will
+# read the affected tables again.
 READS_CASCADES = ("moldau.cascades", b"reread")
-READ_AGAIN_SUFFIX = "+reread"  # ends a step's id in RENAMES_HEADER if the source then rereads the table
-# Ends a step's id in RENAMES_HEADER if the step drops a column only because its kind of type changed.
+# In RENAMES_HEADER, the id of a rename or drop has this suffix if the source reads the table again afterwards.
+READ_AGAIN_SUFFIX = "+reread"
+# In RENAMES_HEADER, the id of a drop has this suffix if the column still exists but has a different kind of type.
 RETYPED_SUFFIX = "+retyped+reread"
 
 _CACHED_MARKS = 4096
@@ -72,14 +74,14 @@ class SnapshotMark(msgspec.Struct, frozen=True, omit_defaults=True):
     state: SnapshotState
     rows: int = 0
     carrier: bool = False
-    routed: bool = False  # a transform has named the topic, so other connectors may write to it too
+    routed: bool = False  # a transform chose the topic, so other connectors may write to it too
     deletes: Deletes = Deletes.BOTH
     source: tuple[tuple[str, str], ...] = ()  # the fields of a change event's `source` that name the table
-    moved: bool = False  # partitions were added to the topic, so a row's earlier records may be in another one
+    moved: bool = False  # The topic has gained partitions, so a row's earlier records may be in a different partition.
 
     @property
     def is_counted(self) -> bool:
-        """Whether `rows` includes the record."""
+        """Whether this record is part of the snapshot, and is therefore counted in `rows`."""
         return self.state in (SnapshotState.READING, SnapshotState.LAST)
 
     @property
@@ -105,7 +107,7 @@ def with_deletes(headers: Iterable[tuple[str, bytes | None]], forms: Deletes) ->
 
 @lru_cache(_CACHED_MARKS)
 def _with_deletes(content: bytes | None, forms: Deletes) -> bytes | None:
-    """Return an encoded snapshot mark with `deletes` set to `forms`, or a `kept` mark for no forms."""
+    """Return an encoded snapshot mark with `deletes` set to `forms`. If `forms` is empty, return a `kept` mark."""
     if (mark := _decode(content)) is None:
         return content
     changed = structs.replace(mark, deletes=forms) if forms else SnapshotMark(mark.id, mark.topic, SnapshotState.KEPT)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-ENVELOPE_FIELDS = frozenset({"op", "source", "after"})  # for callers that have field names, but no values
+# Callers that know only the field names recognize Debezium's envelope by these fields.
+ENVELOPE_FIELDS = frozenset({"op", "source", "after"})
 
 _ROW_OPERATIONS = ("c", "r", "u", "d")  # create, read by a snapshot, update, delete
 _CONNECT_TYPES = (

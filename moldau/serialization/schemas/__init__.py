@@ -45,7 +45,7 @@ class ParsedSchema(Protocol):
 
     @property
     def fields(self) -> Collection[str]:
-        """The names of the top-level fields; empty unless it is a record, object or message."""
+        """The names of the top-level fields. Only a record, object or message has any."""
 
     def normalized(self) -> str:
         """Return the normalized text, which is the same for equivalent schemas."""

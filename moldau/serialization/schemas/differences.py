@@ -9,11 +9,12 @@ from typing import NamedTuple
 class SchemaDifference(NamedTuple):
     """One reason why a reader's schema cannot read a writer's data.
 
-    `str()` gives the registry's message. `kind` is Confluent's name for it, and `path` is its place in the reader's
-    schema.
+    `str()` returns the registry's message. `kind` is Confluent's name for the difference, and `path` is its location in
+    the reader's schema.
 
-    `field` is the path in a record, such as `lines[].price`; empty for the whole value. `written` and `read` are what
-    the two schemas have there: types, symbols or limits. `causes` are the differences inside a union's branch.
+    `field` is the location in a record, such as `lines[].price`, or empty for the whole value. `written` and `read` are
+    the type, symbols or limit that the writer's and the reader's schema have at that location. `causes` are the
+    differences inside a union's branch.
     """
 
     kind: str

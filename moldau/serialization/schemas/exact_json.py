@@ -8,12 +8,15 @@ from typing import Any, Self
 
 import msgspec
 
-# Keys in decoded Protobuf messages for data that the schema does not describe.
+# A decoded Protobuf message uses these keys for data that its schema does not describe.
 OPAQUE_BYTES, UNKNOWN_FIELDS = "@bytes", "@unknown_fields"
 
 
 class ExactNumber(float):
-    """A JSON number that a double cannot hold. It computes as the nearest double and is written with its own digits."""
+    """A JSON number that would lose digits as a float.
+
+    In arithmetic it acts as the nearest float. When it is written as JSON, its original digits are used.
+    """
 
     digits: str
 
@@ -55,7 +58,7 @@ def dumps(value: Any) -> bytes:
     """Encode a value as compact JSON, keeping all digits of an `ExactNumber`."""
     try:
         return _ENCODER.encode(value)
-    except UnicodeEncodeError:  # half of a surrogate pair can only be written as an escape
+    except UnicodeEncodeError:  # The text has a lone surrogate, which UTF-8 cannot encode. Write it as a JSON escape.
         return dumps_spaced(value, ensure_ascii=True).encode()
 
 

@@ -1,4 +1,4 @@
-"""Holds the plausible values and the size limit for example records that are generated from schemas.
+"""Holds the sample values and the size limit that are used to generate an example record from a schema.
 
 The generators for Avro, Protobuf and JSON Schema share them. The console's produce form shows the examples.
 """
@@ -21,7 +21,7 @@ _BY_LAST_WORD: Final = {"email": EMAIL, "url": URL, "uri": URL, "uuid": UUID, "c
 
 
 class ExampleBudget:
-    """Limits the size of a generated example, which shared types could make exponentially large."""
+    """Limits the size of a generated example. Types that are used in many places could make it exponentially large."""
 
     def __init__(self) -> None:
         self._values = 0
@@ -32,6 +32,7 @@ class ExampleBudget:
         return self._values > limits.MAX_EXAMPLE_VALUES
 
     def spend(self, values: int = 1) -> None:
+        """Count generated values, and raise SchemaError if there are too many."""
         self._values += values
         if self._values > limits.MAX_EXAMPLE_STEPS:
             raise SchemaError(f"the schema is too large for an example: over {limits.MAX_EXAMPLE_STEPS:,} values")

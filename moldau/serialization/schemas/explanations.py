@@ -1,4 +1,4 @@
-"""Explains an incompatible schema in sentences: the field, the change, who could not read what, and the fix.
+"""Explains why a schema is incompatible. Each sentence names a change, its effect on consumers, and the fix.
 
 `explain(new, old, level, version)` compares two parsed schemas. For a schema that a registry has rejected, call
 `moldau.serialization.compatibility.explain_rejection`, which fetches the level and the old versions first.
@@ -155,7 +155,8 @@ _WORDINGS: Final[dict[str, tuple[_Wording, _Wording]]] = {
         _Wording("{field} allows more values in other properties", "keep its additionalProperties"),
     ),
 }
-_KEYWORD_CHANGED: Final = _both('the "{read}" of {field} changed', _RESTRICTED)  # keywords compared as a whole
+# The fallback wording, for JSON Schema keywords that must not change at all.
+_KEYWORD_CHANGED: Final = _both('the "{read}" of {field} changed', _RESTRICTED)
 
 
 def explain(new: ParsedSchema, old: ParsedSchema, level: str, version: int, *, lenient: bool = False) -> list[str]:
@@ -197,7 +198,7 @@ def _causes(differences: Iterable[SchemaDifference]) -> Iterator[SchemaDifferenc
 
 def _sentence(difference: SchemaDifference, harm: str, *, is_forward: bool) -> str:
     """Return a sentence with a schema change, its consequence `harm`, and its fix."""
-    # Avro has one name for two differences.
+    # Avro reports both a renamed type and ambiguous aliases as NAME_MISMATCH. Only a renamed type sets `read`.
     kind = "AMBIGUOUS_ALIASES" if difference.kind == "NAME_MISMATCH" and not difference.read else difference.kind
     wording = _WORDINGS.get(kind, _KEYWORD_CHANGED)[is_forward]
     written, read = difference.written, difference.read

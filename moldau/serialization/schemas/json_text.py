@@ -98,7 +98,7 @@ def write(value: Any) -> str:
     """Return a value as compact JSON, exactly as Java's Jackson writes it."""
     if isinstance(value, str):
         return _string(value)
-    parts = []  # not a comprehension, whose frame would halve the depth that recursion allows
+    parts = []  # Avoid a comprehension here. Its extra stack frame would halve the nesting depth that can be written.
     if isinstance(value, Mapping):
         for key, inner in value.items():
             parts.append(f"{_string(key)}:{write(inner)}")

@@ -1,22 +1,22 @@
 """Defines the limits on the work that one schema or one record may cause."""
 
-# Characters of one schema's text. A record of Kafka's default size holds no more.
+# The maximum length of a schema's text, in characters. It matches Kafka's default limit for a record.
 MAX_TEXT = 1 << 20
-# Levels of JSON, of nested messages, and of types inside types.
+# The maximum nesting depth of JSON, Protobuf messages and types.
 MAX_DEPTH = 200
-# Texts that one schema refers to, directly or through others.
+# The maximum number of schemas that one schema refers to, directly or indirectly.
 MAX_REFERENCES = 1000
-# Steps of the comparison of two schemas; each looks at a pair of types.
+# The maximum number of steps in a comparison of two schemas. Each step compares one pair of types.
 MAX_COMPARISONS = 50_000
-# Items of an Avro array that take no bytes: the length of the payload does not bound their number.
+# The maximum number of Avro array items that take zero bytes, such as nulls. The payload's size does not limit them.
 MAX_EMPTY_ITEMS = 10_000
-# Steps that one regular expression of a JSON Schema may take on one text.
+# The maximum number of steps for matching one regular expression of a JSON Schema against one text.
 MAX_PATTERN_STEPS = 200_000
-# References that validation against a JSON Schema may follow, plus ten per character of the value.
+# How many references a JSON Schema validation may follow. Ten more are allowed for each character of the value.
 MAX_LOOKUPS = 5_000
-# Values in an example, after which optional values are left out.
+# Once a generated example has this many values, optional values are left out.
 MAX_EXAMPLE_VALUES = 500
-# Values that are tried for an example, and the length of one string or list in it.
+# The maximum number of values that are tried for an example. It also limits the length of each string and list.
 MAX_EXAMPLE_STEPS = 10_000
-# Digits of a decimal in a record. Converting one takes quadratic time.
+# The maximum number of digits of a decimal in a record, because converting a decimal takes quadratic time.
 MAX_DECIMAL_DIGITS = 20_000

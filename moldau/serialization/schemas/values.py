@@ -28,12 +28,12 @@ _EXACT: Final = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 
 
 class ReadOptions(NamedTuple):
-    """Options for decoding payloads into Python values. Each format ignores the options of the others."""
+    """Options for decoding payloads into Python values. Each option applies to only one format."""
 
     schema: Any = None  # Avro: the reader's parsed schema
-    tag_unions: bool = False  # Avro
-    logical_types: bool = True  # Avro
-    validate: bool = False  # JSON Schema
+    tag_unions: bool = False  # Avro: return a UnionValue for a union of several non-null types
+    logical_types: bool = True  # Avro: convert logical types to Python types such as datetime
+    validate: bool = False  # JSON Schema: validate each value
 
 
 class UnionValue(NamedTuple):
@@ -44,13 +44,13 @@ class UnionValue(NamedTuple):
 
 
 class NanoDatetime(datetime):
-    """A datetime with an extra `nanosecond` (1 to 999), which writers keep and arithmetic ignores."""
+    """A datetime with an extra `nanosecond` (1 to 999). Serializers write it, but arithmetic ignores it."""
 
     nanosecond = 0
 
 
 class NanoTimedelta(timedelta):
-    """A timedelta with an extra `nanosecond` (1 to 999), which writers keep and arithmetic ignores."""
+    """A timedelta with an extra `nanosecond` (1 to 999). Serializers write it, but arithmetic ignores it."""
 
     nanosecond = 0
 

@@ -1,7 +1,8 @@
 """Derives an Avro schema from a Python type.
 
-Avro resolves records and enums by name, so names come from the subject's latest version where it has the same field:
-renaming a class does not change the schema. The units of timestamps and the scale of decimals are kept in the same way.
+Avro matches records and enums by name. So if a field exists in the subject's latest version, its type keeps the name
+that it has there, and renaming a Python class does not change the schema. The units of timestamps and the scales of
+decimals are also kept from the latest version.
 """
 
 from __future__ import annotations
@@ -64,7 +65,8 @@ class _AvroDerivation:
     def __init__(self, latest: AvroType | None) -> None:
         self._space = latest.name.space if isinstance(latest, NamedType) else ""
         self._taken = {named.name.short for named in _named(latest, set())}
-        self._defined: dict[AvroName, tuple[object, NamedType]] = {}  # with the class or symbols that it stands for
+        # Maps each name to the Python class or enum symbols that it represents, and to its Avro type.
+        self._defined: dict[AvroName, tuple[object, NamedType]] = {}
 
     def derive(self, info: mi.Type, before: AvroType | None, path: str) -> AvroType:
         """Return the Avro type for a Python type. `before` is the type at this place in the latest version."""
@@ -123,7 +125,7 @@ class _AvroDerivation:
         return self._defined.setdefault(name, (symbols, AvroEnum(name=name, symbols=symbols)))[1]
 
     def _name(self, meaning: object, before: NamedType | None, wanted: str) -> AvroName:
-        """Choose the name of a record or enum: its previous name, a name already given to it, or a new one.
+        """Choose the name of a record or enum. Reuse its name from the latest version or this schema if possible.
 
         `meaning` is the class or the list of symbols that the name stands for.
         """
@@ -167,11 +169,12 @@ def _logical(annotated: mi.Type, earlier: list[AvroType]) -> AvroType:
 
 
 def _family(logical: str) -> str:
+    """Return a logical type's name without its time unit."""
     return logical.removesuffix("-millis").removesuffix("-micros").removesuffix("-nanos")
 
 
 def _set_default(field: AvroField, default: Any, path: str) -> None:
-    """Set a field's default, and move the matching union branch first, as Avro before 1.12 requires."""
+    """Set a field's default. Move the matching union branch to the front, because Avro before 1.12 requires that."""
     value = msgspec.to_builtins(default, builtin_types=(bytes, bytearray))
     branches = field.type.branches if isinstance(field.type, AvroUnion) else [field.type]
     for index, branch in enumerate(branches):
@@ -182,7 +185,8 @@ def _set_default(field: AvroField, default: Any, path: str) -> None:
         branches.insert(0, branches.pop(index))
         field.has_default = True
         return
-    if not isinstance(default, float):  # a schema cannot state NaN or an infinity
+    # A default of NaN or infinity is silently left out, because a schema cannot express it.
+    if not isinstance(default, float):
         raise SchemaError(f"{path}: the default {default!r} does not fit the field's type")
 
 

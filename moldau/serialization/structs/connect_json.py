@@ -1,8 +1,8 @@
 """Translates Kafka Connect's JSON forms of decimals, dates and times to and from msgspec's forms.
 
 Connect's JsonSchemaConverter writes a decimal as the Base64 of its unscaled value, and dates and times as integers.
-Only the schema tells these from ordinary values. msgspec expects text, and would read the Base64 "1234" as the number
-1234.
+Only the schema distinguishes them from ordinary strings and integers. Without translation, msgspec would read the
+Base64 text "1234" as the number 1234.
 """
 
 from __future__ import annotations
@@ -41,7 +41,8 @@ def translator(schema: ParsedSchema, kind: Any, *, writes: bool) -> Translator |
 class _TranslatorBuilder:
     def __init__(self, writes: bool) -> None:
         self._writes = writes
-        self._fields: dict[tuple[int, type], list[tuple[str, Translator]]] = {}  # types may be recursive
+        # Caches the field translators of each struct, so that recursive types do not recurse forever.
+        self._fields: dict[tuple[int, type], list[tuple[str, Translator]]] = {}
         self.has_logical_types = False
 
     def of(self, node: Any, info: mi.Type) -> Translator | None:
@@ -81,7 +82,7 @@ class _TranslatorBuilder:
 
 
 def only_branch(node: Any) -> Any:
-    """Follow references and nullable unions to the only non-null schema. Return None if not unique."""
+    """Follow references and nullable unions to a single non-null schema. Return None if there is no single schema."""
     seen = set()
     while isinstance(content := node.schema, dict) and id(content) not in seen:
         seen.add(id(content))
@@ -96,6 +97,7 @@ def only_branch(node: Any) -> Any:
 
 
 def _object(fields: list[tuple[str, Translator]], value: Any) -> Any:
+    """Translate the non-null fields of a JSON object in place, and return the object."""
     if isinstance(value, dict):
         for name, translate in fields:
             if value.get(name) is not None:
@@ -138,7 +140,7 @@ def _scale(content: dict[str, Any]) -> int:
 
 def _read_decimal(scale: int, as_number: bool, value: Any) -> Any:
     if not isinstance(value, str):
-        return value  # decimal.format=NUMERIC
+        return value  # with decimal.format=NUMERIC, the value is already a number
     digits = format(values.decimal_of(base64.b64decode(value, validate=True), scale), "f")
     return msgspec.Raw(digits) if as_number else digits
 

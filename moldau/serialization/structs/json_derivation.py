@@ -1,7 +1,8 @@
 """Derives a JSON Schema (draft 7) from a Python type. It describes the JSON that msgspec writes.
 
-Objects are closed (no additional properties), because a registry lets only a closed object gain a property. A closed
-object cannot lose a property, so removed fields stay in the schema as optional properties.
+Objects are closed, which means that they allow no additional properties. A registry accepts a new property as
+compatible only in a closed object. Removing a property from a closed object is incompatible, so removed fields stay in
+the schema as optional properties.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ class _JsonDerivation:
         raise shapes.unsupported(info, path, "JSON")
 
     def _object(self, info: mi.StructType, before: dict[str, Any], path: str, pointer: str) -> dict[str, Any]:
-        """Return the JSON Schema for a struct, keeping the properties that only the schema `before` has."""
+        """Return the JSON Schema for a struct. Properties of the previous version, `before`, are never dropped."""
         if info.cls in self._open:
             return {"$ref": self._open[info.cls]}
         self._open[info.cls] = pointer
@@ -107,6 +108,6 @@ class _JsonDerivation:
             "type": "object",
             "properties": properties | {name: node for name, node in earlier.items() if name not in properties},
             **({"required": required} if required else {}),
-            # An object that was open has to stay open.
+            # If the previous version allowed additional properties, forbidding them would be incompatible.
             "additionalProperties": before.get("additionalProperties", True) if before else False,
         }

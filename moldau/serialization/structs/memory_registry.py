@@ -1,4 +1,4 @@
-"""A schema registry in memory, for tests of programs. It does not check compatibility."""
+"""Implements an in-memory schema registry for testing programs. It does not check compatibility."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Derives a Protobuf schema from a Python type, by editing the subject's latest version.
 
-A field keeps the number that its name has there, a new field gets an unused one, and the number of a removed field is
-reserved. The package, the names of messages and the messages that are no longer used stay, as compatibility requires.
+An existing field keeps its number, a new field gets an unused number, and the number of a removed field is reserved.
+For compatibility, the package and the message names never change, and unused messages are not removed.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _IMPORTS = {
 _INTEGERS = [
     Field.Type.Value(f"TYPE_{kind}{bits}") for bits in (64, 32) for kind in ("INT", "UINT", "SINT", "FIXED", "SFIXED")
 ]
-# The first type is derived. The others are kept if the latest version has them.
+# The Protobuf types that suit each Python type. A new field gets the first type. An existing field keeps any of them.
 _TYPES: dict[type, tuple[int | str, ...]] = {
     mi.BoolType: (Field.TYPE_BOOL, ".google.protobuf.BoolValue"),
     mi.IntType: (*_INTEGERS, _TIMESTAMP, ".google.protobuf.Int64Value", ".google.protobuf.Int32Value"),
@@ -65,7 +65,10 @@ def protobuf_schema(kind: Any, latest: Any = None) -> str:
 
 
 def root_message(file: Any, kind: Any) -> str:
-    """Return the full name of the message named like the type, or of the first message, or else ""."""
+    """Return the full name of the message to use for a Python type, or "" if the file has no messages.
+
+    This is the message with the same name as the type, or else the file's first message.
+    """
     names, wanted = [message.name for message in file.message_type], shapes.type_name(kind.__name__)
     space = f".{file.package}" if file.package else ""
     return f"{space}.{wanted if wanted in names else names[0]}" if names else ""
@@ -82,7 +85,7 @@ class _ProtobufDerivation:
         self._enums |= {
             f"{name}.{enum.name}": enum for name, owner in self._messages.items() for enum in owner.enum_type
         }
-        self._classes: dict[str, type] = {}  # by the name of each derived message
+        self._classes: dict[str, type] = {}  # the Python class of each derived message, by message name
 
     def message(self, info: mi.StructType, before: str, path: str) -> str:
         """Derive the message for a struct, and return its full name.
@@ -91,7 +94,7 @@ class _ProtobufDerivation:
         """
         name = before
         if name and name not in self._messages and name not in self._enums:
-            return name  # it is in an imported file, which is not ours to change
+            return name  # the type is defined in an imported file, which cannot be changed here
         if name not in self._messages or self._classes.get(name, info.cls) is not info.cls:
             known = (derived for derived, cls in self._classes.items() if cls is info.cls)
             name = next(known, None) or self._new_message(info.cls.__name__)
@@ -140,6 +143,7 @@ class _ProtobufDerivation:
                 field.proto3_optional = self._file.syntax == "proto3"
 
     def _set_item(self, field: Any, info: mi.Type, path: str) -> None:
+        """Set the type of a list's items or a map's values. Raise SchemaError if they may be None."""
         inner, nullable = _only_type(info, path)
         if nullable:
             raise shapes.unsupported(info, path, "Protobuf")
@@ -176,9 +180,10 @@ class _ProtobufDerivation:
     def _enum(self, symbols: list[str], name: str, wanted: str) -> str:
         """Add missing symbols to the enum `name`, or to a new enum, and return the enum's full name."""
         if name and name not in self._enums and name not in self._messages:
-            return name  # imported
+            return name  # the enum is defined in an imported file, which cannot be changed here
         if name not in self._enums:
-            # The values of an enum belong to the scope around it, so each enum gets a message of its own.
+            # Wrap each new enum in its own message. Enum values belong to the enclosing scope, so two enums could
+            # otherwise clash.
             holder = self._new_message(wanted)
             name = f"{holder}.{shapes.type_name('Enum', symbols)}"
             self._enums[name] = self._messages[holder].enum_type.add(name=name.rpartition(".")[2])
@@ -192,6 +197,7 @@ class _ProtobufDerivation:
 
 
 def _only_type(info: mi.Type, path: str) -> tuple[mi.Type, bool]:
+    """Return a type's only non-None member, and whether it allows None. Raise SchemaError for other unions."""
     others, nullable = shapes.alternatives(info)
     if len(others) != 1:
         raise shapes.unsupported(info, path, "Protobuf")

@@ -39,9 +39,10 @@ def struct_reader(writer: ParsedSchema, kind: Any, *, validate: bool = False) ->
         return _json_reader(writer, kind, validate=validate)
     info = mi.type_info(kind)
     adapt = _Adapters(is_protobuf=writer.kind == "PROTOBUF").of(info)
-    # Without `builtin_types`, a string would be taken for Base64.
+    # Without `builtin_types`, msgspec would decode a string for a bytes field as Base64.
     convert = partial(msgspec.convert, type=described(kind), builtin_types=(bytes, bytearray))
-    if isinstance(writer, AvroSchema) and writer.type.kind != "bytes":  # a top-level `bytes` has no length prefix
+    # A top-level `bytes` value has no length prefix, which only `typed_reader` handles.
+    if isinstance(writer, AvroSchema) and writer.type.kind != "bytes":
         read = compile_reader(writer.type, _pruned(writer.type, info, {}), ReadOptions())
         if captured := captured_fields(from_avro(writer.type), info):
             return lambda data, start: convert(adapt(captured(read(data, start))))
@@ -75,6 +76,7 @@ def _json_reader(writer: ParsedSchema, kind: Any, *, validate: bool) -> TypedRea
 
 
 def _only_field(message: Any) -> Any:
+    """Return the `value` field of a Protobuf message that wraps a single value."""
     return message.get(shapes.VALUE_FIELD, message) if isinstance(message, dict) else message
 
 
@@ -144,7 +146,7 @@ class _Adapters:
         others = [shapes.bare(member) for member in shapes.alternatives(info)[0]]
         if len(others) == 1:
             return self._one(others[0])
-        # Scalars in a union are not adapted, because their own type selects the member.
+        # Scalars in a union are not adapted, because msgspec uses a value's original type to select the union's member.
         inner = [self._one(member) for member in others if type(member) not in _SCALARS]
         return lambda value: reduce(lambda result, adapt: adapt(result), inner, value)
 
@@ -198,7 +200,8 @@ class _Adapters:
 def _unset_test(info: mi.Type) -> Callable[[Any], bool]:
     """Return a function that tests whether a Protobuf field's value means "not set".
 
-    Protobuf's zero value counts as set if the Python type can hold it.
+    Protobuf reads an unset field as a zero value, such as 0 or "". That means "not set" only if it is invalid for the
+    Python type, as "" is for a UUID.
     """
     if values := shapes.choices(info):
         return lambda value: value not in values and (not value or str(value).endswith(shapes.UNSPECIFIED))

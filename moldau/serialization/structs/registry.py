@@ -1,8 +1,8 @@
 """Creates readers and writers of Python types in Confluent's wire format.
 
 Only setup methods such as `writer` and `fetch` contact the registry, and may raise RegistryUnavailable or a
-ConfigError. The returned functions never do. A caller that first fetches the schemas of a batch can therefore blame
-every later error on one record.
+ConfigError. The returned functions never contact it. So once a caller has fetched the schemas of a batch, any further
+error is caused by a single record.
 """
 
 from __future__ import annotations
@@ -30,8 +30,9 @@ from moldau.serialization.structs.writers import struct_writer
 from moldau.serialization.wire_format import TOPIC_SEPARATOR, prefix, prefix_size, schema_in
 
 _FORMAT_NAMES = {form.schema_type: form.name for form in FORMATS.values() if form.schema_type}
-_FETCH_S = 1.0  # no request is started after this time, so that `fetch` returns soon
-_FETCH_IDS = 256  # per call; values in another format may each seem to have a different id
+_FETCH_S = 1.0  # `fetch` starts no new request after this many seconds, so that it returns soon.
+# One `fetch` requests at most this many ids. If a topic has another format, each value may seem to have a new id.
+_FETCH_IDS = 256
 _UNKNOWN_S = 10.0  # how long an unknown id is remembered before it is requested again
 
 
@@ -48,10 +49,12 @@ class StructRegistry:
         self._by_topic: dict[str, StructRegistry] = {}
         self._now_s = now_s
         self._schemas: dict[int | str, CachedSchema] = {}
-        self._of_origins: dict[int | str, CachedSchema] = {}  # never evicted, since readers keep them by id
-        self._unknown: dict[int | str, tuple[str, float]] = {}  # why, and since when
+        # Schemas that come from the original topic of a copied record. They are never evicted, because readers cache
+        # them by id.
+        self._of_origins: dict[int | str, CachedSchema] = {}
+        self._unknown: dict[int | str, tuple[str, float]] = {}  # for each unknown id: the error message and its time
         self._read_types: set[str] = set()
-        self._is_fetching = False  # the last `fetch` has to be repeated
+        self._is_fetching = False  # true until a `fetch` has completed without an error
 
     def of_topic(self, topic: str) -> StructRegistry:
         """Return the StructRegistry for a topic, and create it on first use."""
@@ -60,15 +63,20 @@ class StructRegistry:
         return self._by_topic[topic]
 
     def forget(self, topic: str) -> None:
-        """Drop a topic's schemas, because its name now refers to a different topic. Recreate its readers."""
+        """Drop a topic's schemas, because its name now refers to a different topic.
+
+        The caller must then create the topic's readers again.
+        """
         self._by_topic.pop(topic, None)
         self.cache.forget(topic)
 
     def check_origins(self, topics: str, ids: Set[int | str]) -> None:
-        """Raise ConfigError if a schema id means different schemas in this topic and in a copy's origin.
+        """Check the schema ids of records that may have been copied from other topics.
 
-        Call this after `fetch`. `topics` is the result of `wire_format.schema_topics`. An id that this topic's tenant
-        lacks gets the schema of the first origin that has it.
+        Raise ConfigError if an id means one schema in this topic and another in the original topic. If an id is unknown
+        for this topic, the original topic's schema is used from now on.
+
+        Call this after `fetch`. `topics` is the result of `wire_format.schema_topics`.
         """
         is_copy = topics != self._topic
         for schema_id in ids & (self._schemas.keys() | self._unknown.keys() if is_copy else self._of_origins.keys()):
@@ -90,7 +98,7 @@ class StructRegistry:
                 )
                 raise ConfigError(
                     f"topic {self._topic} has {conflict}. A stream program reads a topic with one schema for each id: "
-                    f"convert them with `moldau consume {self._topic} --decode`"
+                    f"convert the copies with `moldau consume {self._topic} --decode`"
                 )
 
     def fetch(self, ids: Set[int | str]) -> None:
@@ -114,7 +122,9 @@ class StructRegistry:
             except RegistryUnavailable as error:
                 if self.cache.problem:
                     raise
-                failure = error  # go on, so that all unknown ids wait for their second check together
+                # The registry is up, but this id needs a second check after a delay. Continue, so that all ids share
+                # one delay.
+                failure = error
         if failure is not None:
             raise failure
         self._is_fetching = False
@@ -126,7 +136,8 @@ class StructRegistry:
             self._unknown[schema_id] = str(error), self._now_s()
             return
         if schema.kind in self._read_types:
-            _ = schema.parsed  # a schema that cannot be parsed is not the fault of a record
+            # Parse now, so that an invalid schema raises ConfigError here instead of failing a record later.
+            _ = schema.parsed
         self._schemas[schema_id] = schema
 
     def avro_type(self, schema_id: int) -> AvroType | None:
@@ -191,7 +202,8 @@ class StructRegistry:
             if is_derived:
                 latest = self.cache.latest_if_any(settings.subject(topic, name, is_key=is_key), topic)
                 latest = latest if latest is not None and latest.kind == schema_type else None
-                # An Avro schema is derived with all its types inline; the others keep parts of the latest version.
+                # A derived Avro schema needs no references, because it defines all its types. Other formats keep parts
+                # of the latest version, and so need its references.
                 references = latest.registered.references if latest is not None and schema_type != "AVRO" else ()
                 text: str | None = derived_schema(schema_type, kind, latest)
             else:
@@ -225,7 +237,8 @@ def derived_schema(schema_type: str, kind: Any, latest: CachedSchema | None) -> 
         return avro_schema(kind, before and before.type)
     if schema_type == "JSON":
         return json_schema(kind, before and before.document.contents)
-    parse("PROTOBUF", 'syntax = "proto3";')  # its error says how to install a missing extra
+    # If protobuf is not installed, this call fails with instructions, unlike the import below.
+    parse("PROTOBUF", 'syntax = "proto3";')
     from moldau.serialization.structs.protobuf_derivation import protobuf_schema
 
     return protobuf_schema(kind, before and before.linked.file)

@@ -13,9 +13,10 @@ from msgspec import inspect as mi
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.values import EPOCH
 
-# A generated struct whose fields cannot have defaults lists its schema's defaults in this attribute, by field name.
+# Some generated structs cannot give their fields defaults. This class attribute then maps field names to the defaults
+# for the schema.
 SCHEMA_DEFAULTS = "__schema_defaults__"
-VALUE_FIELD = "value"  # the only field of the message of a type that is not a struct
+VALUE_FIELD = "value"  # In Protobuf, a type that is not a struct is wrapped in a message with this single field.
 
 UNSPECIFIED = "UNSPECIFIED"  # the zero value of a derived Protobuf enum
 
@@ -70,7 +71,7 @@ def alternatives(info: mi.Type) -> tuple[list[mi.Type], bool]:
 
 
 def single_type(info: mi.Type) -> mi.Type:
-    """Return a type without None and annotations. Return AnyType unless exactly one type remains."""
+    """Return X for the type `X` or `X | None`, without annotations. Return AnyType for any other union."""
     others, _ = alternatives(info)
     return bare(others[0]) if len(others) == 1 else mi.AnyType()
 
@@ -110,6 +111,7 @@ def checked_field_name(name: str, path: str, form: str) -> str:
 
 
 def unsupported(info: mi.Type, path: str, form: str) -> SchemaError:
+    """Build the error for a Python type from which no schema can be derived."""
     kind = type(bare(info)).__name__.removesuffix("Type")
     return SchemaError(
         f"{path}: no {form} schema can be derived for this type ({kind}); "

@@ -1,4 +1,4 @@
-"""Writes values of a Python type with a schema, which need not be the one that is derived from the type."""
+"""Encodes values of a Python type with a given schema, which may differ from the type's derived schema."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.values import EPOCH
 from moldau.serialization.structs import connect_json, shapes
 
-# Where a schema has timestamps: True at one, a dict by field name at a record. Lists, maps and unions are transparent.
+# Describes where a schema has timestamps. A timestamp is True, another scalar is False, and a record is a dict by field
+# name. A list, map or union is described like the type that it contains.
 TimestampPlaces = dict[str, "TimestampPlaces"] | bool
 
 _UNCHANGED = frozenset((str, float, bool, bytes, type(None)))
@@ -47,17 +48,18 @@ def struct_writer(schema: ParsedSchema, kind: Any, *, validate: bool = False) ->
             return lambda value: write({shapes.VALUE_FIELD: value})
     known = places if isinstance(places, dict) else {}
     if is_struct and (lacking := [name for _, name in _names(kind) if name not in known]):
-        raise SchemaError(f"it lacks these fields of {kind.__name__}: {', '.join(lacking)}")
+        raise SchemaError(f"the schema lacks these fields of {kind.__name__}: {', '.join(lacking)}")
     return lambda value: write(_plain(value, places))
 
 
 @cache
 def _names(struct: Any) -> list[tuple[str, str]]:
+    """Return (attribute name, serialized name) for each field of a struct."""
     return [(field.name, field.encode_name) for field in msgspec.structs.fields(struct)]
 
 
 def _plain(value: Any, places: TimestampPlaces) -> Any:
-    """Convert structs, enums and UUIDs to builtin values, and ints at timestamp `places` to datetimes."""
+    """Convert structs, enums and UUIDs to builtin values. Where `places` marks a timestamp, ints become datetimes."""
     kind: type = type(value)
     if kind in _UNCHANGED:
         return value

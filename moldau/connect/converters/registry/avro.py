@@ -40,7 +40,7 @@ class AvroConverter(RegistryConverter):
         doc="Whether schemas get `connect.name`, `connect.version`, `connect.doc` and `connect.parameters`.",
     )
     enhanced = Setting(
-        "enhanced.avro.schema.support", bool, False, doc="Whether enums are written, and unions use full names."
+        "enhanced.avro.schema.support", bool, False, doc="Whether to write enums and to use full names in unions."
     )
     scrubs = SCRUBS
 
@@ -69,8 +69,8 @@ class _AvroValueMapper(ValueMapper):
         """Return the function that writes the chosen branch of a union, or None if the schema is not a union."""
         if schema.name != avro_schemas.UNION:
             return None
-        # The serializer picks other branches by the value's type. Records need a name, because two may have the same
-        # fields.
+        # The serializer normally picks the branch by the value's type. A record branch must be named explicitly,
+        # because two records may have the same fields.
         records = {
             name: type_name(branch.name) for name, branch in schema.fields.items() if branch.fields and branch.name
         }
@@ -106,7 +106,8 @@ class _AvroValueReader:
         """Return the cached function that converts the fields of an Avro record, or None if none is needed."""
         name = record.name.full
         if name not in self._records:
-            self._records[name] = lambda value: (self._records[name] or dict)(value)  # for recursive types
+            # This placeholder lets a recursive type refer to its own conversion, which is built below.
+            self._records[name] = lambda value: (self._records[name] or dict)(value)
             fields = [(field.name, read) for field in record.fields if (read := self.reader(field.type))]
             self._records[name] = partial(read_fields, fields) if fields else None
         return self._records[name]
@@ -144,7 +145,7 @@ def _scalar_reader(type_: AvroType, schema: Schema) -> Mapper | None:
         return lambda value: value.replace(tzinfo=UTC)
     if logical:
         return str if logical == "uuid" else None
-    # Only connect.name says that these are logical types.
+    # The types below have no Avro logical type. They were recognized by their `connect.name` property.
     if schema.type == "decimal" and type_.kind == "bytes":
         return partial(scaled, scale=schema.scale or 0)
     if schema.type in ("decimal", "date", "time", "timestamp"):

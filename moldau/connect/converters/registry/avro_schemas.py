@@ -61,7 +61,7 @@ _LOGICAL = {
     "local-timestamp-millis": Schema("timestamp"),
     "local-timestamp-micros": Schema("timestamp", micros=True),
     "uuid": Schema("string"),
-    # Python's times have no nanoseconds. The SQL sink knows the unit of this type.
+    # These stay integers, because Python's datetime has no nanoseconds. The name tells the SQL sink their unit.
     "timestamp-nanos": Schema("int64", name="io.debezium.time.NanoTimestamp"),
     "local-timestamp-nanos": Schema("int64", name="io.debezium.time.NanoTimestamp"),
 }
@@ -69,23 +69,24 @@ _LOGICAL_NAMES = {(schema.type, schema.micros): name for name, schema in _TIMES.
 
 
 class AvroSchemaWriter:
-    """Builds the JSON of one Avro schema. Raises UnsupportedSchema."""
+    """Converts one Connect schema to the JSON of an Avro schema. Its methods may raise UnsupportedSchema."""
 
     def __init__(self, *, meta_data: bool, enhanced: bool, scrubs: bool) -> None:
         self._meta_data = meta_data
         self._enhanced = enhanced
         self._scrubs = scrubs
-        self._defined: dict[str, Schema] = {}  # the named types so far
+        self._defined: dict[str, Schema] = {}  # the named types that are already defined
         self._unnamed = 0
 
     def write(self, schema: Schema) -> Any:
+        """Return the Avro type for a Connect schema. An optional schema becomes a union with null."""
         if schema.name == UNION:
             branches = [self._required(branch) for branch in schema.fields.values()]
             return ["null", *branches] if schema.optional else branches
         avro_type = self._required(schema)
         if not schema.optional:
             return avro_type
-        # The default's type goes first.
+        # Avro requires the type of the default to be the first branch of a union.
         return ["null", avro_type] if self._default(schema) is None else [avro_type, "null"]
 
     def _required(self, schema: Schema) -> Any:
@@ -97,7 +98,8 @@ class AvroSchemaWriter:
             return avro_type
         if schema.type in ("int8", "int16"):
             avro_type["connect.type"] = schema.type
-        # Confluent's converter would read a logical type with Kafka's name as milliseconds.
+        # Types with microseconds get no Connect metadata. If they had Kafka's type name, Confluent's converter would
+        # read their values as milliseconds.
         if self._meta_data and not schema.micros:
             plain = to_primitive(schema)
             described = {
@@ -158,6 +160,7 @@ class AvroSchemaWriter:
         return name
 
     def _record(self, schema: Schema, name: str) -> dict[str, Any] | str:
+        """Return the Avro record definition for a struct, or just its name if it is already defined."""
         name = type_name(name)
         if self._known(name, schema):
             return name
@@ -177,7 +180,10 @@ class AvroSchemaWriter:
 
 
 def _whole_decimal(schema: Schema) -> Schema:
-    """Return a decimal schema with scale 0 and more digits in place of a negative scale, which Avro lacks."""
+    """Convert a decimal schema with a negative scale, which Avro does not allow, to scale 0.
+
+    The precision grows by the same number of digits.
+    """
     parameters = dict(schema.parameters)
     if PRECISION in parameters:
         parameters[PRECISION] = str(int(parameters[PRECISION]) - (schema.scale or 0))
@@ -239,6 +245,7 @@ class AvroSchemaReader:
         self._records: dict[str, Schema] = {}
 
     def read(self, type_: AvroType) -> Schema:
+        """Return the Connect schema of an Avro type. A union of several non-null types becomes a struct."""
         if not isinstance(type_, AvroUnion):
             return _described(self._type(type_), type_)
         branches = branches_of(type_)
@@ -281,7 +288,7 @@ class AvroSchemaReader:
     def _record(self, record: AvroRecord) -> Schema:
         full = record.name.full
         if full not in self._records:
-            # Inside itself, a recursive type is a struct without fields.
+            # Store a struct without fields first. It stands in for the record wherever the record refers to itself.
             bare = self._records[full] = Schema("struct", name=None if full.startswith(_UNNAMED) else full)
             fields = {field.name: self._field(field) for field in record.fields}
             self._records[full] = structs.replace(bare, fields=fields, doc=record.doc)

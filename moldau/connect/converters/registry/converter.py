@@ -41,8 +41,10 @@ logger = logging.getLogger("moldau.connect")
 _K = TypeVar("_K")
 _V = TypeVar("_V")
 _NUMBERS = ("int", "float", "double", "timestamp")
-_NO_EFFECT = "schemas.enable"  # JsonConverter's; many configurations have it, because Confluent's converters allow it
-_PLAIN_KEYS = "If the keys are text, as a stream program writes them by default, set key.converter=StringConverter"
+# This setting belongs to JsonConverter. It is accepted and ignored, because Confluent's converters allow it and many
+# configurations have it.
+_NO_EFFECT = "schemas.enable"
+_PLAIN_KEYS = "If the keys are text, which is the default in stream programs, set key.converter=StringConverter"
 _PLAIN_VALUES = "Set value.converter to the topic's format, such as JsonConverter"
 
 
@@ -60,7 +62,7 @@ class RegistryConverter(Converter, ABC):
     follows_latest: ClassVar[bool] = True  # whether `schema_text` depends on the subject's latest version
     fixed_schemas = True
     reads_headers = True
-    reads_by_topic = True  # an id may mean another schema in another tenant's topic
+    reads_by_topic = True  # the same schema id can mean different schemas in different tenants
 
     cache_size = Setting("schemas.cache.config", int, 1000, least=1, doc="How many converted schemas are cached.")
     keeps_nulls = Setting(
@@ -70,7 +72,7 @@ class RegistryConverter(Converter, ABC):
         doc="Whether a null stays null if its optional field has a default. Confluent's default is `false`.",
     )
     fields_max = Setting(
-        "moldau.inferred.fields.max", int, 200, least=1, most=5000, doc="The most fields of an inferred schema."
+        "moldau.inferred.fields.max", int, 200, least=1, most=5000, doc="The field limit of an inferred schema."
     )
 
     def __init__(self, settings: Mapping[str, str]) -> None:
@@ -174,15 +176,17 @@ class _TopicWriter(Converter):
     def __init__(self, owner: RegistryConverter, topic: str) -> None:
         self._owner = owner
         self._topic = topic
-        self._by_id: dict[int, tuple[Schema, Mapper]] = {}  # it holds the schema, so that its id is not reused
+        # The key is id(schema). Each entry keeps its schema alive, so that Python cannot reuse the id.
+        self._by_id: dict[int, tuple[Schema, Mapper]] = {}
         self._by_content: dict[str, Mapper] = {}
         self._inferred: Schema | None = None
         self._is_fixed = False  # whether the inferred schema cannot grow
         settings = owner.registry.settings
-        # With a schema that the settings name, there is nothing to infer.
+        # If the settings select a registered schema, no schema needs to be inferred.
         is_named = settings.use_latest or settings.schema_id >= 0
         self._write_as_is = self._serializer(None) if is_named else None
-        self._named: tuple[CachedSchema, Schema | None] | None = None  # that schema, and its form in Connect
+        # Caches the registered schema that the settings select, with its Connect equivalent.
+        self._named: tuple[CachedSchema, Schema | None] | None = None
         self._omissions = OmissionWarnings("register a version that has the field")
 
     def decode(self, content: bytes | None) -> Converted:
@@ -214,7 +218,10 @@ class _TopicWriter(Converter):
         return content
 
     def _named_log_schema(self, value: Any) -> Schema | None:
-        """Return the registered schema that the settings select, or None if there is none or this is no log record."""
+        """Return the configured schema that a log record must fit, as a Connect schema.
+
+        Return None if the settings select no registered schema, or if `value` is not a log record.
+        """
         if self._write_as_is is None or not (self._owner.writes_log_records or has_log_fields(value)):
             return None
         written = self._write_as_is.prepare()
@@ -225,7 +232,7 @@ class _TopicWriter(Converter):
     def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
         objects = [value for value in values if type(value) is dict]
         if objects and self._write_as_is is None:
-            self._widen(objects)  # one new version for the batch
+            self._widen(objects)  # widen once, so that the batch registers at most one new version
         return super().encode_all(values)
 
     def _schemaless(self, value: Any) -> Any:
@@ -245,7 +252,7 @@ class _TopicWriter(Converter):
         known, fields_max = self._inferred, self._owner.fields_max
         if known is not None and (self._is_fixed or inferred_struct.widened(known, objects, fields_max) is known):
             return known
-        # An earlier run, or another connector, may have added fields.
+        # Start from the registry's latest version, because an earlier run or another connector may have added fields.
         latest = self._latest(inferred_struct.EMPTY)
         registered = None if latest is None else self._owner.connect_reader(latest, "").schema
         if registered is None or not inferred_struct.is_inferred(registered):
@@ -269,7 +276,8 @@ class _TopicWriter(Converter):
         """Return the cached function that serializes values of a schema."""
         known = self._by_id.get(id(schema))
         if known is None:
-            content = repr(schema)  # a source may build an equal schema for each record
+            # Look up by content too, because a source may build a new but equal schema for each record.
+            content = repr(schema)
             write = self._by_content.get(content) or self._owner.cached(self._by_content, content, self._new(schema))
             known = self._owner.cached(self._by_id, id(schema), (schema, write))
         return known[1]
@@ -280,7 +288,8 @@ class _TopicWriter(Converter):
         try:
             latest = self._latest(schema) if owner.follows_latest and self._write_as_is is None else None
             convert, serialize = owner.mapper(schema), self._serializer(owner.schema_text(schema, latest))
-        except (UnsupportedSchema, ValueError, TypeError, AttributeError) as error:  # also from an invalid default
+        # An invalid default value in the schema can raise these errors too.
+        except (UnsupportedSchema, ValueError, TypeError, AttributeError) as error:
             what = f"the {'key' if owner.is_key else 'value'} schema for topic {self._topic}"
             raise UnsupportedSchema(f"{type(owner).__name__} cannot write {what}: {error}") from None
         return lambda value: serialize(convert(value))
@@ -301,7 +310,8 @@ def _within(
         return value, schema
     kept, schemas = {}, {} if schema is None else dict(schema.fields)
     for name, field in (dict.fromkeys(schemas) | value).items():
-        # Log parsers keep the level and time as text. A numeric field of the same name is meant for other data.
+        # Also omit a log's level or time if the value is text but the schema's field is numeric. Such a field has the
+        # same name, but is meant for other data.
         if name not in named.fields or (
             name in REPEATED_FIELDS and type(field) is str and named.fields[name].type.startswith(_NUMBERS)
         ):

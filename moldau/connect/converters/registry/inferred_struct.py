@@ -32,7 +32,8 @@ SCALARS: dict[type, Schema] = {
     time: Schema("time", micros=True),
 }
 _CLASSES = {schema.type: kind for kind, schema in SCALARS.items()}
-_DEPTH_MAX = 8  # deeper objects are text: registries and Protobuf's parsers limit the depth
+# Objects that are nested deeper are written as text, because registries and Protobuf parsers limit the depth.
+_DEPTH_MAX = 8
 
 
 class _Misfit(Exception):
@@ -40,7 +41,7 @@ class _Misfit(Exception):
 
 
 def is_inferred(schema: Schema) -> bool:
-    """Return whether the schema was inferred, which its map `other_fields` shows."""
+    """Return whether the schema was inferred. Inferred schemas are recognized by their map `other_fields`."""
     return OTHER_FIELDS in schema.fields and schema.fields[OTHER_FIELDS].type == "map"
 
 
@@ -92,7 +93,7 @@ def _fitted(schema: Schema, value: Any) -> Any:
 
 
 def widened(schema: Schema, values: Sequence[dict[str, Any]], fields_max: int) -> Schema:
-    """Return the schema with the fields of these objects added, or the same object if none can be added."""
+    """Return the schema extended by the new fields in `values`, or `schema` itself if no field can be added."""
     room = fields_max + 1 - _count(schema)
     return _SchemaWidener(room).struct(schema, values, ()) if room > 0 else schema
 

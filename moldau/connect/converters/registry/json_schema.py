@@ -30,7 +30,8 @@ class JsonSchemaConverter(RegistryConverter):
     """Converts values to and from JSON in Confluent's wire format, described by a JSON Schema."""
 
     kind = "JSON"
-    keeps_types = False  # a registered schema keeps dropped fields, and requires none
+    # The registered schema differs from the record's: it keeps dropped fields and does not mark fields as required.
+    keeps_types = False
     limits = FormatLimit.NAN
 
     decimals = Setting(
@@ -48,7 +49,8 @@ class JsonSchemaConverter(RegistryConverter):
     )
 
     def schema_text(self, schema: Schema, latest: CachedSchema | None) -> str:
-        # Adding a property to an open object is incompatible. Closing an open object is incompatible too.
+        # By default, allow additional properties only if the latest version does, because forbidding them later is
+        # incompatible. A new subject forbids them, because otherwise adding a field would be incompatible.
         is_open = latest is not None and _is_open(latest) if self.is_open is None else self.is_open
         mapping = JsonMapping(self.decimals == "NUMERIC", is_open, self.omits_nulls)
         json_schema = to_json_schema(schema, mapping)
@@ -72,7 +74,7 @@ def _is_open(written: CachedSchema) -> bool:
     """Return whether a registered JSON Schema allows additional properties."""
     assert isinstance(written.parsed, JsonSchema)
     content = written.parsed.document.contents
-    if isinstance(content, dict) and "oneOf" in content:  # an optional struct
+    if isinstance(content, dict) and "oneOf" in content:  # an optional struct is written as oneOf [null, struct]
         content = content["oneOf"][-1]
     return not isinstance(content, dict) or content.get("additionalProperties") is not False
 
@@ -90,7 +92,7 @@ class _JsonValueMapper(ValueMapper):
 
     def struct(self, schema: Schema) -> Mapper | None:
         """Return a function that removes a struct's null fields, or None if they are to be written."""
-        # An inferred schema has the fields of all records, and each record has few of them.
+        # Always omit nulls for an inferred schema. It has the fields of all records, so most are null in each record.
         if self._mapping.omits_nulls or is_inferred(schema):
             return lambda row: {name: value for name, value in row.items() if value is not None}
         return None
@@ -104,11 +106,13 @@ class _JsonValueMapper(ValueMapper):
 class _JsonValueReader:
     """Builds functions that convert non-null JSON values to Connect's. None means that no conversion is needed.
 
-    Records are not validated by default, so a container of another JSON type is left as it is.
+    Records are not validated by default. If a value is not the object or array that its schema expects, it is left
+    unchanged.
     """
 
     def __init__(self) -> None:
-        self._structs: dict[int, Mapper | None] = {}  # by the id of their fields, which all uses of a type share
+        # Caches conversions by id(schema.fields). All uses of a struct type share that object.
+        self._structs: dict[int, Mapper | None] = {}
 
     def reader(self, schema: Schema | None) -> Mapper | None:
         """Return the function that converts JSON values to the schema's values, or None if none is needed."""
@@ -135,6 +139,7 @@ class _JsonValueReader:
 
 
 def _entries(key: Mapper | None, item: Mapper | None, value: Any) -> dict[Any, Any]:
+    """Convert a list of `{"key": ..., "value": ...}` entries to a dict."""
     try:
         return {read_optional(key, entry["key"]): read_optional(item, entry.get("value")) for entry in value}
     except (TypeError, KeyError):
@@ -142,11 +147,12 @@ def _entries(key: Mapper | None, item: Mapper | None, value: Any) -> dict[Any, A
 
 
 def _date(of_days: Mapper, value: Any) -> Any:
+    """Convert an ISO date or a number of days to a date. Text that is not a valid date is returned unchanged."""
     try:
         return date.fromisoformat(value) if isinstance(value, str) else of_days(value)
     except ValueError:
         if isinstance(value, str):
-            return value  # a format is only a hint
+            return value  # JSON Schema does not enforce `format`
         raise
 
 

@@ -15,7 +15,8 @@ from moldau.serialization.schemas.json_schema.documents import SchemaNode
 
 UNION, _ENUM = "io.confluent.connect.json.OneOf", "io.confluent.connect.json.Enum"
 
-_JSON_TYPES: dict[SchemaType, tuple[str, str | None]] = {  # "type" and "connect.type"
+# Maps each Connect type to the values of the keywords "type" and "connect.type".
+_JSON_TYPES: dict[SchemaType, tuple[str, str | None]] = {
     "int8": ("integer", "int8"),
     "int16": ("integer", "int16"),
     "int32": ("integer", "int32"),
@@ -45,7 +46,7 @@ class JsonMapping(NamedTuple):
 
     numeric: bool = False  # decimals are numbers, not Base64
     is_open: bool = False  # objects allow additional properties
-    omits_nulls: bool = False  # an optional field is one that is not required, instead of one that may be null
+    omits_nulls: bool = False  # optional fields may be missing, instead of being nullable
 
 
 def to_json_schema(schema: Schema, mapping: JsonMapping, *, nullable: bool = True) -> dict[str, Any]:
@@ -136,14 +137,16 @@ class JsonSchemaReader:
     """
 
     def __init__(self) -> None:
-        self._known: dict[int, Schema | None] = {}  # by the id of the JSON
+        self._known: dict[int, Schema | None] = {}  # caches results by id() of the JSON object
 
     def read(self, node: SchemaNode) -> Schema | None:
+        """Return the Connect schema of a JSON Schema node, or None if it has no equivalent."""
         content = node.schema
         if not isinstance(content, dict):
             return None
         if id(content) not in self._known:
-            self._known[id(content)] = None  # inside itself, a recursive type has no schema
+            # Store None first, so that a type that refers to itself does not recurse forever.
+            self._known[id(content)] = None
             schema = self._type(node)
             self._known[id(content)] = None if schema is None else _described(schema, content)
         return self._known[id(content)]
@@ -177,7 +180,8 @@ class JsonSchemaReader:
             items = self.read(node.child(content.get("items")))
             if narrow == "map" and items is not None and "key" in items.fields:
                 key = items.fields["key"]
-                key = structs.replace(key, optional=key.optional or key.type == "string")  # it stays an array
+                # Make string keys optional, so that the map is still read and written as an array of entries.
+                key = structs.replace(key, optional=key.optional or key.type == "string")
                 return Schema("map", keys=key, items=items.fields.get("value"))
             return Schema("array", items=items)
         if kind == "string" and str(content.get("format")) in _FORMATS:

@@ -38,7 +38,7 @@ class ProtobufConverter(RegistryConverter):
     """Converts values to and from Protobuf in Confluent's wire format."""
 
     kind = "PROTOBUF"
-    keeps_types = False  # it has no place for the names of scalar types, nor for defaults
+    keeps_types = False  # Protobuf cannot store the schema names of scalar types, or defaults
     limits = FormatLimit.NULLS_IN_COLLECTIONS
 
     optionals = Setting(
@@ -52,7 +52,7 @@ class ProtobufConverter(RegistryConverter):
         "wrapper.for.nullables",
         bool,
         False,
-        doc="Whether optional scalars are wrappers, such as `Int32Value`. A wrapper field is always read as its value.",
+        doc="Whether optional scalars are written as wrappers, such as `Int32Value`. Reading always unwraps fields.",
     )
     unwraps = Setting(
         "wrapper.for.raw.primitives", bool, True, doc="Whether a record that is a wrapper is read as a single value."
@@ -106,11 +106,15 @@ class _ProtobufValueMapper(ValueMapper):
         return (lambda name, value: {scrubbed(name): value}) if protobuf_schemas.is_union(schema) else None
 
     def struct(self, schema: Schema) -> Mapper | None:
-        """Return a function that inlines a struct's unions and warns of null lists, or None if it has neither."""
+        """Return a function that finishes a struct for Protobuf, or None if the struct has no unions or lists.
+
+        The function moves the chosen member of each union into the struct itself. It also warns once for each list
+        field that is null.
+        """
         unions = [scrubbed(name) for name, field in schema.fields.items() if protobuf_schemas.is_union(field)]
         arrays = [scrubbed(name) for name, field in schema.fields.items() if field.type == "array"]
         if is_inferred(schema):
-            arrays.clear()  # in an inferred schema, null means a missing field
+            arrays.clear()  # do not warn: in an inferred schema, null only means a missing field
 
         def finished(row: dict[str, Any]) -> dict[str, Any]:
             for name in unions:
@@ -126,7 +130,8 @@ class _ProtobufValueMapper(ValueMapper):
 
     def scalar(self, schema: Schema) -> Mapper | None:
         scale = schema.scale
-        if schema.type == "decimal" and scale is not None:  # Confluent's converter rejects a value with another scale
+        # Give the value the schema's scale, because Confluent's converter rejects any other scale.
+        if schema.type == "decimal" and scale is not None:
             return lambda value: scaled(unscaled(Decimal(value), scale), scale)
         return super().scalar(schema)
 
@@ -147,7 +152,8 @@ class _ProtobufValueReader:
         if name in _WELL_KNOWN or schema.type != "struct" or name in protobuf_schemas.JSON_MESSAGES:
             return _WELL_KNOWN.get(name)
         if name not in self._messages:
-            self._messages[name] = lambda value: (self._messages[name] or dict)(value)  # for recursive types
+            # This placeholder lets a recursive message refer to its own conversion, which is built below.
+            self._messages[name] = lambda value: (self._messages[name] or dict)(value)
             schemas = self._schemas.fields(message)
             fields = [
                 (field.name, read) for field in message.fields if (read := self._field(field, schemas[field.name]))
@@ -175,7 +181,7 @@ class _ProtobufValueReader:
         if field.enum_type is None:
             return _scalar_reader(schema)
         numbers = {symbol.name: symbol.number for symbol in field.enum_type.values}
-        # A number that the schema does not have is kept.
+        # An enum number that the schema does not define is passed through.
         return (lambda value: numbers.get(value, value)) if self._mapping.enums_as_numbers else str
 
 

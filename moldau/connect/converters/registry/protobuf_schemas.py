@@ -26,8 +26,10 @@ from moldau.serialization.schemas.protobuf.printer import json_name
 _SPACE = "io.confluent.connect.protobuf"
 UNION, ENUM, _TAG = f"{_SPACE}.Union", f"{_SPACE}.Enum", f"{_SPACE}.Tag"
 _UNNAMED = "ConnectDefault"
-ROOT_VALUE = "moldau.connect.Value"  # holds a key or value of a logical type, for which Protobuf has no wrapper
-_RESERVED_MAX = 10_000  # a larger range was reserved for other reasons than dropped fields
+# The message that wraps a whole key or value of a logical type. Protobuf has no standard wrapper for these.
+ROOT_VALUE = "moldau.connect.Value"
+# Reserved ranges of this size or more are ignored, because they cannot come from dropped fields.
+_RESERVED_MAX = 10_000
 
 _SCALARS: dict[SchemaType, str] = {
     "int8": "int32",
@@ -40,13 +42,14 @@ _SCALARS: dict[SchemaType, str] = {
     "string": "string",
     "bytes": "bytes",
 }
-_MESSAGES: dict[SchemaType, tuple[str, str]] = {  # the message, and its file
+# Maps each logical type to its Protobuf message and the file that defines the message.
+_MESSAGES: dict[SchemaType, tuple[str, str]] = {
     "decimal": ("confluent.type.Decimal", "confluent/type/decimal.proto"),
     "date": ("google.type.Date", "google/type/date.proto"),
     "time": ("google.type.TimeOfDay", "google/type/timeofday.proto"),
     "timestamp": ("google.protobuf.Timestamp", "google/protobuf/timestamp.proto"),
 }
-JSON_MESSAGES = {  # they are read as the JSON that they stand for
+JSON_MESSAGES = {  # These well-known messages represent JSON, and are read as plain JSON values.
     "google.protobuf.Struct": Schema("struct"),
     "google.protobuf.Value": Schema("struct"),
     "google.protobuf.ListValue": Schema("array"),
@@ -145,7 +148,8 @@ class ProtobufSchemaWriter:
         def declare(field: str, declared: Schema, labelled: bool) -> str:
             before = None if former is None else former.fields_by_name.get(written[field])
             type_, options = self._field_type(field, declared, before, nested, labelled)
-            if json_names[json_name(written[field])] > 1:  # such as line_1 and line1
+            # Fields such as line_1 and line1 would get the same JSON name, so set their JSON names explicitly.
+            if json_names[json_name(written[field])] > 1:
                 options = ", ".join(filter(None, (options, f'json_name = "{written[field]}"')))
             return f"{type_} {written[field]} = {numbers[written[field]]}{options and f' [{options}]'};"
 
@@ -210,7 +214,10 @@ class ProtobufSchemaWriter:
         return next(name for name in iter(self._next_name, None) if name not in nested)
 
     def _options(self, schema: Schema) -> str:
-        """Return the field option for what the Protobuf type cannot express, such as a decimal's scale, or ""."""
+        """Return a field option with the details that the Protobuf type lacks, such as a decimal's scale.
+
+        Return "" if the field needs no option.
+        """
         parameters: dict[str, Any] = {}
         if schema.type in ("int8", "int16"):
             parameters = {"connect.type": schema.type}
@@ -226,6 +233,10 @@ class ProtobufSchemaWriter:
 
 
 def _define(nested: dict[str, list[str]], name: str, lines: list[str]) -> str:
+    """Add a type's definition to `nested` and return its name.
+
+    Raise UnsupportedSchema if the name is taken by a different type.
+    """
     if nested.setdefault(name, lines) != lines:
         raise UnsupportedSchema(f"two different types have the name {name}")
     return name
@@ -273,7 +284,7 @@ class ProtobufSchemaReader:
     def _struct(self, message: Any) -> Schema:
         if message.full_name not in self._messages:
             name = message.full_name if self._mapping.enhanced else message.name
-            # Inside itself, a recursive message is a struct without fields.
+            # Store a struct without fields first. It stands in for the message wherever the message refers to itself.
             bare = self._messages[message.full_name] = Schema("struct", name=name)
             self._messages[message.full_name] = structs.replace(bare, fields=self._with_unions(message))
         return self._messages[message.full_name]
@@ -328,7 +339,8 @@ class ProtobufSchemaReader:
 def _scalar(field: Any, options: Mapping[str, str]) -> Schema:
     if field.type == FieldDescriptor.TYPE_BYTES:
         return Schema("bytes")
-    if field.cpp_type == FieldDescriptor.CPPTYPE_UINT64:  # int64 would make the upper half negative
+    # Read uint64 as a decimal, because values from 2**63 do not fit into int64.
+    if field.cpp_type == FieldDescriptor.CPPTYPE_UINT64:
         return Schema("decimal", parameters={PRECISION: "20"})
     kind = _CONNECT_TYPES[field.cpp_type]
     if kind == "int32" and options.get("connect.type") in ("int8", "int16"):

@@ -1,4 +1,7 @@
-"""Building blocks of the functions that turn deserialized values into Connect's. None stands for no conversion."""
+"""Holds helpers for converting deserialized values to Connect values.
+
+Where a conversion function is optional, None means that the value needs no conversion.
+"""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ def has_string_keys(schema: Schema) -> bool:
 
 
 class FieldMismatch(ValueError):
-    """A value does not match its schema. `path` is built from the inside out."""
+    """A value does not match its schema. `path` is the dotted name of the field that holds the value."""
 
     def __init__(self, problem: str, path: str = "") -> None:
         super().__init__(f"{path}: {problem}" if path else problem)
@@ -48,7 +48,7 @@ class ValueMapper(ABC):
         """Return a function that prepares a value for the serializer, and raises ValueError if it does not fit."""
         convert, classes = self._converter(schema), _CLASSES[schema.type]
         if schema.scale is None:
-            classes = (*classes, str)  # PostgreSQL's NaN and infinities
+            classes = (*classes, str)  # PostgreSQL's NaN and infinite decimals arrive as text
         optional = schema.optional
         default = schema.default if self._replaces_nulls or not optional else None
 
@@ -74,6 +74,7 @@ class ValueMapper(ABC):
         """
 
     def map_of(self, schema: Schema, pairs: list[tuple[Any, Any]]) -> Any:
+        """Return a map's key-value pairs in the form that the serializer expects."""
         del schema
         return dict(pairs)
 
@@ -131,6 +132,7 @@ class ValueMapper(ABC):
         return mapped
 
     def _union(self, schema: Schema, choose: Callable[[str, Any], Any]) -> Mapper:
+        """Return a function that checks that exactly one branch of a union is set, and maps its value."""
         branches = {name: self.mapper(branch) for name, branch in schema.fields.items()}
 
         def mapped(value: Mapping[str, Any]) -> Any:

@@ -47,7 +47,10 @@ class AvroSchema:
 
     @limit_recursion
     def validate_as_successor(self, previous: AvroSchema) -> None:
-        """Raise SchemaError if the schema fails strict validation. The namespaces of `previous` are exempt."""
+        """Raise SchemaError if the schema fails strict validation.
+
+        An invalid namespace is accepted if the earlier version `previous` already uses it.
+        """
         parser = AvroParser()
         parser.named = {name: self._named[name] for name in self._referred}
         parser.accepted_namespaces = frozenset(named.name.space for named in previous._named.values())

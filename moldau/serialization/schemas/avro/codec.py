@@ -1,7 +1,8 @@
 """Converts between Avro's binary encoding and plain JSON values.
 
-In JSON, bytes and fixed are Latin-1 text (as in Avro's own JSON), logical types have their usual text, and NaN and the
-infinities are strings. A union's value is bare if JSON distinguishes its branches, and {"branch": value} otherwise.
+In JSON, bytes and fixed values are Latin-1 text, as in Avro's own JSON encoding. Logical types are readable text, such
+as an ISO date. NaN and the infinities are strings. A union's value is written directly if all branches have different
+JSON types, and as {"branch": value} otherwise.
 
 fastavro is not used, because payloads are untrusted. Deeply nested records crash it, and a huge count of empty items
 exhausts its memory.
@@ -48,7 +49,7 @@ _JSON_KINDS: Final = {
 
 
 class AvroValueMismatch(Exception):
-    """A value does not fit its Avro type. Each enclosing writer appends its part to `path`."""
+    """A value does not fit its Avro type. `path` collects the field names and indexes, innermost first."""
 
     def __init__(self, wanted: str, given: Any) -> None:
         super().__init__(wanted)
@@ -187,7 +188,7 @@ class AvroCodec:
         return write
 
     def _union_writer(self, union: AvroUnion) -> ValueWriter:
-        """Build the encoder of a union, which picks the branch by a {"branch": ...} wrapper or JSON type."""
+        """Build the encoder of a union. It picks the branch from a {"branch": ...} wrapper or the value's JSON type."""
         writers = {branch.label: (index, self._writer(branch)) for index, branch in enumerate(union.branches)}
         by_kind = {_json_kind(branch): branch.label for branch in union.branches} if is_unambiguous(union) else {}
         inner = next((branch for branch in union.branches if _JSON_KINDS[branch.kind] == "object"), None)
@@ -195,6 +196,7 @@ class AvroCodec:
         takes_labels = not (isinstance(inner, AvroMap) and by_kind)
 
         def branch_of(value: Any) -> tuple[str, Any]:
+            """Return the label of the union branch for a value, and the value without its wrapper."""
             if value is None and "null" in writers:
                 return "null", None
             if isinstance(value, dict) and len(value) == 1 and takes_labels:
@@ -244,7 +246,10 @@ def _kind_of(value: Any) -> str:
 
 
 def default_bytes(field: AvroField) -> bytes:
-    """Encode a field's default. In a schema, defaults have no logical types and no branch names."""
+    """Return the Avro binary encoding of a field's default.
+
+    A schema gives a default as its underlying type, such as a number for a date, and does not name the union branch.
+    """
     out = bytearray()
     _write_default(field.type, field.default, out)
     return bytes(out)
@@ -352,6 +357,8 @@ def _read_enum(symbols: list[str]) -> ValueReader:
 
 
 def _read_converted(plain: ValueReader, show: Callable[[Any], Any]) -> ValueReader:
+    """Return a reader that decodes a value with `plain`, and then converts it with `show`."""
+
     def read(data: bytes, position: int) -> tuple[Any, int]:
         value, position = plain(data, position)
         return show(value), position
@@ -364,10 +371,11 @@ def _latin(data: bytes) -> str:
 
 
 def _from_latin(text: Any) -> bytes:
+    """Convert Latin-1 text to bytes. On failure, raise a ValueError that describes the expected value."""
     try:
         return text.encode("latin-1")  # type: ignore[no-any-return]
     except (UnicodeEncodeError, AttributeError):
-        raise ValueError("bytes as text, one character from \\u0000 to \\u00ff for each") from None
+        raise ValueError("bytes as text, one character from \\u0000 to \\u00ff for each byte") from None
 
 
 # Containers.

@@ -1,6 +1,6 @@
 """Checks and normalizes the defaults of Avro fields.
 
-A default is JSON in which bytes are Latin-1 text and a union's branch is not named.
+A schema gives each default as JSON. Bytes are written as Latin-1 text, and a union's value does not name its branch.
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ def _container_fits(type_: AvroType, value: Any, known: dict[tuple[int, int], bo
         case AvroUnion():
             for branch in type_.branches:
                 if isinstance(branch, AvroRecord) and isinstance(value, dict) and not branch.complete:
-                    return False  # Avro for Java cannot read the schema, even if a later branch fits
+                    # The record is still being defined. Java's Avro rejects such a default, even if a later branch
+                    # fits.
+                    return False
                 if _fits(branch, value, known):
                     return True
         case AvroArray():

@@ -24,13 +24,13 @@ _BIG_DECIMAL: Final = "\x02\x0f\x02"  # 1.5: the unscaled value as bytes, then t
 
 
 class _NoAvroValue(Exception):
-    """The type has no value here: it is a record inside itself, or an enum or union without members."""
+    """No example can be built, because a record contains itself or an enum or union is empty."""
 
 
 def example(type_: AvroType, now_ms: int) -> Any:
     """Return an example JSON value for an Avro type.
 
-    Fields get their defaults, except for null or empty ones. Recursion ends with null or an empty list.
+    A field's default is used if it is neither null nor empty. A recursive type ends with null or an empty list.
     """
     try:
         return _AvroExample(now_ms).value(type_, "")
@@ -80,7 +80,7 @@ class _AvroExample:
 
     def _field(self, field: AvroField) -> Any:
         if field.has_default and field.default not in (None, "", [], {}):
-            with suppress(AvroValueMismatch, SchemaError):  # a stored schema may have an invalid default
+            with suppress(AvroValueMismatch, SchemaError):  # ignore an invalid default, which a stored schema may have
                 return AvroCodec(field.type).decode(default_bytes(field))
         return self.value(field.type, field.name)
 
@@ -93,6 +93,7 @@ class _AvroExample:
         raise _NoAvroValue
 
     def _items(self, type_: AvroType, name: str) -> list[Any]:
+        """Return a list with one example item, or [] if there is no such item or the example is already large."""
         with suppress(_NoAvroValue):
             return [] if self._budget.is_low else [self.value(type_, name)]
         return []

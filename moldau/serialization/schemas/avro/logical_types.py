@@ -1,6 +1,8 @@
 """Converts Avro's dates, times, decimals and UUIDs to and from text for JSON.
 
-Every stored number has a text: years may have more than four digits ("+12345-01-01", as ISO 8601 extends them).
+Any stored number can be shown as text, because years may have more than four digits, as in ISO 8601's "+12345-01-01".
+
+When text is invalid, the ValueError's message describes the expected value. The codec puts "expected" in front of it.
 """
 
 from __future__ import annotations
@@ -61,14 +63,16 @@ def _store_date(text: Any) -> int:
     if match is None:
         raise ValueError('a date like "2024-01-31"')
     year, month, day = map(int, match.groups())
-    cycles, year = divmod(year - 1, 400)  # Python's dates end in the year 9999
+    # Python's dates end in the year 9999, so split off whole 400-year cycles, after which the calendar repeats.
+    cycles, year = divmod(year - 1, 400)
     try:
         return datetime.date(year + 1, month, day).toordinal() - EPOCH_DAY + cycles * CYCLE_DAYS
     except ValueError:
-        raise ValueError("a date of the calendar") from None
+        raise ValueError("a valid calendar date") from None
 
 
 def _show_time(digits: int, ticks: int) -> str:
+    """Format a time as HH:MM:SS with a fraction. `ticks` is in units of 10**-digits seconds."""
     seconds, rest = divmod(abs(ticks), 10**digits)
     sign = "-" if ticks < 0 else ""
     return f"{sign}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{rest:0{digits}}"
@@ -131,7 +135,10 @@ def _store_uuid(text: Any) -> bytes:
 
 
 def _decimals(scale: int, size: int | None) -> LogicalConversion:
-    """Return the conversions between a decimal's bytes and its text. `size` is for a fixed type."""
+    """Return the conversions between a decimal's bytes and its text.
+
+    `size` is the length of an Avro `fixed` type, or None for `bytes`.
+    """
 
     def show(data: bytes) -> str:
         if len(data) * 3 > _MAX_DIGITS:

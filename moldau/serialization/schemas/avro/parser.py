@@ -41,10 +41,13 @@ class AvroParser:
     def __init__(self, *, strict: bool = True) -> None:
         self.named: dict[str, NamedType] = {}
         self.strict = strict
-        self.accepted_namespaces: frozenset[str] = frozenset()  # even if they are invalid
+        self.accepted_namespaces: frozenset[str] = frozenset()  # these namespaces are not validated
 
     def parse(self, node: Any, space: str = "", where: str = "the schema") -> AvroType:
-        """Parse a JSON node into a type. `space` is the enclosing namespace; `where` labels errors."""
+        """Parse a JSON node into an Avro type.
+
+        `space` is the enclosing namespace. `where` describes the node's location for error messages.
+        """
         if isinstance(node, str):
             return self._known(node, space, where)
         if isinstance(node, list):
@@ -200,7 +203,10 @@ class AvroParser:
         return self._define(AvroFixed(size=size, **_common_attributes(node, name, where)), self.named.get(name.full))
 
     def _define(self, type_: NamedType, earlier: NamedType | None) -> NamedType:
-        """Register a named type and return it. Identical duplicates, which generators write, are allowed."""
+        """Register a named type and return it.
+
+        A second, identical definition is allowed, because schema generators write such duplicates.
+        """
         if earlier is None:
             self.named[type_.name.full] = type_
             return type_

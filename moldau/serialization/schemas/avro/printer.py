@@ -43,7 +43,10 @@ def same_definition(one: NamedType, other: NamedType) -> bool:
 
 @dataclass
 class _AvroPrinter:
-    """Converts Avro types to JSON values. An outline omits docs and aliases, and defines only the first named type."""
+    """Converts Avro types to JSON values.
+
+    With `is_outline`, docs and aliases are omitted, and nested named types are printed only as their names.
+    """
 
     known: set[str]
     normal: bool = False

@@ -56,7 +56,8 @@ class _AvroPlace(NamedTuple):
 class _AvroComparison:
     """Compares a reader's Avro schema with a writer's, visiting each pair of types once.
 
-    A pair that recurs during its own comparison counts as compatible, because the first visit reports its differences.
+    In recursive schemas, a pair can be reached again while it is still being compared. That second visit reports
+    nothing, because the first visit reports the differences.
     """
 
     def __init__(self) -> None:
@@ -67,7 +68,8 @@ class _AvroComparison:
         pair = (id(reader), id(writer))
         known = self._found.get(pair)
         if known is not None:
-            # Repeat only one reason. Otherwise shared types would multiply the list at each level.
+            # This pair was already compared. Return only its first difference, or types that are used in many places
+            # would make the list grow exponentially.
             return known[:1]
         if len(self._found) >= limits.MAX_COMPARISONS:
             raise SchemaError(f"the schemas are too large to compare: over {limits.MAX_COMPARISONS:,} pairs of types")

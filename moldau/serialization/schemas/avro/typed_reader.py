@@ -1,12 +1,15 @@
 """Reads Avro's binary encoding as Python values, resolving the writer's schema to the reader's.
 
-A pair of schemas is compiled to Python source with one function per record, array and map, which is several times as
-fast as a call per value. Text from a schema enters that source only through `repr` or as a named constant. Python's
-compiler needs up to 250 KB for one field. So each function is compiled alone, and only a schema's first records have
-their fields inline. The others call a function for each field, which fields of the same type share.
+A pair of schemas is compiled to Python source with one function per record, array and map. That is several times as
+fast as a call per value. To prevent code injection, text from a schema enters the source only through `repr` or as a
+named constant.
 
-Resolution follows the specification, and like Java it compares the names of types only to choose a union's branch.
-A part that cannot be resolved is an error only for the records that contain it. A logical type is converted with the
+Python's compiler needs up to 250 KB of memory for one field. To limit that, each function is compiled separately, and
+only `_INLINE_FIELDS_MAX` fields are inlined. The remaining records call a function for each field. Fields of the same
+type share that function.
+
+Resolution follows the specification. As in Java, type names are compared only to choose a union's branch. If a part of
+the schema cannot be resolved, only the records that contain that part fail. A logical type is converted with the
 writer's unit or scale, so a change from milliseconds to microseconds keeps the value.
 """
 
@@ -34,10 +37,11 @@ from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.values import ReadOptions, TypedReader, UnionValue
 
 _INLINE_BRANCHES_MAX: Final = 4
-_INLINE_FIELDS_MAX: Final = 500  # of all records together
+_INLINE_FIELDS_MAX: Final = 500  # the limit on inlined fields, summed over all records of a schema
 _OTHER_SCHEMA: Final = "it is damaged, or was written with another schema"
 
-# In the generated source, `d` is the data, `p` the position, and `s` a list with the number of empty items left.
+# In the generated source, `d` is the data and `p` is the position. `s[0]` is how many more zero-byte array items may be
+# read.
 Lines = list[str]
 _Reader = Callable[[bytes, int, list[int]], tuple[Any, int]]
 
@@ -80,7 +84,8 @@ def _unconvertible(where: str, logical: str, stored: Any, error: Exception) -> N
 def _block(data: bytes, position: int, empty_left: list[int] | None) -> tuple[int, int]:
     """Read the item count of an array's or map's next block, and return it with the new position.
 
-    Items that take no bytes are deducted from the allowance in `empty_left`.
+    Pass `empty_left` if the items take no bytes. Its only element is how many more such items are allowed, and is
+    reduced by the count.
     """
     count, position = codec.read_long(data, position)
     if count < 0:
@@ -112,9 +117,10 @@ def _varint(target: str, bits: int = 64) -> Lines:
 
 
 def _sized(target: str, suffix: str) -> Lines:
-    """Return source lines that read length-prefixed bytes into `target`, and apply `suffix` to them.
+    """Return source lines that read length-prefixed bytes into `target`.
 
-    Truncated data is detected later, because the position is then past the end.
+    `suffix` is code to append to the expression, such as ".decode()". Truncated data is detected later, because the
+    position is then past the end.
     """
     return [*_varint("n", 32), "if n < 0: damaged('length')", f"{target} = d[p:p + n]{suffix}; p += n"]
 
@@ -252,7 +258,7 @@ class _ReaderCompiler:
     def _fields(self, writer: AvroRecord, reader: AvroRecord, target: str, raw: bool) -> Iterator[tuple[int, Lines]]:
         """Yield each field's index in the reader, and the statements that read it into `target.format(index)`.
 
-        A field that the reader lacks gets the index after the last.
+        A field that the reader lacks is read into the unused index `len(reader.fields)`.
         """
         written = {field.name for field in writer.fields}
         reader_fields = {field.name: (index, field) for index, field in enumerate(reader.fields)}
@@ -327,7 +333,8 @@ def _mismatch(writer: AvroType, reader: AvroType, target: str, where: str) -> Li
 def _is_readable(writer: AvroType, reader: AvroType) -> bool:
     """Return whether `reader` can read values of `writer`, without looking at nested types."""
     families = typed_values.family(writer), typed_values.family(reader)
-    if all(families):  # the writer's conversion gives the reader's Python type, however either is stored
+    # Both are logical types. Their units and sizes may differ, because values are converted by the writer's type.
+    if all(families):
         return families[0] == families[1] and (writer.kind == "string") == (reader.kind == "string")
     if isinstance(writer, AvroFixed) and isinstance(reader, AvroFixed):
         return writer.size == reader.size
@@ -343,7 +350,7 @@ def _branch_for(writer: AvroType, reader: AvroUnion) -> AvroType | None:
         named = [branch for branch in readable if isinstance(branch, NamedType)]
         matches = [branch for branch in named if branch.name == writer.name or writer.name in branch.aliases]
         matches += [branch for branch in named if branch.name.short == writer.name.short]
-        # An optional value has only one possible type, so its name is ignored, as it is outside a union.
+        # If the union has only one non-null branch, use that branch even if its name differs.
         is_optional = sum(branch.kind != "null" for branch in reader.branches) == 1
         return next(iter(matches or (readable if is_optional else ())), None)
     return min(readable, key=lambda branch: branch.kind != writer.kind, default=None)

@@ -57,7 +57,8 @@ def loader(type_: AvroType) -> Conversion:
 def storer(type_: AvroType) -> Conversion:
     """Return a function that converts Python values to a logical type's stored values.
 
-    The function raises a ValueError that says what it expected. It takes an int as an already converted date or time.
+    For an invalid value, the function raises a ValueError that describes the expected value. For dates and times, an
+    int is stored unchanged.
     """
     match family(type_):
         case "date":
@@ -146,6 +147,7 @@ def _store_timestamp(unit: int, is_aware: bool, value: Any) -> int:
 
 
 def _ticks(nanos: int, unit: int) -> int:
+    """Convert nanoseconds to units of `unit` nanoseconds. Raise ValueError if that would round the value."""
     ticks, rest = divmod(nanos, unit)
     if rest:
         raise ValueError(f"whole {'milli' if unit > 1000 else 'micro'}seconds (round it, or use a finer type)")

@@ -1,4 +1,7 @@
-"""Writes Python values in Avro's binary encoding. It differs from the writer of JSON values in scalars and unions."""
+"""Writes Python values in Avro's binary encoding.
+
+It reuses the codec for JSON values, and changes how scalars and unions are written.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from moldau.serialization.schemas.avro.types import AvroArray, AvroFixed, AvroRe
 from moldau.serialization.schemas.errors import excerpt
 from moldau.serialization.schemas.values import UnionValue, check_real
 
-# The branches that are the natural form of a Python type. They are tried before the others.
+# For each Python type, the union branches that are tried first.
 _NATURAL: Final[dict[type, tuple[str, ...]]] = {
     int: ("int", "long"),
     float: ("double",),
@@ -45,7 +48,7 @@ class TypedAvroWriter(AvroCodec):
         return write_converted(plain, _as_bytes) if type_.kind in ("bytes", "fixed") else plain
 
     def _union_writer(self, union: AvroUnion) -> ValueWriter:
-        """Build the encoder of a union, which tries the branches, likeliest first, until the value fits."""
+        """Build the encoder of a union. It tries the most likely branch first, and uses the first branch that fits."""
         branches = [(index, branch, self._writer(branch)) for index, branch in enumerate(union.branches)]
         by_label = {entry[1].label: [entry] for entry in branches}
         nulls = by_label.get("null", [])
@@ -58,7 +61,7 @@ class TypedAvroWriter(AvroCodec):
         wanted = excerpt(" or ".join(by_label), 300)
 
         def write(value: Any, out: bytearray) -> None:
-            if value is None and nulls:  # most fields of a wide record
+            if value is None and nulls:  # Fast path: in a record with many fields, most are usually null.
                 return write_long(nulls[0][0], out)
             if type(value) is UnionValue:
                 candidates, value = by_label.get(value.branch, []), value.value
@@ -98,7 +101,7 @@ def _as_bytes(value: Any) -> bytes:
 
 
 def _as_real(bits: int, value: Any) -> Any:
-    """Return the value for a float field. Raise ValueError for a string or an int that does not fit."""
+    """Check a value for a float field. Raise ValueError for a string, or for an int that would lose digits."""
     if type(value) is int:
         try:
             check_real(value, bits)

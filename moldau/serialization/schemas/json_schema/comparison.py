@@ -4,9 +4,11 @@ The writer's schema is flattened into *leaves*: schemas without `$ref` and `allO
 Each alternative of `anyOf`, `oneOf` or `if` gives its own set of leaves. Every constraint of the reader must follow
 from each set, and what cannot be proved counts as incompatible.
 
-There are two exceptions, as in Confluent's registry. A new required property is accepted if it has a default. Data that
-might match two branches of `oneOf` is assumed to match one; unlike Confluent, we reject a provable overlap. Differences
-have Confluent's names where those exist.
+As in Confluent's registry, there are two exceptions. First, a new required property is accepted if it has a default.
+Second, data that might match two branches of `oneOf` is assumed to match only one. Unlike Confluent, Moldau rejects
+branches that provably overlap.
+
+Differences have Confluent's names wherever Confluent has a name for them.
 """
 
 from __future__ import annotations
@@ -60,15 +62,15 @@ class _JsonSchemaComparison:
         self._found: dict[tuple[int, frozenset[int]], list[SchemaDifference]] = {}
         self._cost = 0
         self._sameness = SchemaEquivalence()
-        # Derived schemas, cached per purpose so that their identity is stable.
+        # Caches the schemas that the comparison builds. Results are cached by id(), so each must be built only once.
         self._made: dict[tuple[int, str], dict[str, Any]] = {}
         self._marks: dict[int, tuple[Discriminators, Discriminators]] = {}
 
     def check(self, written: Iterable[SchemaNode], reader: SchemaNode, path: str) -> list[SchemaDifference]:
         """Return the reasons why `reader` rejects values that satisfy all the schemas in `written`.
 
-        A pair that recurs during its own comparison counts as compatible, because the first visit reports its
-        differences.
+        In recursive schemas, a pair can be reached again while it is still being compared. That second visit reports
+        nothing, because the first visit reports the differences.
         """
         written = list(written)
         if reader.schema is True or reader.schema == {} or any(self._sameness.same(node, reader) for node in written):
@@ -142,7 +144,7 @@ class _JsonSchemaComparison:
                 return
 
     def _without(self, node: SchemaNode, keys: tuple[str, ...]) -> SchemaNode:
-        """Return a copy of a schema without these keywords. The copy is cached, so its identity is stable."""
+        """Return a copy of a schema without these keywords. Repeated calls return the same cached copy."""
         purpose = keys[-1]
         reduced = self._made.get((id(node.schema), purpose))
         if reduced is None:
@@ -154,7 +156,7 @@ class _JsonSchemaComparison:
         return node.at(reduced)
 
     def discriminators_of(self, branch: SchemaNode) -> tuple[Discriminators, Discriminators]:
-        """Return the discriminators of a union's branch, first as a writer's schema and then as a reader's."""
+        """Return two sets of discriminators for a union's branch: for its use by a writer, and by a reader."""
         if id(branch.schema) not in self._marks:
             leaves = self.flat([branch]) or []
             self._marks[id(branch.schema)] = discriminators.of_writer(leaves), discriminators.of_reader(leaves)
@@ -257,7 +259,7 @@ class _ReaderConstraints:
     def _numbers(self) -> Iterator[SchemaDifference]:
         """Yield differences if the data may violate the reader's minimum, maximum or `multipleOf`."""
         numbers = [value for value in self._values or () if constraints.type_of(value) in ("integer", "fraction")]
-        # Listed values are bounds too.
+        # If `enum` or `const` lists the writer's values, the smallest and largest value act as bounds.
         schemas = [leaf.schema for leaf in self.leaves]
         schemas += [{"minimum": min(numbers), "maximum": max(numbers)}] if numbers else []
         least, most = constraints.lower(self._schema), constraints.upper(self._schema)
@@ -310,18 +312,19 @@ class _ReaderConstraints:
         """Yield a difference for each new or changed keyword that is compared as a whole."""
         for key in (key for name, keys in _OPAQUE.items() if name in self._types for key in keys):
             if key in self._schema and self._schema[key] not in (True, {}) and not self._has_same(key):
-                why = f'"{key}" is new or was changed, and the data was written without that'
+                why = f'"{key}" is new or was changed, so the data may not satisfy it'
                 yield self._difference(f"{_upper_snake(key)}_CHANGED", why, read=key)
 
     def _has_same(self, key: str) -> bool:
         """Return whether the writer satisfies the reader's keyword `key`, or another check covers it."""
         if key == "unevaluatedItems":
-            # The simple case is checked like "items". Otherwise it depends on the whole schema, which has changed.
+            # If the keyword simply describes the remaining items, `_items` checks it. Otherwise its meaning depends on
+            # the whole schema, which has changed, so report a difference.
             return not self.part.ref_hides_siblings and constraints.has_plain_tail(self._schema)
         if key == "contains":
             return self._contains_holds()
         if key == "unevaluatedProperties":
-            # In these cases, the check of additionalProperties covers it.
+            # In these cases, the keyword is already covered by the check of additionalProperties.
             return "additionalProperties" in self._schema or not constraints.has_applicators(self._schema)
         if key in _BY_NAME:
             return self.comparison.same_entries(self.leaves, self.part, key)
@@ -359,7 +362,7 @@ class _ReaderConstraints:
                 yield from self.comparison.check(self.leaves, inner, f"{self.path}/{key}")
 
     def _choice(self, key: str, leaves: list[SchemaNode], types: frozenset[str]) -> Iterator[SchemaDifference]:
-        """Yield a difference if the data fits no branch of the reader's union, or several of a `oneOf`.
+        """Yield a difference if the data fits no branch of the reader's union, or several branches of a `oneOf`.
 
         `key` is "anyOf" or "oneOf". Discriminators rule out most branches without a full comparison.
         """
@@ -369,7 +372,7 @@ class _ReaderConstraints:
         reasons = [
             self.comparison.check(leaves, branch, f"{self.path}/{key}/{index}")
             if near[index] or not any(near)
-            else [self._difference("SUM_TYPE_NARROWED", "the data is told apart")]
+            else [self._difference("SUM_TYPE_NARROWED", "a discriminator excludes this branch")]
             for index, branch in enumerate(branches)
         ]
         fitting = reasons.count([])
@@ -383,7 +386,8 @@ class _ReaderConstraints:
             kinds = _type_names(types)
             why = f"no branch of {key} takes all {kinds} of the data; nearest: {nearest[0]}"
             failure = self._difference("SUM_TYPE_NARROWED", why, kinds, key)
-            # Only a branch of the right type says what changed.
+            # Take the causes only from branches of the right type. The other branches would just report a type
+            # mismatch.
             inside = [
                 errors
                 for errors in candidates
@@ -396,9 +400,10 @@ class _ReaderConstraints:
             )
 
     def _is_covered(self, branches: list[SchemaNode], fitting: int, types: frozenset[str]) -> bool:
-        """Return whether the branch `fitting` also accepts all of another branch's values of some type.
+        """Return whether another branch of a `oneOf` overlaps the branch at index `fitting`.
 
-        Such data matches two branches, which `oneOf` forbids.
+        They overlap if `fitting` accepts all values of the other branch, or all its values of one type. Such data
+        matches two branches, which `oneOf` forbids.
         """
         comparison, reader = self.comparison, branches[fitting]
         _, accepted = comparison.discriminators_of(reader)
@@ -522,12 +527,14 @@ class _ReaderConstraints:
 
 
 def _contains_range(node: SchemaNode) -> tuple[float, float]:
-    if node.ref_hides_siblings:  # older drafts have no such bounds
+    """Return the minimum and maximum number of array items that must match a schema's `contains`."""
+    if node.ref_hides_siblings:  # drafts up to 7 have no minContains or maxContains
         return 1, math.inf
     return node.schema.get("minContains", 1), node.schema.get("maxContains", math.inf)
 
 
 def _is_type(schema: Any) -> bool:
+    """Return whether a schema has only the keyword "type"."""
     return isinstance(schema, dict) and schema.keys() == {"type"}
 
 

@@ -12,11 +12,11 @@ from typing import Any, Final
 from moldau.serialization.schemas.json_schema.documents import SchemaNode
 from moldau.serialization.schemas.json_schema.patterns import compiled
 
-# "fraction": a number that is not an integer.
+# JSON's type "number" is split into "integer" and "fraction", which is any other number.
 ALL_TYPES: Final = frozenset(("null", "boolean", "integer", "fraction", "string", "array", "object"))
 _NUMBERS: Final = frozenset(("integer", "fraction"))
 _APPLICATORS: Final = ("$ref", "$dynamicRef", "$recursiveRef", "allOf", "anyOf", "oneOf", "if", "dependentSchemas")
-# Marks schemas whose references and `allOf` were taken out.
+# This internal keyword marks the copy of a schema from which `$ref`, `allOf` or an alternative was removed.
 APPLIED: Final = "$applied"
 # The keywords for the minimum and maximum size of each type.
 SIZES: Final = {
@@ -106,7 +106,10 @@ def upper(schema: dict[str, Any]) -> tuple[float, bool] | None:
 
 
 def _bound(schema: dict[str, Any], inclusive: str, exclusive: str, stricter: Any) -> tuple[float, bool] | None:
-    """Return (limit, is exclusive) for the stricter of two keywords. Draft 4's `exclusive` is a boolean."""
+    """Return the stricter of a schema's inclusive and exclusive bound, as (limit, is exclusive), or None.
+
+    In draft 4, the exclusive keyword is a boolean that makes the other keyword's limit exclusive.
+    """
     limit, beyond = schema.get(inclusive), schema.get(exclusive)
     if beyond is None or isinstance(beyond, bool):
         return None if limit is None else (limit, bool(beyond))
@@ -129,24 +132,30 @@ def items(schema: dict[str, Any]) -> tuple[list[Any], Any]:
 
 
 def item(nodes: Iterable[SchemaNode], index: int | None) -> list[SchemaNode]:
-    """Return the schemas for the array item at `index`. None means the items after the listed ones."""
+    """Return the schemas for the array item at `index`.
+
+    If `index` is None, return the schemas for the items after the leading items that have their own schemas.
+    """
     schemas = []
     for node in nodes:
         first, others = items(node.schema)
-        if not node.ref_hides_siblings and has_plain_tail(node.schema):  # older drafts ignore the keyword
+        if not node.ref_hides_siblings and has_plain_tail(node.schema):  # Drafts up to 7 ignore unevaluatedItems.
             others = node.schema["unevaluatedItems"]
         schemas.append(node.at(first[index] if index is not None and index < len(first) else others))
     return schemas
 
 
 def has_plain_tail(schema: dict[str, Any]) -> bool:
-    """Return whether "unevaluatedItems" describes exactly the items after the listed ones."""
+    """Return whether "unevaluatedItems" simply applies to all items after the leading items.
+
+    This is the case if no other keyword of the schema can evaluate these items.
+    """
     rest = "additionalItems" if isinstance(schema.get("items"), list) else "items"
     return "unevaluatedItems" in schema and not (rest in schema or "contains" in schema or has_applicators(schema))
 
 
 def required(schema: dict[str, Any]) -> list[str]:
-    """Return the names of the required properties. Ignore the boolean that draft 3 has instead."""
+    """Return the names of the required properties. A boolean `required`, as in draft 3, is ignored."""
     names = schema.get("required")
     return names if isinstance(names, list) else []
 

@@ -1,7 +1,8 @@
 """Finds the properties that tell the branches of a JSON Schema union apart.
 
-Such a *discriminator* is required by only one branch, or differs in its types or values. Event unions usually have one,
-such as "type": {"const": "paid"}. It avoids a full comparison, which would be too slow for every pair of branches.
+Such a property is called a *discriminator*. Either only one branch requires it, or the branches allow different types
+or values for it. A typical example is "type": {"const": "paid"}. Discriminators rule out most branches quickly. Fully
+comparing every pair of branches would be too slow.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from moldau.serialization.schemas.json_schema import constraints
 from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaNode
 from moldau.serialization.schemas.json_schema.equivalence import ANNOTATIONS
 
-_FEW: Final = frozenset(("null", "boolean"))  # types with so few values that a list may name them all
+_FEW: Final = frozenset(("null", "boolean"))  # These types have so few values that an `enum` may list all of them.
 _PLAIN: Final = ANNOTATIONS | {"type", "required", constraints.APPLIED}
 _OBJECT: Final = _PLAIN | {"properties", "additionalProperties"}
 _EXACT: Final = ANNOTATIONS | {"type", "const", "enum"}
@@ -29,7 +30,8 @@ class PropertyValues(NamedTuple):
 class Discriminators(NamedTuple):
     """The property constraints that tell one branch of a union from the others.
 
-    `properties` is exact for a writer's schema, and an upper bound for a reader's. `required` is None if it is unknown.
+    For a writer's schema, `properties` describes exactly the allowed values. A reader's schema may allow fewer values
+    than described. `required` is None if the required properties are unknown.
     """
 
     properties: Mapping[str, PropertyValues]
@@ -79,6 +81,7 @@ def _object(schema: Any) -> dict[str, Any]:
 
 
 def _rejects(reader: PropertyValues, data: PropertyValues) -> bool:
+    """Return whether the reader certainly rejects some value that the data may have in a property."""
     if data.types - reader.types:
         return True
     if reader.listed is None:

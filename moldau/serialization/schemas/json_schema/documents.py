@@ -1,6 +1,7 @@
 """Loads JSON Schema documents, detects their draft, and resolves their `$ref` keywords.
 
-Nothing is fetched: a schema refers to parts of itself, to the registry's references by name, and to the drafts.
+Nothing is fetched from the network. A `$ref` can point only into the same schema, to one of its registry references, or
+to a draft's meta-schema.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ class SchemaNode(NamedTuple):
     specification: Any = DRAFT7
 
     def at(self, schema: Any) -> SchemaNode:
+        """Return a node for another schema that uses this node's resolver."""
         return self._replace(schema=schema)
 
     def child(self, schema: Any) -> SchemaNode:
@@ -47,6 +49,7 @@ class SchemaNode(NamedTuple):
         return self._replace(schema=schema, resolver=resolver)
 
     def target(self, ref: str) -> SchemaNode:
+        """Return the node that a `$ref` points to."""
         resolved = self.resolver.lookup(ref)
         return self._replace(schema=resolved.contents, resolver=resolved.resolver)
 
@@ -65,7 +68,8 @@ class SchemaDocument:
         self.is_new = any(name in draft for name in _NEWER)
         self.others = {name: _referred(name, text) for name, text in references}
         base = contents.get("$id", contents.get("id", "")) if isinstance(contents, dict) else ""
-        base = base.removesuffix("#") if isinstance(base, str) else ""  # an empty fragment, usual up to draft 7
+        # Remove a trailing "#", which is common in ids up to draft 7.
+        base = base.removesuffix("#") if isinstance(base, str) else ""
         root = self._resource(contents)
         registry: Registry[Any] = Registry(retrieve=partial(_named, self.others, self._resource)).combine(DRAFTS)  # type: ignore[call-arg]
         resources = [(urljoin(base, name), self._resource(other)) for name, other in self.others.items()]
@@ -108,7 +112,10 @@ def _validator_class(contents: Any) -> Any:
 
 
 def _named(others: dict[str, Any], resource: Callable[[Any], Resource[Any]], uri: str) -> Resource[Any]:
-    """Find a referenced schema by name when a subschema has its own base URI."""
+    """Return the referenced schema whose name matches the end of `uri`, or raise NoSuchResource.
+
+    This fallback is needed when a subschema has its own base URI, which is put in front of the name.
+    """
     for name, contents in others.items():
         if uri == name or uri.endswith("/" + name.lstrip("/")):
             return resource(contents)
@@ -119,5 +126,5 @@ def _check_reference(lookup: Callable[[str], Any], ref: str) -> None:
     try:
         lookup(ref)
     except (Unresolvable, ValueError, TypeError, LookupError):
-        hint = "" if ref.startswith("#") else "; name the subject that has it in the references, with this text as name"
+        hint = "" if ref.startswith("#") else "; add an entry with this name to the references"
         raise SchemaError(f'"$ref": "{excerpt(ref, 200)}" cannot be resolved{hint}') from None

@@ -1,7 +1,8 @@
 """Generates an example value for a JSON Schema.
 
-Candidates are built from the keywords, best first, and each is validated. So keywords that are not used for building
-(`not`, the exclusiveness of `oneOf`) still hold, and a schema that is too intricate gives an error, not a wrong value.
+Candidates are built from the schema's keywords, best first, and each is validated against the schema. The result
+therefore also satisfies keywords that the generator ignores, such as `not`. A schema that is too complex causes an
+error instead of an invalid example.
 """
 
 from __future__ import annotations
@@ -22,8 +23,9 @@ from moldau.serialization.schemas.json_schema.validation import allows
 
 Leaves = Sequence[SchemaNode]  # schemas that all apply, with their references and alternatives resolved
 
-_VARIANTS: Final = 12  # further candidates of a type, for unique items and excluded values
-_PATTERN_LENGTH: Final = 200  # characters that a pattern may need beyond minLength
+# How many extra candidates of a type are tried, in case items must be unique or values are excluded.
+_VARIANTS: Final = 12
+_PATTERN_LENGTH: Final = 200  # A string that is generated for a pattern may exceed minLength by this many characters.
 # The types in order of preference, each with the keywords that suggest it.
 _TYPES: Final = {
     "string": ("pattern", "format", "minLength", "maxLength"),
@@ -34,7 +36,8 @@ _TYPES: Final = {
     "boolean": (),
     "null": (),
 }
-_MEMBERS: Final = frozenset((*_TYPES["object"], *_TYPES["array"]))  # only schemas with these can contain themselves
+# The keywords of objects and arrays. Only schemas with these keywords are checked for recursion.
+_MEMBERS: Final = frozenset((*_TYPES["object"], *_TYPES["array"]))
 _FORMATS: Final = {
     **dict.fromkeys(("email", "idn-email"), EMAIL),
     **dict.fromkeys(("hostname", "idn-hostname"), "example.com"),
@@ -149,7 +152,8 @@ class _JsonExample:
                 longest = sample
                 if len(sample) >= least:
                     yield sample
-            yield from (longest.ljust(least, "x"), longest.rjust(least, "x"))  # it may match only a part
+            # Also try padding the sample, because a pattern need not match the whole string.
+            yield from (longest.ljust(least, "x"), longest.rjust(least, "x"))
         yield from (f"{number}{text}".ljust(least, "x")[:most] for number in range(2, 2 + _VARIANTS))
 
     def _objects(self, leaves: Leaves, outer: frozenset[int]) -> Iterator[dict[str, Any]]:
@@ -207,6 +211,7 @@ class _JsonExample:
 
 
 def _all(leaves: Leaves, keyword: str) -> list[Any]:
+    """Return the values that these schemas have for a keyword."""
     return [leaf.schema[keyword] for leaf in leaves if keyword in leaf.schema]
 
 

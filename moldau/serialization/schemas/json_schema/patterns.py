@@ -34,10 +34,14 @@ _QUANTIFIERS: Final = {"*": (0, None), "+": (1, None), "?": (0, 1)}
 
 
 class NfaStep(NamedTuple):
-    """One NFA instruction.
+    """One NFA instruction. `to` holds the indexes of the next steps, and `kind` says what the step does:
 
-    "take" consumes a character that passes `test` and goes to `to[0]`; "fork" goes to all of `to`; "begin", "end",
-    "edge" and "inside" assert the position; "ahead" and "not ahead" match `inner` from here on.
+    - "take" consumes a character that passes `test`.
+    - "fork" continues at all steps in `to`.
+    - "begin" and "end" require the start or the end of the text.
+    - "edge" requires a word boundary, and "inside" forbids one.
+    - "ahead" and "not ahead" are a positive and a negative lookahead for the pattern `inner`.
+    - "match" means that the pattern has matched.
     """
 
     kind: str
@@ -67,7 +71,9 @@ class SchemaPattern:
         for _ in range(length_max + 1):
             after: dict[int, str] = {}
             waiting = list(texts)
-            for index in waiting:  # the list grows; assertions are passed here, and checked by `search`
+            # The loop appends to `waiting`. It ignores assertions such as anchors; `search` checks them on the finished
+            # text.
+            for index in waiting:
                 step, text = self._steps[index], texts[index]
                 if step.kind == "match" and self.search(text):
                     yield text
@@ -82,7 +88,7 @@ class SchemaPattern:
                 return
 
     def _run(self, text: str, start: int, *, anywhere: bool, cost: list[int]) -> bool:
-        """Run the NFA and return whether it matches at `start`, or with `anywhere` at any later position."""
+        """Run the NFA and return whether it matches at `start`. With `anywhere`, a later match counts too."""
         threads: set[int] = set()
         for position in range(start, len(text) + 1):
             if anywhere or position == start:
@@ -97,7 +103,10 @@ class SchemaPattern:
         return False
 
     def _spread(self, threads: set[int], text: str, position: int, cost: list[int]) -> tuple[list[NfaStep], bool]:
-        """Epsilon closure: return the steps that wait for a character, and whether the pattern has matched."""
+        """Follow all NFA steps that consume no character (the epsilon closure).
+
+        Return the steps that need a character next, and whether the pattern has matched.
+        """
         seen, stack = set(threads), list(threads)
         waiting: list[NfaStep] = []
         while stack:
@@ -142,7 +151,7 @@ def compiled(source: str) -> SchemaPattern | None:
 
 
 class _PatternCompiler:
-    """Compiles a regular expression to NFA steps in one pass. Each fragment continues at the next one."""
+    """Compiles a regular expression to a list of NFA steps in one pass."""
 
     def __init__(self, source: str) -> None:
         self._source = source
@@ -354,7 +363,10 @@ class _PatternCompiler:
         return _inverted(matches) if inverted else matches
 
     def _member(self, tests: list[CharTest]) -> str | None:
-        """Parse and return one character of a class. For a set like digits, add to `tests` and return None."""
+        """Parse one member of a character class, and return its character.
+
+        If the member is an escape for a whole set, such as all digits, append its test to `tests` and return None.
+        """
         character = self._next()
         if character != "\\":
             return character

@@ -1,6 +1,6 @@
 """Checks the syntax of a JSON Schema: every keyword must have a valid value.
 
-The drafts' meta-schemas check the same, but take a minute for a large schema.
+Validating against the draft's meta-schema would do the same, but takes a minute for a large schema.
 """
 
 from __future__ import annotations
@@ -76,17 +76,17 @@ def _names_types(value: Any) -> bool:
     return bool(names) and all(name in TYPES for name in names)
 
 
-# The keywords without a schema inside: what their values must be, and the test for it.
+# For each keyword that contains no subschema: a description of its valid values, and a function that checks a value.
 _VALUES: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
     **dict.fromkeys(_SIZES, ("a whole number from 0", lambda size: _is_number(size) and 0 <= size == int(size))),
     **dict.fromkeys(_STRINGS, ("a string", lambda value: isinstance(value, str))),
     **dict.fromkeys(("minimum", "maximum"), ("a number", _is_number)),
-    # Draft 4 says with a boolean whether the bound itself is excluded.
+    # Booleans are accepted too, because draft 4 uses them for these keywords.
     **dict.fromkeys(
         ("exclusiveMinimum", "exclusiveMaximum"), ("a number", lambda value: isinstance(value, int | float))
     ),
     "multipleOf": ("a number above 0", lambda value: _is_number(value) and value > 0),
-    "type": (f"one or some of {', '.join(TYPES)}", _names_types),
+    "type": (f"one or more of {', '.join(TYPES)}", _names_types),
     "required": ("a list of names, beside the properties", _is_strings),
     "enum": ("a list of values", lambda value: isinstance(value, list)),
     "uniqueItems": ("true or false", lambda value: isinstance(value, bool)),

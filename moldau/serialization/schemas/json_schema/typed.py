@@ -15,6 +15,7 @@ from moldau.serialization.schemas.values import NanoDatetime, check_finite
 
 
 def _number(digits: str) -> float | Decimal:
+    """Parse a JSON number as a float, or as a Decimal if a float would lose digits."""
     number = exact_json.number(digits)
     return Decimal(digits) if isinstance(number, exact_json.ExactNumber) else number
 
@@ -49,7 +50,8 @@ def write(document: SchemaDocument | None, value: Any) -> bytes:
     """Encode a value as JSON, and validate it if a schema `document` is given."""
     try:
         data = _ENCODER.encode(value)
-        # The encoder writes a float that is not finite as null, and such a Decimal by its name.
+        # Reject NaN and the infinities. The encoder writes them as null for a float, and as NaN or Infinity for a
+        # Decimal.
         if b"null" in data or b"NaN" in data or b"Inf" in data:
             check_finite(value)
     except (msgspec.EncodeError, ValueError, TypeError, RecursionError) as error:

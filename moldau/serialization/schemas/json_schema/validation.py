@@ -1,6 +1,6 @@
 """Checks values against JSON Schemas with the `jsonschema` package, in bounded time.
 
-Its checks of patterns and unique items are replaced, because crafted input can make both arbitrarily slow.
+The package's checks for patterns and unique items are replaced, because crafted input can make them arbitrarily slow.
 Unsupported patterns are not checked.
 """
 
@@ -30,7 +30,7 @@ _lookups: ContextVar[list[int]] = ContextVar("lookups")
 def validation_error(document: SchemaDocument, value: Any, length: int) -> str | None:
     """Return a message that says where and how a value violates the schema, or None if it is valid.
 
-    `length` is the size of the value's JSON. A longer value may follow more references.
+    `length` is the size of the value's JSON. The limit on how many `$ref`s the validation may follow grows with it.
     """
     validator = _bounded(document.validator_class)(document.contents, registry=document.registry)
     token = _lookups.set([limits.MAX_LOOKUPS + 10 * length])
@@ -47,7 +47,10 @@ def validation_error(document: SchemaDocument, value: Any, length: int) -> str |
 
 
 def allows(document: SchemaDocument, node: SchemaNode, value: Any) -> bool:
-    """Return whether a subschema of the document allows a value. The work limit suits small values."""
+    """Return whether a subschema of the document allows a value.
+
+    Use it only for small values, because the limit on followed references is fixed.
+    """
     validator = _bounded(document.validator_class)(document.contents, registry=document.registry)
     token = _lookups.set([limits.MAX_LOOKUPS])
     try:
@@ -81,7 +84,7 @@ def _counted(keyword: Keyword) -> Keyword:
         left = _lookups.get()
         left[0] -= 1
         if left[0] < 0:
-            raise SchemaError("the schema leads from reference to reference too often for this value")
+            raise SchemaError("validating this value follows the schema's references too often")
         yield from keyword(validator, ref, instance, schema) or ()
 
     return check

@@ -44,8 +44,8 @@ class ProtobufSchema:
     def __init__(self, text_: str, references: Sequence[tuple[str, str]] = ()) -> None:
         self._written = _read(text_, NAME)
         self._plain = printer.print_file(self._written)
-        # Serializers disagree on whether a map field has a message index (see `message_paths`). The stored text records
-        # the choice only if it matters for this schema.
+        # Serializers disagree on whether a map field has a message index (see `message_paths`). This matters only if a
+        # nested message follows a map, so only then does the stored text say how indexes are counted.
         is_affected = has_message_after_map(self._written.message_type)
         self._has_entries = is_affected and not _MAP_FIELD.search(text_)
         is_ambiguous = is_affected and not self._has_entries
@@ -56,8 +56,8 @@ class ProtobufSchema:
             chosen or (Counting.TEXT if is_ambiguous and text_.startswith(TEXT_MARK) else Counting.DESCRIPTOR),
             is_certain=self._has_entries or chosen is not None,
         )
-        # A text that a registry stored without the mark may already have records. Adding the mark would change how they
-        # are read.
+        # Do not add TEXT_MARK to a text that a registry has stored without it. Records may already use that schema, and
+        # the mark would change how they are read.
         self._mark = TEXT_MARK if is_ambiguous and not self._is_printed(text_) else ""
         self.text = self._printed() if is_affected else self._plain
 

@@ -1,8 +1,8 @@
 """Converts the Protobuf messages in records to and from JSON.
 
-A message is preceded by the path to its type: a count, and then one message index per nesting level. A single 0 means
-the file's first message. The JSON follows Protobuf's mapping, but keeps the schema's field names and writes 64-bit
-integers as numbers. Any message type other than the first is shown as {"full.Name": {...}}.
+In a record, a message is preceded by the indexes that identify its type: a count, and then one index per nesting level.
+A single 0 means the file's first message. The JSON follows Protobuf's mapping, but keeps the schema's field names and
+writes 64-bit integers as numbers. Any message type other than the first is shown as {"full.Name": {...}}.
 """
 
 from __future__ import annotations
@@ -60,7 +60,8 @@ def _as_json(message: Any, pool: Any) -> Any:
                 known.ClearExtension(field)
             else:
                 known.ClearField(field.name)
-        elif is_well_known:  # such as a Timestamp after the year 9999, which has no text form
+        # Show the raw fields of a well-known message that has no JSON form, such as a Timestamp after the year 9999.
+        elif is_well_known:
             value[name] = _scalar(content)
     if not is_well_known:
         value = _mapped(known, pool) | value
@@ -70,6 +71,7 @@ def _as_json(message: Any, pool: Any) -> Any:
 
 
 def _mapped(message: Any, pool: Any) -> Any:
+    """Convert a message with Protobuf's standard JSON mapping, keeping the schema's field names."""
     return json_format.MessageToDict(
         message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True, descriptor_pool=pool
     )
@@ -155,7 +157,11 @@ def descriptor_of(linked: LinkedFile, payload: bytes) -> tuple[Any, list[int], b
 
 
 def _chosen(linked: LinkedFile, value: Any) -> tuple[list[int], Any]:
-    """Return the message indexes and content of {"full.Name": content}, or else ([0], value)."""
+    """Return the indexes of the message type that a JSON value selects, and the message's content.
+
+    A value of the form {"full.Name": content} selects that message. Any other value is the content of the file's first
+    message.
+    """
     if isinstance(value, dict) and len(value) == 1:
         name = next(iter(value))
         first = {field.name for message in linked.file.message_type[:1] for field in message.field}
@@ -185,6 +191,7 @@ def _with_numbers(descriptor: Any, value: Any) -> None:
 
 
 def _number(field: Any, value: Any) -> Any:
+    """Convert a 64-bit integer field from a string to a number. Nested messages are converted in place."""
     if field.message_type is not None:
         _with_numbers(field.message_type, value)
         return value

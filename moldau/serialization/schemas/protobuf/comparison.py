@@ -22,7 +22,7 @@ _SAME_WIRE_TYPE: Final = (
     *(("int32", "int64", "uint32", "uint64", "bool", "enum"), ("sint32", "sint64")),
     *(("fixed32", "sfixed32"), ("fixed64", "sfixed64")),
 )
-# Maps each type to the first of the types with the same encoding.
+# Types with the same wire encoding are compatible. This maps each type to one representative of its group.
 _WIRE: Final = {name: names[0] for names in _SAME_WIRE_TYPE for name in names}
 _LEGACY_REQUIRED: Final = 3
 
@@ -74,7 +74,8 @@ class _ProtobufComparison:
     def _short(self, name: str, side: int) -> str:
         """Return a message's name without its package. `side` is 0 for the reader and 1 for the writer.
 
-        Comparing these names reports a changed package only once, instead of for each message.
+        Messages are matched by these short names, so that a changed package is reported once instead of for each
+        message.
         """
         package = next((package for package in self._packages[side] if name.startswith(package)), ".")
         return name[len(package) :]

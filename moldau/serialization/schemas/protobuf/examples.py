@@ -13,7 +13,7 @@ from moldau.serialization.schemas.example_values import ExampleBudget, text_for,
 from moldau.serialization.schemas.protobuf.linker import LinkedFile
 from moldau.serialization.schemas.protobuf.parser import is_map, is_repeated, is_required
 
-# Messages with a JSON form of their own, or whose fields depend on each other.
+# Fixed examples for messages that have a special JSON form, or whose fields must be consistent with each other.
 _WELL_KNOWN: Final[dict[str, Any]] = {
     "google.protobuf.Any": {},
     "google.protobuf.Duration": "1.5s",
@@ -94,7 +94,8 @@ class _ProtobufExample:
             values = field.enum_type.values
             if default is not None:
                 return field.enum_type.values_by_number[default].name
-            return next((item for item in values if item.number), values[0]).name  # 0 usually means "unspecified"
+            # Prefer a value other than 0, which usually means "unspecified".
+            return next((item for item in values if item.number), values[0]).name
         match field.type:
             case FieldDescriptor.TYPE_BYTES:
                 return b64encode(default or b"bytes").decode()
@@ -103,5 +104,6 @@ class _ProtobufExample:
             case FieldDescriptor.TYPE_BOOL:
                 return default is not False
             case FieldDescriptor.TYPE_FLOAT | FieldDescriptor.TYPE_DOUBLE:
-                return default if default is not None and abs(default) < 1e38 else 1.5  # JSON has no infinity or NaN
+                # Skip a default that is infinite or NaN, because JSON cannot hold it.
+                return default if default is not None and abs(default) < 1e38 else 1.5
         return 1 if default is None else default

@@ -15,7 +15,7 @@ from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.protobuf import parser
 from moldau.serialization.schemas.protobuf.message_paths import Counting, MessagePaths
 
-# The name of the schema itself, which has none in a registry.
+# The file name for the main schema. Protobuf needs a name, but a registry does not store one.
 NAME: Final = "default"
 
 _GOOGLE: Final = re.compile(r"google/((?:[a-z]\w*/)+)([a-z]\w*)\.proto", re.ASCII)
@@ -38,7 +38,7 @@ _CONFLUENT: Final = {
     ),
     "confluent/types/decimal.proto": 'syntax = "proto3"; import public "confluent/type/decimal.proto";',
 }
-# Google's common types that Connect's dates and times use, for installations without googleapis-common-protos.
+# Connect's dates and times use these Google types. The copies here are used if googleapis-common-protos is missing.
 _COMMON: Final = {
     "google/type/date.proto": (
         'syntax = "proto3"; package google.type; message Date { int32 year = 1; int32 month = 2; int32 day = 3; }'
@@ -51,7 +51,7 @@ _COMMON: Final = {
 
 
 class LinkedFile:
-    """A Protobuf file and its imports, in their own descriptor pool. `files` has them by name."""
+    """A Protobuf file and its imports, in their own descriptor pool. `files` maps file names to descriptors."""
 
     def __init__(
         self,
@@ -101,8 +101,7 @@ class LinkedFile:
                 )
             where = "" if importer == NAME else f" (in {excerpt(importer)})"
             raise SchemaError(
-                f'import "{excerpt(name, 200)}"{where}: no such file; name the subject that has it in the references, '
-                "with this path as name"
+                f'import "{excerpt(name, 200)}"{where}: no such file; add an entry with this name to the references'
             )
         return file
 

@@ -13,8 +13,8 @@ A schema that was registered as source text is stored with `TEXT_MARK`, and uses
 `descriptor` counting, because Moldau has already written their records that way. The environment variable
 `MOLDAU_PROTOBUF_INDEXES` overrides this for schemas with `map<>`.
 
-If the indexes could name two messages, a reader picks the message that has all fields of the record. If that does not
-decide, it follows the rule above and logs a warning.
+If the indexes could name two messages, a reader picks the message that has all fields of the record. If both or neither
+do, it uses the schema's counting and logs a warning.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ COUNTING_VARIABLE: Final = "MOLDAU_PROTOBUF_INDEXES"
 class Counting(StrEnum):
     """Whether map fields take an index when the nested messages of a Protobuf message are numbered."""
 
-    DESCRIPTOR = "descriptor"  # a map has an index
+    DESCRIPTOR = "descriptor"  # map fields take an index
     TEXT = "text"
 
 
@@ -107,7 +107,7 @@ class MessagePaths:
             return likelier if fits else other
         self._warnings.warn(
             "Protobuf records are read as %s, but may be %s: serializers differ in whether a map field has a "
-            "message index. Set %s=%s to confirm it, or %s to read the other message",
+            "message index. Set %s=%s to keep this choice, or %s to read the other message",
             *(likelier.full_name, other.full_name, COUNTING_VARIABLE, self._counting),
             *(counting for counting in Counting if counting is not self._counting),
             key=likelier.full_name,
@@ -127,6 +127,7 @@ class MessagePaths:
 
 
 def _counted(messages: Sequence[Any], counting: Counting) -> Sequence[Any]:
+    """Return the messages that take an index with this counting."""
     return messages if counting is Counting.DESCRIPTOR else [inner for inner in messages if not inner.options.map_entry]
 
 

@@ -1,6 +1,6 @@
 """Parses `.proto` text (proto2, proto3 and editions) into a FileDescriptorProto.
 
-Type names stay as written; `linker` resolves them. Custom options stay "uninterpreted", as the compiler calls it.
+Type names stay as written; `linker` resolves them. Custom options are stored as `UninterpretedOption` messages.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ LABELS: Final = {"optional": Field.LABEL_OPTIONAL, "repeated": Field.LABEL_REPEA
 EDITIONS: Final = ("2023", "2024")
 MAX_FIELD: Final = 536_870_911
 MAX_ENUM: Final = 2_147_483_647
-_MAX_NESTING: Final = 32  # the compiler's own limit
+_MAX_NESTING: Final = 32  # the same limit as in protoc
 _INTEGERS: Final = (
     *(FieldDescriptor.CPPTYPE_INT32, FieldDescriptor.CPPTYPE_INT64),
     *(FieldDescriptor.CPPTYPE_UINT32, FieldDescriptor.CPPTYPE_UINT64),
@@ -126,7 +126,7 @@ class _ProtoParser:
         tokens = self._tokens
         follows = tokens.take()
         after = tokens.next
-        # In `message.Inner a = 1;`, the keyword is the start of a type name.
+        # A keyword that is followed by a dot is part of a type name, as in the field `message.Inner a = 1;`.
         starts_field = after.text == "." and follows.text not in LABELS
         match "" if starts_field else follows.text:
             case "message" if after.kind == "name":
@@ -183,6 +183,7 @@ class _ProtoParser:
         field.type_name = first
 
     def _field(self, field: Any, nested: Any, first: str) -> None:
+        """Parse a field's type, name, number and options. The token `first` was already consumed."""
         tokens = self._tokens
         if first == "group" and tokens.next.kind == "name":
             self._group(field, nested)
@@ -203,6 +204,7 @@ class _ProtoParser:
         self._options(field.options, field)
 
     def _group(self, field: Any, nested: Any) -> None:
+        """Parse a proto2 group, which declares both a field and a nested message."""
         name = self._tokens.name()
         field.name, field.type, field.type_name = name.lower(), Field.TYPE_GROUP, name
         self._number_and_options(field)
@@ -262,6 +264,7 @@ class _ProtoParser:
         self._body(member)
 
     def _reserved(self, holder: Any, most: int, beyond: int) -> None:
+        """Parse the numbers or names of a `reserved` statement into a message or enum."""
         tokens = self._tokens
         if tokens.next.kind == "number" or tokens.next.text == "-":
             self._ranges(holder.reserved_range, most, beyond)
@@ -273,7 +276,8 @@ class _ProtoParser:
     def _ranges(self, ranges: Any, most: int, beyond: int) -> None:
         """Parse a list of numbers and ranges up to `most`, and add them to `ranges`.
 
-        `beyond` is added to each end. It is 1 in a message, whose ends are stored as exclusive, and 0 in an enum.
+        `beyond` is added to the end of each range. It is 1 for a message, which stores exclusive ends, and 0 for an
+        enum.
         """
         tokens = self._tokens
         for _ in tokens.separated(","):
@@ -345,7 +349,7 @@ class _ProtoParser:
                 tokens.expect(")")
         tokens.expect("=")
         is_custom = any(is_extension for _, is_extension in names)
-        # Two options of a field are stored in the field itself.
+        # A descriptor stores `default` and `json_name` in the field itself, not among its options.
         if field is not None and names == [("default", False)]:
             field.default_value = self._default(field)
         elif field is not None and names == [("json_name", False)]:
@@ -417,7 +421,7 @@ class _ProtoParser:
 
 
 def is_repeated(field: Any) -> bool:
-    """Return whether a field is repeated. protobuf 5 has only `label`, which version 7 has removed."""
+    """Return whether a field is repeated. The attribute for this differs between protobuf 5 and 7."""
     return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == FieldDescriptor.LABEL_REPEATED)
 
 

@@ -71,7 +71,7 @@ class _ProtoPrinter:
             inner.name: inner for inner in message.nested_type if not (self.with_entries and inner.options.map_entry)
         }
         groups = {field.type_name.rpartition(".")[2] for field in message.field if field.type == Field.TYPE_GROUP}
-        # A group is a nested message whose index depends on its field's position, so sorting would change it.
+        # Do not sort the fields if there is a proto2 group. Its message index depends on its field's position.
         in_order = self.sort and not groups
         members: dict[int, dict[int, list[str]]] = {}
         for field in message.field:
@@ -155,7 +155,7 @@ class _ProtoPrinter:
 
     def _enum(self, enum: Any) -> Iterator[str]:
         values, members = [], list(enum.value)
-        if self.sort:  # the first one is the default
+        if self.sort:  # keep the first value in place, because it is the enum's default
             members[1:] = sorted(members[1:], key=lambda value: (value.number, value.name))
         for value in members:
             options = self._options(value.options)
@@ -176,6 +176,7 @@ class _ProtoPrinter:
             yield f"reserved {', '.join(quote + name + quote for name in names)};"
 
     def _range(self, span: Any, most: int, beyond: int) -> str:
+        """Format a range of numbers as .proto text. `beyond` is 1 if the stored end is exclusive, and otherwise 0."""
         last = span.end - beyond
         return str(span.start) if last == span.start else f"{span.start} to {'max' if last == most else last}"
 
@@ -219,6 +220,7 @@ class _ProtoPrinter:
         return f'"{escaped(value.encode())}"' if isinstance(value, str) else str(value)
 
     def _custom(self, option: Any) -> str:
+        """Format a custom option as `name = value`."""
         name = ".".join(f"({part.name_part})" if part.is_extension else part.name_part for part in option.name)
         if option.HasField("aggregate_value"):
             return f"{name} = {{ {option.aggregate_value} }}"

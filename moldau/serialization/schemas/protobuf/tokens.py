@@ -65,7 +65,7 @@ class ProtoTokens:
         return token
 
     def maybe(self, text: str) -> bool:
-        """Consume the next token if it is this name or punctuation, and return whether it was."""
+        """Consume the next token if it is the name or punctuation `text`. Return whether it was consumed."""
         if self.next.text == text and self.next.kind in ("name", "sign"):
             self.take()
             return True

@@ -52,7 +52,8 @@ class TypedMessageReader:
         self._linked = linked
         self._loaders: dict[str, Conversion] = dict(_LOADERS)
         self._messages: dict[tuple[int, ...], tuple[Any, Conversion]] = {}
-        self._ambiguous: dict[tuple[int, ...], list[Any]] = {}  # paths whose message depends on the record
+        # The candidate messages for indexes that could name two messages. Each record's data decides between them.
+        self._ambiguous: dict[tuple[int, ...], list[Any]] = {}
 
     def __call__(self, data: bytes, start: int) -> Any:
         if data[start : start + 1] == b"\0":
@@ -124,7 +125,8 @@ class TypedMessageReader:
         if field.message_type is not None:
             return self._loader(field.message_type)
         if field.enum_type is not None:
-            names = {item.number: item.name for item in reversed(field.enum_type.values)}  # the first alias wins
+            # If several names have the same number, use the first name.
+            names = {item.number: item.name for item in reversed(field.enum_type.values)}
             return lambda number: names.get(number, number)
         return None
 
@@ -148,7 +150,8 @@ def _write(message_class: Any, head: bytes, value: Any) -> bytes:
     message = message_class()
     try:
         _fill(message, value)
-        return head + bytes(message.SerializeToString(deterministic=True))  # equal keys must have equal bytes
+        # Serialize deterministically, because equal record keys must have equal bytes.
+        return head + bytes(message.SerializeToString(deterministic=True))
     except (_FieldMismatch, EncodeError, json_format.Error, ValueError, TypeError, RecursionError) as error:
         raise SchemaError(excerpt(str(error), 300)) from None
 
@@ -186,7 +189,7 @@ def _check_doubles(value: Any) -> None:
 
 
 def _set(message: Any, field: Any, value: Any) -> None:
-    """Set one field of a Protobuf message from a Python value. Raise ValueError if its oneof is taken."""
+    """Set one field of a Protobuf message. Raise ValueError if another field of its oneof is already set."""
     oneof = field.containing_oneof
     if oneof is not None and (other := message.WhichOneof(oneof.name)):
         raise ValueError(f"{other} is set too, and {oneof.name} holds only one of them")

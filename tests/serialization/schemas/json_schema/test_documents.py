@@ -50,7 +50,7 @@ def test_a_reference_that_leads_nowhere_is_refused(ref: str) -> None:
     [
         ("[]", "a JSON Schema is an object"),
         ('{"$schema":"http://json-schema.org/draft-03/schema#"}', "drafts 4, 6, 7, 2019-09 and 2020-12 are known"),
-        ('{"type":"text"}', "#/type must be one or some of null, boolean"),
+        ('{"type":"text"}', "#/type must be one or more of null, boolean"),
     ],
 )
 def test_an_invalid_json_schema_is_rejected_with_a_reason(text: str, message: str) -> None:

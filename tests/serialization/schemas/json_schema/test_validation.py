@@ -50,7 +50,7 @@ def test_no_schema_makes_a_check_endless(monkeypatch) -> None:
     monkeypatch.setattr(limits, "MAX_LOOKUPS", 500)
     chain = {f"a{level}": {"anyOf": [{"$ref": f"#/$defs/a{level + 1}"}] * 2} for level in range(40)}
     for schema in ({"$ref": "#"}, {"$defs": {**chain, "a40": {"type": "string"}}, "$ref": "#/$defs/a0"}):
-        with pytest.raises(SchemaError, match=r"nested too deeply|from reference to reference"):
+        with pytest.raises(SchemaError, match=r"nested too deeply|follows the schema's references too often"):
             parse("JSON", json.dumps(schema)).encode(1)
     with pytest.raises(SchemaError, match="does not match"):
         parse("JSON", '{"pattern":"^(a+)+$"}').encode("a" * 300 + "!")

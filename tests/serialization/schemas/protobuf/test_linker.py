@@ -13,7 +13,7 @@ HEAD = 'syntax = "proto3"; '
     [
         ("message A { Nope a = 1; }", "couldn't resolve name 'Nope'"),
         ("message A { int32 a = 1; int32 b = 1; }", "duplicate field number"),
-        ('import "none.proto";', 'import "none.proto": no such file; name the subject that has it in the references'),
+        ('import "none.proto";', 'import "none.proto": no such file; add an entry with this name to the references'),
         ('import "google/protobuf/../x.proto";', "no such file"),
         ('import "a.proto";', "a.proto imports itself"),
         ('import "broken.proto";', "in the reference broken.proto: couldn't resolve name 'X'"),
