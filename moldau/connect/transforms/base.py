@@ -157,7 +157,7 @@ class Transform(_Configured, ABC):
         self.counts: Counter[str] = Counter()  # exported as the task's counters `transforms.NAME.COUNTER`
         self.masked_keys: set[str] = set()  # the masked forms of a log source's keys in this batch
         self.redacted_keys: dict[str, str] = {}  # the redacted form of each other key in this batch
-        self._warnings = LogLimiter(logger)
+        self._log_limiter = LogLimiter(logger)
         self.prepare()
 
     def _report_loss(self, what: str) -> None:
@@ -166,8 +166,8 @@ class Transform(_Configured, ABC):
         self._warn_of_loss(what)
 
     def _warn_of_loss(self, what: str) -> None:
-        if what not in self._warnings.logged:
-            self._warnings.warn("%s %s, as in Java. This is logged only once.", type(self).__name__, what, key=what)
+        if what not in self._log_limiter.logged:
+            self._log_limiter.warn("%s %s, as in Java. This is logged only once.", type(self).__name__, what, key=what)
 
     @abstractmethod
     def apply(self, record: Record) -> Outcome:

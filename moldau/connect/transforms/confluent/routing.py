@@ -33,8 +33,10 @@ class TombstoneHandler(Transform):
             return record
         if self.behavior == "fail":
             raise TransformFailed("the record is a tombstone; to drop tombstones, set behavior=ignore")
-        if self.behavior == "warn" and not self._warnings.logged:
-            self._warnings.warn("TombstoneHandler drops a tombstone of %s. Later ones are only counted.", record.topic)
+        if self.behavior == "warn" and not self._log_limiter.logged:
+            self._log_limiter.warn(
+                "TombstoneHandler drops a tombstone of %s. Later ones are only counted.", record.topic
+            )
         self.counts["tombstones"] += 1
         return None
 

@@ -214,8 +214,8 @@ class EventRouter(Transform):
     def _note(self, counter: str, level: int, what: str) -> None:
         """Increment a counter, and log the message `what` the first time."""
         self.counts[counter] += 1
-        if counter not in self._warnings.logged:
-            self._warnings.warn("%s; the counter %s counts further cases", what, counter, level=level, key=counter)
+        if counter not in self._log_limiter.logged:
+            self._log_limiter.warn("%s; the counter %s counts further cases", what, counter, level=level, key=counter)
 
 
 def _placement(entry: str) -> _Placement:
