@@ -39,6 +39,7 @@ from moldau.connect.transforms.removal.occurrences import replaced
 from moldau.connect.transforms.removal.origin_key import mask_origin_key
 from moldau.connect.transforms.removal.pieces import SplitLines
 from moldau.connect.transforms.schemas import SchemaFitter
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger(__name__)
 
@@ -129,6 +130,7 @@ class Redact(MasksCopies, LogTransform):
         # compaction or an upsert would then keep only one of them.
         self._redacts_keys = self.mode == "hash" if self.keys is None else self.keys
         self._checks_keys = self.keys is None
+        self._warnings = LogLimiter(logger)
         self._copies = self.copies
         self.named_fields += [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
         # Long lines are split between words. Only secrets and custom patterns are followed across pieces, because they
@@ -169,7 +171,7 @@ class Redact(MasksCopies, LogTransform):
         yield counts
         if counts:
             if counts["binary_values"]:
-                self._log_limiter.warn(
+                self._warnings.warn(
                     "Redact changed the length of binary data, which may no longer be decodable. Use a converter that "
                     "decodes it, or leave its field out of `fields`. This is logged once, and counted as binary_values."
                 )
@@ -336,8 +338,8 @@ class Redact(MasksCopies, LogTransform):
         counts.clear()
         counts.update(before)
         counts["keys_redacted" if self._redacts_keys else "keys_not_redacted"] += records
-        if not self._redacts_keys and "key" not in self._log_limiter.logged:
-            self._log_limiter.warn(
+        if not self._redacts_keys and "key" not in self._warnings.logged:
+            self._warnings.warn(
                 "Redact left a match in a record's key; set mode=hash or keys=true, or allow it with keys=false",
                 key="key",
             )

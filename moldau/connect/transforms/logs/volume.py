@@ -32,6 +32,7 @@ from moldau.connect.transforms.logs.fields import complete_fields
 from moldau.connect.transforms.logs.operations import as_number, as_text
 from moldau.connect.transforms.logs.paths import readable
 from moldau.connect.transforms.schemas import SchemaFitter
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger(__name__)
 
@@ -93,6 +94,7 @@ class Sample(LogTransform):
         self._rate, self._field = self.rate, self.rate_field
         self._most_keys = self.most_keys
         self._repetitions: dict[bytes, int] = {}
+        self._warnings = LogLimiter(logger)
         self._generation = 0  # how often `_repetitions` was full
         self._fitter = SchemaFitter()
 
@@ -155,8 +157,8 @@ class Sample(LogTransform):
         if (before := fields.get(self._field)) is not None:
             if not _is_rate(before):
                 set_aside(fields, self._field)
-            elif not self._log_limiter.logged:
-                self._log_limiter.warn(
+            elif not self._warnings.logged:
+                self._warnings.warn(
                     "Sample multiplies the field %s of its input; to avoid that, set rate.field",
                     self._field,
                 )
@@ -293,6 +295,7 @@ class Throttle(_Windowed):
             raise BadSettings({"overflow.topic": "use up to 249 letters, digits, '.', '_' and '-'"})
         self._limit = self.limit
         self._offsets: dict[tuple[str, int | None], int] = {}
+        self._warnings = LogLimiter(logger)
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
         return super().apply_same_key(records) if self.overflow_topic is None else None
@@ -306,8 +309,8 @@ class Throttle(_Windowed):
         """Count the record in its key's time window, and return whether it is within the limit."""
         if time_ms is None:  # let it pass, because using the current time would throttle a backlog
             self.counts["without_time"] += 1
-            if not self._log_limiter.logged:
-                self._log_limiter.warn("Throttle passes records that have no time; set a parser, or clock=worker")
+            if not self._warnings.logged:
+                self._warnings.warn("Throttle passes records that have no time; set a parser, or clock=worker")
             return True
         if record.offset is not None:
             if record.offset < self._offsets.get((record.topic, record.partition), 0):
