@@ -248,7 +248,7 @@ def out_of_sync(topics: Any, copies: Copies = NO_COPIES) -> dict[str, set[int]]:
 
 
 def compaction(lagging: Mapping[str, set[int]], compacted: Set[str]) -> Iterator[CheckResult]:
-    """Yield a warning if compacted topics must keep tombstones and markers for an out-of-sync replica."""
+    """Yield a warning if an out-of-sync replica keeps compaction from removing tombstones and transaction markers."""
     if compacted:
         ids = ", ".join(map(str, sorted({id for name in compacted for id in lagging[name]})))
         summary = (

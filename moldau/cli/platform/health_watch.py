@@ -1,4 +1,4 @@
-"""Watches the health of a platform's parts for as long as `moldau up` runs."""
+"""Watches the health of the servers, programs and services that `moldau up` runs."""
 
 from __future__ import annotations
 
@@ -44,7 +44,8 @@ async def _service_node(part: SupervisedPart, is_cluster_down: bool) -> Pipeline
     spec, group = part.spec, part.spec.values.get("group")
     state = _NODE_STATES.get(part.state, NodeState.STARTING if part.waits_for else NodeState.RUNNING)
     if spec.kind is PartKind.CONNECT and part.state is PartState.RUNNING:
-        # Ignore that the worker is waiting for its connectors, because each connector has its own node.
+        # A Connect worker counts as running even while its connectors start, because the graph shows each connector
+        # separately.
         state = NodeState.RUNNING
     if state is NodeState.RUNNING and spec.url:
         # Do not probe a broker, which would count the probe as a failed login.
@@ -61,7 +62,8 @@ async def _service_node(part: SupervisedPart, is_cluster_down: bool) -> Pipeline
 def _hangs(url: str) -> bool:
     """Return whether a server is frozen, or no longer listens.
 
-    A working server closes a connection that ends without a request. This test needs neither TLS nor a login.
+    The test connects and ends its side of the connection without sending a request. A working server then closes the
+    connection. This needs neither TLS nor a login.
     """
     try:
         with socket.create_connection(split_address(url), _PROBE_S) as probe:

@@ -75,7 +75,7 @@ def _unpacked(source: str, content: dict[str, Any]) -> list[Document]:
 
 
 def _of_one_cluster(resources: list[Document], cluster: str) -> list[Document]:
-    """Return the resources without the topics and users that are labelled for a different cluster.
+    """Filter out the topics and users that are labelled for a different cluster.
 
     Raise InvalidDeclaration if no resource is labelled for `cluster`, or if `cluster` is empty and the labels name
     several clusters.

@@ -39,9 +39,9 @@ class RequiredAcl(NamedTuple):
     `create` is required only while the topic is missing. If `is_vital` is False, the program can start without the
     permission and only logs a warning.
 
-    `prefix` and `optional` affect only the ACL that an error message recommends. If `prefix` is set, that ACL is a
-    prefixed one. `optional` lists operations that the program needs only sometimes. The ACL includes them if the user
-    has none of them.
+    `prefix` and `optional` affect only the ACL that an error message recommends. If `prefix` is set, the message
+    recommends a prefixed ACL. `optional` lists operations that the program needs only sometimes. They are added to the
+    recommendation if the user is allowed none of these operations.
     """
 
     operations: str

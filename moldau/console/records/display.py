@@ -28,7 +28,7 @@ NUMBERS_FROM = frozenset(b"{[0123456789-tfn")
 CONTROLS = bytes(set(range(0x20)) - set(b"\t\n\r"))
 CONTROLS_SHARE = 10  # data counts as binary if more than one byte in ten is a control character
 _SCHEMA_FORMATS = {form.schema_type: form.name for form in FORMATS.values() if form.schema_type}
-_SPELLINGS = frozenset({"json", "text", "uuid", "bytes", "hex", "base64"})  # these only spell out the raw bytes
+_SPELLINGS = frozenset({"json", "text", "uuid", "bytes", "hex", "base64"})  # formats that show the bytes as they are
 BINARY_FORMATS = FORMATS.keys() - _SPELLINGS - set(_SCHEMA_FORMATS.values())
 _STORE_PREFIXES = tuple(map(str.encode, STORE_PREFIXES))
 
@@ -137,7 +137,8 @@ class DisplayDecoder:
     def _mask_of(self, record: Record) -> TopicMask:
         """Return the masking rules for one record.
 
-        An event store keeps copies of keys and fields in other places, so the topic's rules are extended:
+        An event store repeats keys and field values in its headers and internal records, so the topic's rules are
+        extended:
 
         - The store's internal records are hidden completely.
         - If keys are masked, the headers that contain stream names are masked too.

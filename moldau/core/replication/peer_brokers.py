@@ -32,8 +32,8 @@ from moldau.core.replication.replica import LocalReplica
 from moldau.core.replication.throttle import FOLLOWER_RATE, LEADER_RATE, ReplicationThrottle, is_throttled, parse_rate
 
 SYNCED, PAGE_CACHE = "replication-synced", "replication-page-cache"  # labels that keep the fetchers' connections apart
-# The maximum wait of a fetch for the balancer's moves. These moves use separate fetchers with small, frequent requests,
-# so that they never delay in-sync replicas for long.
+# The maximum fetch wait for replicas that the balancer is moving. These replicas use separate fetchers with small,
+# frequent requests, so that they never delay in-sync replicas for long.
 MOVE_WAIT_MS = 20
 
 
@@ -69,7 +69,7 @@ class PeerBrokers:
         return self._clock.monotonic_ms()
 
     def apply_image(self, image: MetadataImage) -> None:
-        """Take the brokers and throttle rates from a newly committed image."""
+        """Update the known brokers and the throttle rates from newly committed cluster metadata."""
         self._brokers = image.brokers
         overrides = image.config(ResourceType.BROKER, str(self._reader.node_id))
         common = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)

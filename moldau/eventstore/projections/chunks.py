@@ -17,12 +17,12 @@ Record = tuple[StoredEvent, Sequence[Recorded] | None]
 
 
 class Chunk(NamedTuple):
-    """Consecutive records of one partition, and their store's position after them."""
+    """Consecutive records of one partition, and the position in the event store that follows them."""
 
     records: Sequence[Record]
     position: Position
     traces: Collection[str] = ()
-    fetched: Sequence[StoredEvent] = ()  # the whole fetched batch, including receipts
+    fetched: Sequence[StoredEvent] = ()  # the whole fetched batch, including stored command results (receipts)
 
     @classmethod
     def of(cls, batch: Batch) -> Chunk:

@@ -136,7 +136,7 @@ def _autocommits(connection: Connection) -> bool:
 def _atomic(connection: Connection) -> Iterator[None]:
     """Run the block in a real transaction, even on an AUTOCOMMIT engine.
 
-    Otherwise, a checkpoint could be stored without the changes of its events.
+    Otherwise, a projection's position could be committed without the rows that its events have changed.
     """
     with connection.begin():
         if not _autocommits(connection):

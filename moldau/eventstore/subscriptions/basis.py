@@ -1,7 +1,8 @@
 """Tracks the records that a subscription's work depends on, and checks that they still exist.
 
-Events, parked events, steps and commands are in different partitions, and a restore can reset each partition to a
-different moment. A partition loses only its newest records, so checking the newest one is enough.
+A subscription uses several partitions: for events, for failed events that were set aside, and for a process manager's
+steps and commands. Restoring a backup can reset each partition to a different moment. A partition loses only its newest
+records, so it is enough to check the newest tracked record of each.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Place(msgspec.Struct, frozen=True, array_like=True):
-    """The offset up to which a partition was read, and the anchor of the last record read."""
+    """The offset up to which a partition was read, and a fingerprint (`anchor`) of the last record read."""
 
     offset: int = 0
     anchor: Anchor | None = None
@@ -63,8 +64,8 @@ class Basis:
         self._topic = topic
         self._events = logs[topic]
         self._logs = {short_id(log): (name, log) for name, log in logs.items()}
-        # The newest written record by topic, partition and the log's loss counter. With the counter in the key, a later
-        # write cannot replace the entry of a lost record.
+        # The newest written record by (topic, partition, counter). The counter increases whenever the log may have lost
+        # records. So a write after a loss gets its own entry, and the lost record is still checked.
         self._written: dict[tuple[str, int, int], Written] = {}
         self._verified = self.epoch
         self._lock = asyncio.Lock()
@@ -102,7 +103,7 @@ class Basis:
             raise EventsLost(loss)
 
     async def loss(self, places: Mapping[int, Place], written: Iterable[Written] = ()) -> str:
-        """Describe the first of the read positions and written records that is lost, or return "" if none is."""
+        """Check the read positions and written records, and describe the first loss found. Return "" if all exist."""
         for partition, place in places.items():
             if place.offset and not await has_history(self._events, partition, place.offset, place.anchor):
                 return f"{self._topic}-{partition} no longer has the events that were read up to offset {place.offset}"
@@ -114,7 +115,7 @@ class Basis:
 
 
 async def _exists(log: EventLog, record: Written) -> bool:
-    """Return whether a written record is still in the log, or was removed by a deletion or retention."""
+    """Return False if a written record was lost. Removal by retention or by deleting its stream is not a loss."""
     (page,) = await log.read_streams([StreamQuery(record.stream, record.version - 1, record.version)])
     if page.version == DELETED_VERSION or page.start_offset > record.offset:
         return True

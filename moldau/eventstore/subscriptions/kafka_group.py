@@ -48,8 +48,9 @@ class KafkaGroup:
 
     A rebalance waits up to `stop_timeout_s` for running handlers, plus the time for a commit.
 
-    An offset is valid only together with the topic that lists its parked events, so it is committed with the metadata
-    `TOPIC_ID/PARKING_ID`. If that names another parking topic, `parking_lost` is called, and may raise.
+    A committed offset may be past events that failed and were set aside ("parked") in another topic. So the offset is
+    valid only together with that topic, and is committed with the metadata `TOPIC_ID/PARKING_ID`. If a stored
+    PARKING_ID differs from `parking_id`, `parking_lost` is called, and may raise.
     """
 
     poll_s = 0.25
@@ -83,7 +84,7 @@ class KafkaGroup:
         NativeThread(partial(self._run, member, self._ended), self._group)
 
     async def committed(self) -> Mapping[int, int]:
-        """Return the committed offsets by partition, and note in `reset` which ones an operator has set."""
+        """Return the committed offsets by partition. Offsets that were set by hand are also noted in `reset`."""
         wanted = [TopicPartition(self._topic, number) for number in range(self._log.partitions)]
         commits = await self._call(lambda consumer: _checked(consumer.committed(wanted, self._connection.timeout_s)))
         offsets = {}

@@ -1,4 +1,4 @@
-"""Defines the settings by which a tenant is stored and managed as a config resource.
+"""Defines the settings of a tenant, which is stored and managed as a Kafka config resource.
 
 id                    set by the controller
 suspended             true or false
@@ -8,7 +8,7 @@ external.logins       whether PLAIN users, OAuth tokens and certificates may log
                       tenant had the same name
 max.partitions, ...   the limits in `LIMITS`
 topic.min.KEY         bounds on a numeric topic setting; also `topic.max.KEY`
-share.NAME            the stored name of another tenant's topic, which this one reads as NAME
+share.NAME            the stored name of another tenant's topic, which this tenant reads as NAME
 """
 
 from __future__ import annotations

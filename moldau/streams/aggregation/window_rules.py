@@ -4,8 +4,12 @@
     open ---idleness---> revisable ---every partition has passed it---^
                          revisable ---`revise_for` or `revise_bytes`-------------------> retired
 
-When revisable windows exceed a limit, the oldest is retired first. Later records for it are counted as expired. No
-decision depends on a table's aggregates. An engine only stores groups and computes results: see `WindowStore`.
+A window that closes only because its input is idle is "revisable": later records can still correct its result. A
+"retired" window is hidden, and its state is being deleted. When revisable windows exceed a limit, the oldest is retired
+first. Later records for it are counted as expired.
+
+These rules are the same for all aggregate functions. An engine only stores groups and computes results: see
+`WindowStore`.
 
 Windows close in the order of their starts. A large window closes over several commits, while its input is paused. Its
 `ClosingCursor` is committed with its results, so a crash neither loses nor repeats a result. Time does not advance for
@@ -53,7 +57,7 @@ class WindowStore(Protocol):
     """The groups of one table partition. A window is identified by its start."""
 
     def starts(self, since: int, before: int) -> list[int]:
-        """Return the starts of the windows that have had records and are not retired, in order."""
+        """Return the sorted start times of the windows that have had records, except those marked for deletion."""
 
     def emit_closed(self, starts: Sequence[int], after: bytes, most_rows: int) -> list[ClosedRows]:
         """Emit about `most_rows` final results, taking the windows in the order of `starts`.
@@ -75,11 +79,11 @@ class WindowStore(Protocol):
     def has_retired(self) -> bool: ...
 
     def delete_retired(self, most_rows: int) -> int:
-        """Delete about `most_rows` entries of retired windows, and return the number deleted."""
+        """Delete about `most_rows` entries of the windows that `retire` has hidden, and return the number deleted."""
 
 
 class WindowRules:
-    """Closes, revises and retires the fixed windows of one table partition.
+    """Closes, corrects and deletes the fixed windows of one table partition.
 
     A commit calls `admit` before it adds records, and `advance` afterwards. `once` is the value of `EngineClock.once`.
     """
@@ -94,7 +98,8 @@ class WindowRules:
         self._store = store
         self._in_pieces = in_pieces
         self._once = once
-        # Windows before this start are closed. Records from a formerly idle partition can lower it.
+        # Windows that start before this time are closed. The time can move back if an idle partition gets records
+        # again.
         self._open_since = UNKNOWN
         self._early_tick: int | None = None
         self._has_emitted_early = False
@@ -157,7 +162,7 @@ class WindowRules:
     # Methods that are called when time advances.
 
     def advance(self, progress: TimeProgress, now_ms: int) -> TimeProgress:
-        """Close, finalize and retire the windows that are due, and return the time progress of the results.
+        """Close, finalize and delete the windows that are due, and return how far the output's time has advanced.
 
         In the returned progress, `shown` is the timestamp of the first window that is not final. `closing` is the
         timestamp of the first window that has not emitted its results.
@@ -182,7 +187,10 @@ class WindowRules:
         return progress._replace(shown=self.result_time(final), closing=self.result_time(before))
 
     def _close(self, before: int, final: int, now_ms: int) -> Sequence[int]:
-        """Close the windows that start earlier than `before`. Return the windows that are left when time runs out."""
+        """Close the windows that start earlier than `before`.
+
+        Return the windows that could not be closed within this commit's time budget.
+        """
         cursor = self._closings.cursor
         since = max(self._open_since, self._closings.final_before) if cursor is None else cursor.window + 1
         ended = deque(self._open(since, before) if since < before else ())
@@ -195,7 +203,7 @@ class WindowRules:
     def _close_some(self, ended: deque[int], final: int, now_ms: int, most_rows: int) -> int:
         """Emit about `most_rows` results, and remove the completed windows from `ended`. Return the rows handled.
 
-        Windows that start at or after `final` stay revisable.
+        The results of windows that start at or after `final` can still be corrected later.
         """
         closings, starts = self._closings, list(islice(ended, _WINDOWS_AT_ONCE))
         after = b"" if closings.cursor is None else closings.cursor.last_group
@@ -217,7 +225,7 @@ class WindowRules:
             self._has_emitted_early = True
 
     def _open(self, since: int, before: int) -> Iterable[int]:
-        """Yield the starts of the windows in a range that have not been closed by idleness."""
+        """Yield the start times of the windows in a range, except those that were closed because the input was idle."""
         return (window for window in self._store.starts(since, before) if window not in self._closings.revisable)
 
     def _keep_revisable(self, window: int, closing: ClosedWindow) -> None:
@@ -225,9 +233,12 @@ class WindowRules:
         self._store.save_closing(window, closing)
 
     def _size(self, rows: int) -> int:
-        """Return the estimated size of `rows` rows for the `revise_bytes` limit, divided among overlapping windows."""
+        """Return the estimated bytes that `rows` rows count towards the `revise_bytes` limit.
+
+        For hopping windows, the estimate is divided by the number of windows that overlap.
+        """
         return rows * max(1, _ROW_BYTES // (self._window.overlap if isinstance(self._window, Hopping) else 1))
 
     def _ended_before(self, time: int) -> int:
-        """Return a time such that all windows that start earlier are closed at the stream time `time`."""
+        """Return the cutoff for closed windows at the stream time `time`. Windows that start before it are closed."""
         return UNKNOWN if time == UNKNOWN else self._group.closed_before(time)

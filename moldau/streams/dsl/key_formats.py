@@ -34,7 +34,10 @@ def check_key_format(key_format: str | None, key_type: Any = str) -> None:
 
 
 def checked_key_types(key_type: KeyType) -> tuple[type, ...]:
-    """Return the type of each part of an input's keys. Raise TypeError if a type is not supported."""
+    """Return the key's types as a tuple, with several entries for a composite key.
+
+    Raise TypeError if a type is not supported.
+    """
     kinds = key_type if isinstance(key_type, tuple) else (key_type,)
     if any(kind not in (str, int, Decimal, datetime, date, UUID) for kind in kinds):
         raise TypeError(

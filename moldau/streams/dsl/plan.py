@@ -72,8 +72,8 @@ class JoinPlan:
 class InputPlan:
     """One input of an operator. Its records come from the step `root`, which reads the topic `source`.
 
-    `tracked_topics` holds the source topics for which this input reports how far they have been read. A later table
-    lookup waits for these reports. A topic's value is True if the topic is read as a table.
+    This input reports its read progress for the source topics in `tracked_topics`. A table lookup downstream waits for
+    these reports. The dict's value is True if the topic is read as a table.
     """
 
     root: Step
@@ -169,7 +169,10 @@ class ExecutionPlan:
 
     @property
     def table_sources(self) -> dict[str, list[JoinPlan]]:
-        """Maps each table topic that joins copy to a list of joins, with one representative join per copy."""
+        """The joins that read an internal copy of a table, by the table's original topic.
+
+        If several joins share a copy, only one of them is listed.
+        """
         copies: dict[str, list[JoinPlan]] = {}
         for join in {join.table: join for join in self.joins.values() if join.copied}.values():
             copies.setdefault(join.what.table.topic, []).append(join)
@@ -211,7 +214,7 @@ class ExecutionPlan:
         return plans
 
     def _receiver_name(self, step: Step) -> str:
-        """Return a text that identifies the receiver of stored results, even after the step is renamed."""
+        """Return a name for a step that receives retractable results. Renaming the step does not change this name."""
         if isinstance(what := step.what, InputNode):
             return f"{self.operators[what.operator.label].changelog} {what.index}"
         if isinstance(what, JoinNode):
@@ -275,7 +278,10 @@ class ExecutionPlan:
             operator.layout = operator.inputs[0].layout = layouts[name]
 
     def stream_of(self, root: Step) -> SourceNode:
-        """Return the source whose error policy applies after `root`. Follow first inputs back to find it."""
+        """Return the source stream whose error policy applies to the steps after `root`.
+
+        The search walks upstream. At a step with several inputs, it follows the first input.
+        """
         while not isinstance(what := root.what, SourceNode):
             if isinstance(what, OperatorNode):
                 root = self.operators[what.name].inputs[0].root
@@ -313,7 +319,8 @@ class ExecutionPlan:
     def _track_sources(self, input: InputPlan) -> None:
         """Fill `input.tracked_topics` with the source topics whose read offsets are reported to this input.
 
-        Only operators pass offsets on. If another kind of stage lies in between, a lookup relies on event time instead.
+        Only an `OperatorNode` forwards these offsets. If an aggregation or a stream-table join lies between the source
+        and this input, table lookups rely on event time instead.
         """
         what, tracked = input.root.what, input.tracked_topics
         if isinstance(what, SourceNode):

@@ -17,7 +17,7 @@ from moldau.streams.engine.frontiers import grouping_of
 
 Stage = TablePlan | JoinPlan | OperatorPlan
 
-ANY_TOPIC = "*"  # the output of a route that does not declare its topics
+ANY_TOPIC = "*"  # stands for the output of a step that chooses its topics at run time without declaring them
 
 
 class ProgramGraph:
@@ -53,14 +53,15 @@ class ProgramGraph:
     def created_streams(self) -> list[str]:
         """The stream outputs that the program creates, such as SQL views.
 
-        Such a topic is expected to hold the results of all input records, so a new one is filled by a rebuild.
+        Such a topic is expected to hold the results of all input records. So if an edit adds such an output, a rebuild
+        fills it.
         """
         return [topic for topic in self.plan.created_outputs if not self.table_sinks(topic)]
 
     def remembered_inputs(self, step: Step) -> list[Step]:
-        """Return the inputs whose past records affect a stage's state.
+        """Return the inputs whose past records affect the state of a stateful step.
 
-        Records of its other inputs only wait in the stage for a while.
+        The step only buffers the records of its other inputs, such as the stream side of a table lookup.
         """
         if isinstance(step.what, MergeNode | AsyncNode | JoinNode) and not step.is_table:
             return []
@@ -78,7 +79,7 @@ class ProgramGraph:
         return _reachable(starts, following_steps)
 
     def task_root(self, step: Step) -> Step:
-        """Return the source or stage whose task runs a stateless step."""
+        """Return the upstream source or stateful step whose task runs this stateless step."""
         while self.inputs[step]:
             stage = self.stages.get(step)
             if stage is not None and (stage.repartition or not isinstance(stage, JoinPlan)):
@@ -100,12 +101,12 @@ def following_steps(step: Step) -> list[Step]:
 
 
 def topics_of(stage: Stage) -> list[str]:
-    """Return the internal topics of a stage."""
+    """Return the internal topics of a stateful step."""
     return list(filter(None, [stage.repartition, state_topic(stage)]))
 
 
 def state_topic(stage: Stage) -> str:
-    """Return the topic with a stage's state: its changelog, or a join's copy of its table.
+    """Return the topic that holds a step's state. This is its changelog or, for a join, the copy of the joined table.
 
     Return "" for a join that reads the table's own topic.
     """

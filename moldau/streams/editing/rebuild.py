@@ -1,4 +1,4 @@
-"""Recomputes the state of edited steps, while the old version of the program may still run.
+"""Recomputes the state of the steps that were edited in a stream program. The old version may keep running meanwhile.
 
     replay up to the committed offsets -> wait until the old version has stopped -> replay the rest -> `Switch`
 
@@ -43,7 +43,7 @@ _CHECKPOINT_SHARE = 0.1  # the largest fraction of time to spend on checkpoints,
 
 
 class Rebuild:
-    """Plans and runs a rebuild of the differences that have at least `severity`.
+    """Plans and runs the rebuild of an edited program's state. Edits less severe than `severity` are ignored.
 
     The constructor raises HistoryMissing if the rebuild is not possible.
     """
@@ -62,8 +62,8 @@ class Rebuild:
         try:
             self._plan(RebuildScope(comparison.graph, *changed, is_settled=settled))
         except HistoryMissing:
-            # Try again with only the current rows of tables. That is exact if no lookup result is part of the new
-            # state.
+            # The earlier versions of a table's rows may be gone, so try again with only its current rows. This gives
+            # the same state, provided that the state does not depend on a table lookup.
             current = RebuildScope(comparison.graph, *changed, is_settled=settled, has_versions=False)
             is_exact = not any(isinstance(step.what, TableLookupNode) for step in current.needing_history())
             if not is_exact or current.seeds == self.scope.seeds:
@@ -128,12 +128,12 @@ class Rebuild:
         return True
 
     def _has_lost_rows(self, topic: str) -> bool:
-        """Return whether retention may have deleted current rows from a table's topic."""
+        """Return whether retention may have deleted current rows from a topic that holds a table."""
         is_trimmed = any(offsets.start for offsets in self._storage.extent(topic).partitions)
         return is_trimmed and not self._storage.is_only_compacted(topic)
 
     def _continued_streams(self) -> list[str]:
-        """Return the affected stream outputs that keep the results of the earlier version."""
+        """Return the output streams that the rebuild affects and that already have results from the old program."""
         filled = self._comparison.stored.outputs.keys() - self._comparison.unfilled_streams
         return sorted(self.scope.stream_outputs & filled)
 
@@ -169,8 +169,8 @@ class Rebuild:
     def _since(self, *, with_waiting: bool = False) -> dict[str, int | None]:
         """Return, for each stream output, the stream time from which the rebuild must write results.
 
-        A new output gets no results that depend on expired records. `with_waiting` also includes the results that still
-        wait in a step after all records are processed.
+        A new output gets no results that depend on expired records. With `with_waiting`, the time also covers results
+        that a step has not emitted yet, although it has processed all its input.
         """
         comparison, topics, settled = self._comparison, self.scope.stream_outputs, self._is_settled and not with_waiting
         since = {topic: due_since(topic, comparison, self._storage, settled=settled) for topic in topics}
@@ -189,7 +189,10 @@ class Rebuild:
         return sha256(msgspec.json.encode(parts, order="deterministic")).hexdigest()
 
     def _follow(self, comparison: Comparison) -> bool:
-        """Adopt the comparison made after the old version stopped. Return whether the plan is still valid."""
+        """Switch to a fresh comparison of the old and new program, and return whether the rebuild plan is still valid.
+
+        The comparison is made after the old program has stopped.
+        """
         if comparison.saved != self._comparison.saved or (self._comparison.progress and not comparison.progress):
             return False
         self._comparison, self._is_settled, scope = comparison, is_settled(comparison), self.scope
@@ -210,8 +213,8 @@ class Rebuild:
             try:
                 yield
             except (HistoryMissing, TaskFailed, Unwritable):
-                # Discard the checkpoint. The user's fix may not change any fingerprint, and the next rebuild would then
-                # resume from outdated state.
+                # Discard the checkpoint. The user may fix the error in a way that is not detected as an edit, and the
+                # next rebuild would then resume from outdated state.
                 self._storage.delete_topic(checkpoints.topic)
                 raise
 

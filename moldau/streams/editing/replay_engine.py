@@ -42,7 +42,7 @@ class _ReplayedTime(StreamTime):
     final: TimeProgress | None = None
 
     def finish(self, quiet_ms: int, frontier: Frontier) -> None:
-        """Freeze the partition's time, with the idle state from the committed `frontier`.
+        """Freeze the partition's time. `frontier` is the progress at the last commit, and says whether it was idle.
 
         `quiet_ms` is how long the partition had been without records at that commit.
         """
@@ -82,17 +82,17 @@ class ReplayEngine(StreamEngine):
         quiet_ms = max(int(time.partition("+")[2] or 0) for time in stored.times.split(","))
         for reader in self._replayed(self._readers[place], is_table=False):
             assert isinstance(reader.time, _ReplayedTime)
-            # Estimate a frontier in case none is stored, as for a new input or after an upgrade.
+            # Estimate the progress in case none is stored, as for a new input or after an upgrade.
             idle_ms, is_empty = reader.flow.policy.source.idle_ms, reader.time.shown == UNKNOWN
             is_idle = (is_empty and is_at_end) or (idle_ms is not None and quiet_ms >= idle_ms)
             assumed = Frontier(UNKNOWN, is_idle, is_at_end or bool(stored.times))
             reader.time.finish(quiet_ms, stored.frontiers.get(frontier_key(""), assumed))
 
     def advance(self, step: Step, written: int, since: Mapping[Step, int]) -> None:
-        """Make the next commits emit a step's results before the time `written`, as if its input were idle.
+        """Make the next commits emit a step's results that are earlier than the stream time `written`.
 
-        `since` replaces the times passed to `restrict`, because the emitted results may include some that the old
-        version had not written yet.
+        The step behaves as if its input were idle. It may then emit results that the old program had not written yet.
+        So `since` gives new start times, which replace the times passed to `restrict`.
         """
         frontiers = (flows[step].frontier for flows in self._flows.values() if step in flows)
         # Do not advance a step that has already reached `written`, because records with that timestamp may still have
@@ -106,7 +106,10 @@ class ReplayEngine(StreamEngine):
                     task.least_closing = _closing_time(step, getattr(task, "operator", None), written)
 
     def source_times(self, place: Partition, stored: str) -> str:
-        """Return a source task's encoded stream times. A stream that was not replayed keeps its time in `stored`."""
+        """Return a source task's encoded stream times.
+
+        If a stream was not replayed, its time is taken from `stored`.
+        """
         known = dict(enumerate(stored.split(",")))
         return ",".join(reader.time.encode() or known.get(at, "") for at, reader in enumerate(self._readers[place]))
 
@@ -143,7 +146,7 @@ class ReplayEngine(StreamEngine):
         del self.operators[table.what.name, partition]
 
     def seeder(self, table: StoredTable, partition: int, store: ReplayStore) -> Callable[[ColumnBatch | None], None]:
-        """Return a function that runs the steps after a table on a batch of the table's rows.
+        """Return a function that passes a batch of a table's rows to the steps downstream of the table.
 
         When it is called with None, the function only tells those steps that the table is idle.
         """
@@ -175,7 +178,7 @@ class ReplayEngine(StreamEngine):
         return task
 
     def _replayed(self, readers: list[StreamReader], *, is_table: bool) -> list[StreamReader]:
-        """Return the table readers, or else the stream readers, that run in this replay."""
+        """Return the readers that run in this replay: table readers if `is_table`, and otherwise stream readers."""
         return [
             reader for reader in readers if reader.flow.root in self._running and reader.flow.root.is_table == is_table
         ]

@@ -96,7 +96,10 @@ BulkWriter = Callable[[str, Sequence[bytes | None], Sequence[bytes | None], Sequ
 
 
 class OriginalRecord(NamedTuple):
-    """A record and where it was read. The result of a table has no offset, and `topic` names the table."""
+    """A record and where it was read.
+
+    If a table computed the record, `topic` is the table's name and `offset` is None.
+    """
 
     topic: str
     partition: int
@@ -188,7 +191,8 @@ class DroppedRecords:
         self._counted = np.zeros(count, np.bool_)
         self._reported: set[int] = set()
         self._old_values: Places | None = None
-        # The indexes of retractions that are replaced by stored results. Failures of these records are ignored.
+        # The indexes of retractions whose earlier output is read from a store instead of being computed again. Failures
+        # of these records are ignored.
         self.replaced: set[int] = set()
 
     def mark_old_values(self, places: Places) -> None:

@@ -21,7 +21,10 @@ _NAME = REPEATED_HEADER.encode()
 
 
 def repeated_kinds(records: RecordColumns) -> dict[int, tuple[str, bytes | None]]:
-    """Return the header of each record that capture has marked as repeated, by the record's index."""
+    """Find the records that a change capture connector has marked as sent again.
+
+    Return the marking header of each such record, by the record's index.
+    """
     if records.headers is None:
         return {}
     candidates = records.headers.bin.contains(_NAME).arg_true()
@@ -37,9 +40,10 @@ def without(records: RecordColumns, indexes: list[int]) -> RecordColumns:
 
 
 class TableRows:
-    """Filters captured records for a reader that keeps the latest row of each key in a partition.
+    """Filters change data capture records for a reader that keeps the latest row of each key in a partition.
 
-    It warns if the source table was emptied or read again, because this reader cannot tell which rows are gone.
+    It warns if the source table was emptied or a new snapshot was taken. The reader cannot tell which rows are gone in
+    these cases.
     """
 
     def __init__(self, topic: str, partition: int) -> None:
@@ -47,7 +51,7 @@ class TableRows:
         self._warnings = LogLimiter(logger)
 
     def taken(self, records: RecordColumns, kinds: Mapping[int, tuple[str, bytes | None]]) -> RecordColumns:
-        """Return the records without carriers. A carrier is a placeholder that only signals an empty source table.
+        """Return the records without the placeholders that only signal an empty source table.
 
         `kinds` is the result of `repeated_kinds`.
         """

@@ -90,8 +90,8 @@ class ShuffleWriter:
         node = plan.what.operator.what
         self._combiner = combiner_of(node, plan.layout) or candidate_filter_of(node, of_results=False)
         self._ranks = rank_filter_of(node) or candidate_filter_of(node, of_results=True)
-        # Omit source positions when an aggregation feeds a stream join. Its results have none, and the join does not
-        # need them.
+        # Omit each row's source topic, partition and offset when an aggregation feeds a stream join. Aggregated rows
+        # have no such position, and the join does not need it.
         self._sends_places = not (isinstance(node, StreamJoinNode) and isinstance(plan.root.what, AggregationNode))
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
@@ -191,7 +191,10 @@ class ShuffleWriter:
         return values
 
     def _without_future(self, frame: pl.DataFrame, rejections: DroppedRecords) -> pl.DataFrame:
-        """Drop the rows from too far in the future if the operator uses time. Otherwise reset their stream time."""
+        """Handle the rows whose timestamps are too far in the future.
+
+        If the operator depends on time, these rows are dropped. Otherwise they are kept, with a corrected stream time.
+        """
         is_future = pl.col(STREAM_TIME) == FUTURE
         if self._what.is_timed:
             rejections.future(frame.filter(is_future)[ORIGIN].to_numpy())
@@ -237,13 +240,14 @@ class ShuffleWriter:
         is_repeat_due = self._sent_round != self._clock.repeat_round(now_ms)
         if is_repeat_due or progress._replace(closing=0) != sent._replace(closing=0):
             return True
-        # With a test's clock, send every change, because a test has no transactions to save.
+        # Skipping small changes saves transactions. That does not matter in a test, so a test's clock sends every
+        # change.
         step_ms = idle_step_ms(progress) if self._clock.follows is ClockMode.NONE else 1
         return abs(progress.closing - sent.closing) >= step_ms
 
 
 def _has_user_values(plan: InputPlan) -> bool:
-    """Return whether a user's function in this task has created the values of an operator's input."""
+    """Return whether the values of an operator's input come from a user function that runs in this task."""
     step = plan.step
     while step is not plan.root and step.previous is not None:
         step = step.previous

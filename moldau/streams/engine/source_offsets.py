@@ -26,7 +26,7 @@ def has_reached(offsets: Offsets, ends: Offsets, topics: Collection[str]) -> boo
 
 
 class InputOffsets:
-    """Collects the source offsets that the senders of an operator have reported.
+    """Collects the source offsets that an operator's upstream tasks (senders) have reported.
 
     `partitions` has the number of senders of each input, and the caller keeps it current. The offsets are not stored,
     because the senders repeat them.

@@ -71,7 +71,8 @@ class TopicFormats:
         # Select the sources whose values are decoded on arrival. Other tables decode a value only when it is looked up.
         decoded = [source for source in sources if isinstance(source, SourceNode) or source.timestamp or source.changes]
         self._with_schemas = {source.topic for source in decoded if source.format in REGISTRY_FORMATS}
-        # Tables are restored directly from these topics, so the restore must look for schema ids in the headers.
+        # These topics hold tables in a schema registry format, and have no internal copy. Restoring such a table reads
+        # the original records, whose schema ids may be in the headers.
         self.restored_with_schemas = {
             join.table for join in plan.joins.values() if not join.copied and join.what.table.format in REGISTRY_FORMATS
         }
@@ -79,7 +80,7 @@ class TopicFormats:
 
     @cached_property
     def internal_topics(self) -> frozenset[str]:
-        """The internal topics. Their names are known only after the program was compared with its manifest."""
+        """The internal topics. Their names are known only after the program was compared with its deployed version."""
         return frozenset(self._plan.internal_topics)
 
     @property
@@ -110,7 +111,7 @@ class TopicFormats:
     def fetch(self, ids: SchemaIds) -> None:
         """Fetch these schemas for the decoders of their topics. Errors of `StructRegistry.fetch` propagate."""
         by_topic: dict[str, dict[str, set[int | str]]] = {}
-        # Check the records that were copied from other topics first.
+        # In reverse order, the schemas of records copied from another topic are checked first.
         for topics, schema_id in sorted(ids, key=itemgetter(0), reverse=True):
             by_topic.setdefault(topics.partition(TOPIC_SEPARATOR)[0], {}).setdefault(topics, set()).add(schema_id)
         for topic, by_origin in by_topic.items():
@@ -191,7 +192,7 @@ class TopicFormats:
                 self._renamed.check(value.type, fields, f"a record of {source.topic}")
 
     def row_decoder(self, source: SourceNode | TableSource, value: ValueType) -> ValueDecoder:
-        """Return the decoder for a source's values, as they are after the conversions in `engine.sources`."""
+        """Return the decoder for a source's values. It expects values that `engine.sources` has already converted."""
         if (rows := row_format(value.type)) is not None and (rows.key_columns or source.changes):
             return ValueSerde(value)
         return self.decoder(source.topic, JSON if source.changes else source.format, value)

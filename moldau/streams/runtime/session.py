@@ -44,7 +44,8 @@ _QUIET_READ_S = 0.1
 # seconds.
 _QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5
 ONCE_IDLE_S = 1.0  # with --once, stop after this much idle time; enough for repartitioned records to arrive
-_PIECE_RECORDS = 1 << 16  # the most records to feed at once, so that commits are not delayed
+# Records are fed to the engine in slices, called pieces. This limit keeps a piece from delaying the commit.
+_PIECE_RECORDS = 1 << 16
 _TIGHT_RECORDS = 1 << 14  # the record limit per piece and per transaction when memory is low
 _SMALL_BUDGET_BYTES = 256 << 20
 # The fetch size for a small memory budget. Until the commit, an operator holds several decompressed copies of its
@@ -95,7 +96,7 @@ class WorkerSession:
         )
         self._parts: deque[FetchedPartition] = deque()  # read and not yet fed
         self._rest: RecordColumns | None = None  # the unfed records of the first entry in `_parts`
-        self._piece: dict[Partition, int] = {}  # how many records are fed at once
+        self._piece: dict[Partition, int] = {}  # by partition: how many records to pass to the engine at once
         self._has_functions = False
         self._engine: StreamEngine
         self._barrier: TableBarrier
@@ -201,7 +202,10 @@ class WorkerSession:
         return self._engine.memory.is_tight and 2 * (self._engine.fed.total() - self.fed.total()) >= _TIGHT_RECORDS
 
     def _read(self, timeout_s: float = _READ_S) -> None:
-        """Fetch records if none are pending, handle offsets that are out of range, and feed the next piece."""
+        """Fetch records if none are pending, and pass the next slice of them to the engine.
+
+        Offsets that are out of range are handled here too.
+        """
         if not self.group.open or not self.group.owns_partitions:
             time.sleep(_READ_S)
             return
@@ -222,7 +226,7 @@ class WorkerSession:
                         "%s-%d: offsets %d to %d were deleted before they were read", *key, gone.offset, first - 1
                     )
                 elif gone.offset != self.group.fetch_committed(key):
-                    raise  # the log was truncated, as by a restore, so the state may include lost records
+                    raise  # the log was truncated, e.g. by a backup restore; the state may reflect lost records
                 else:
                     logger.warning("%s-%d ends before offset %d; reading it from its start", *key, gone.offset)
                     self._engine.start_offsets[key] = 0  # reset the start, or new records would be skipped
@@ -242,8 +246,9 @@ class WorkerSession:
     def _check_history(self) -> bool:
         """After an interrupted fetch, raise KafkaError if the cluster was restored from a backup.
 
-        The log may have grown past our positions again, so the group's offsets are checked instead. Return False if the
-        check must be repeated, because the group's coordinator is moving.
+        An out-of-range offset is not a reliable sign, because new records may have refilled the restored log. So the
+        group's committed offsets are checked instead. Return False if the check must be repeated, because the group's
+        coordinator is moving.
         """
         if self._checked_interruptions != self._reader.interruptions:
             try:
@@ -266,7 +271,7 @@ class WorkerSession:
             records = columns(part)
         size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
         if self._has_functions and part.position <= self.slow_until.get(place, -1):
-            size = 1  # these records were slow before, so a larger piece could time out again
+            size = 1  # these records were slow before, so several at once could time out again
         piece = records.slice(0, size) if size < len(records) else records
         if not self._worker.registry.admits(self._engine.schema_ids(*place, piece)):
             self._rest = records
@@ -332,7 +337,7 @@ class WorkerSession:
         return self.group.ids.metadata(place[0], times, self._engine.start_offsets[place], frontiers)
 
     def _add_offsets(self, positions: list[TopicPartition]) -> None:
-        """Add the offsets to the transaction, and write the transaction again if the generation is stale.
+        """Add the offsets to the transaction. Repeat the transaction if the consumer group's generation has changed.
 
         A cooperative rebalance may raise the group's generation while the request is in flight. That fails the
         transaction, although this member still owns the partitions. Repeating the transaction avoids restoring the
@@ -387,7 +392,10 @@ class WorkerSession:
         self.activity = WorkerActivity(time.monotonic() + within_s)
 
     def work_for_an_interval(self) -> None:
-        """Let the open tasks work during a restore. No snapshot is taken, because some state is incomplete."""
+        """Process records for one commit interval while other tasks are still being restored.
+
+        No snapshot is taken, because some state is incomplete.
+        """
         due = time.monotonic() + self._commit_interval_s
         self._read()
         while self._fed and time.monotonic() < due:

@@ -1,4 +1,4 @@
-"""Writes a session's records and offsets in transactions."""
+"""Writes a stream worker's output records and consumed offsets in Kafka transactions."""
 
 from __future__ import annotations
 
@@ -119,8 +119,8 @@ class TransactionalWriter:
     ) -> None:
         """Write a record in the open transaction, beginning one if needed.
 
-        Raise Unwritable if the broker will never accept the record, and WriteFailed for other errors. A record from a
-        batch that was rejected earlier is sent alone, to find out whether it was the cause.
+        Raise Unwritable if the broker will never accept the record, and WriteFailed for other errors. If the record was
+        in a batch that the broker rejected, it is now sent alone. This shows whether the record caused the rejection.
         """
         self.counts[topic] += 1
         if topic not in self._timestamps:
@@ -205,7 +205,8 @@ class TransactionalWriter:
     def _flush(self, alone: int | None = None, timestamp: int | None = None) -> None:
         """Wait for all delivery reports, and raise WriteFailed if a record was rejected or is still in flight.
 
-        If only one record is in flight, `alone` is its fingerprint, under which a rejection is remembered.
+        If a record was sent alone, pass its fingerprint as `alone`. If the broker rejects the record, the error is
+        saved under that fingerprint.
         """
         self._refusals.take_error()
         try:
@@ -250,7 +251,7 @@ class TransactionalWriter:
         self.counts = counts
 
     def send_offsets(self, positions: list[TopicPartition], group: Any) -> None:
-        """Add the offsets to the transaction, with a time limit of our own.
+        """Add the offsets to the transaction, and give up if that takes too long.
 
         librdkafka looks for the group coordinator without a time limit, and meanwhile the group waits for this process.
         """

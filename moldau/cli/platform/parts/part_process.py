@@ -1,4 +1,4 @@
-"""Starts, watches and stops the process of one part, on behalf of `moldau up`.
+"""Starts, watches and stops the process of one platform part (such as a broker or a service) for `moldau up`.
 
 Each process runs in its own process group, so the terminal's Ctrl-C does not reach it. The group's leader is a guard: a
 shell that kills the group when its pipe from `up` closes. So no process in the group outlives the part or `up`, even
@@ -41,7 +41,7 @@ _GROUP_POLL_S = 0.05
 
 
 class PartProcess(ChildProcess):
-    """The child process of one part.
+    """The child process that runs one part of the platform, such as a broker or a service.
 
     `on_lines` receives the process's output. `locks` are the descriptors of file locks that the process inherits.
     """
@@ -80,7 +80,10 @@ class PartProcess(ChildProcess):
         self._watch(self._notifications.fileno(), self._read_notification)
 
     async def check(self, timeout_s: float) -> CheckResult:
-        """Send the spec to the process, and return its check result. An exit or a timeout is returned as a problem."""
+        """Send the part's settings to its process, and return the result of the process's configuration check.
+
+        If the process exits or times out, the result reports that as a problem.
+        """
         await self._send(self.spec)
         if not await self.until(lambda: self.checked is not None, timeout_s):
             await self.kill()
@@ -114,7 +117,10 @@ class PartProcess(ChildProcess):
         return f"exited with {code}: {last.strip()}" if code and last else f"exited with {code}"
 
     def _spawn(self, descriptors: Sequence[int], output: int) -> None:
-        """Start the guard that leads a new process group, and then the part's process in that group."""
+        """Start the child process in a new process group.
+
+        The group's leader is started first. It is a shell that kills the group if `moldau up` dies.
+        """
         environment = {name: value for name, value in os.environ.items() if name not in _NOT_INHERITED}
         environment |= {"PYTHONUNBUFFERED": "1", VARIABLE: self._notifications.address, **self.spec.environment}
         silent = subprocess.DEVNULL

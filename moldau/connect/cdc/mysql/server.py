@@ -59,7 +59,7 @@ class Server:
 
         That task's worker may be frozen while its sessions hold locks or a snapshot.
 
-        From now on each new session holds a named lock, by which the next task finds it.
+        From now on, each new session holds a named lock. The next task uses these locks to find the sessions.
         """
         settings = self._settings
         owner = hashlib.sha256(f"{settings.name}/{settings.prefix}/{settings.server_id}".encode()).hexdigest()[:32]
@@ -75,7 +75,7 @@ class Server:
         self._session_locks = dict.fromkeys(names)
 
     def connect(self) -> Connection:
-        """Open a connection, and let it take a named lock by which this connector's next task can find it."""
+        """Open a connection and take a named lock on it, so that this connector's next task can find the session."""
         connection = Connection(self._settings)
         self._connections = [*(other for other in self._connections if other.driver.open), connection]
         for name, holder in self._session_locks.items():
@@ -191,7 +191,7 @@ class Server:
         return self.place_at(file, int(pos), gtids[0] if gtids else None)
 
     def place_at(self, file: str, pos: int, gtids: str | None = None) -> Place:
-        """Return the place for a binlog position, with its GTIDs if the connector can resume from them."""
+        """Return a binlog position as a `Place`. Include its GTIDs if the connector can resume from them."""
         if self.is_mariadb:
             gtids = self.control.value(f"SELECT BINLOG_GTID_POS({self.control.literal(file)}, {pos})")
         known = usable_gtids(gtids) if self.has_gtids and gtids is not None else None

@@ -19,7 +19,7 @@ _INTEGERS = frozenset({"smallint", "integer", "bigint"})
 class RowOrder:
     """The order of a table's rows: by key, or by a hash of the whole row if there is no key.
 
-    The physical order cannot be used, because the stream does not say where a changed row is stored.
+    The physical order cannot be used, because the replication stream does not say where a changed row is stored.
     """
 
     def __init__(self, table: StoredTable, columns: Sequence[str], *, is_hashed: bool) -> None:

@@ -70,14 +70,13 @@ class TableContext:
     def new_batch(self) -> list[SourceRecord]:
         """Return an empty batch.
 
-        If the fast JSON path is in use, its type tells the worker that it is already encoded.
+        If the connector encodes JSON itself, the batch is an `EncodedRecords`, so that the worker does not encode it
+        again.
         """
         return [] if self.converters is None else EncodedRecords()
 
     def finished(self, records: list[SourceRecord]) -> list[SourceRecord]:
-        """Return records in the form that a batch needs: encoded if the fast JSON path is in use, and else
-        unchanged.
-        """
+        """Encode the records if the connector encodes JSON itself. Otherwise return them unchanged."""
         if self.converters is None:
             return records
         keys, values = self.converters
@@ -95,8 +94,9 @@ class TableContext:
         ]
 
     def warn_of_generated(self, table: TableId, columns: Iterable[str], remedy: str) -> None:
-        """Warn of generated columns that snapshots include but changes do not, so that they become outdated
-        in copies.
+        """Warn about generated columns that are in snapshots but missing from change events.
+
+        In a copy of the table, these columns become outdated.
         """
         for name in filter(self.settings.columns.match, (f"{table}.{column}" for column in columns)):
             self._outdated.add(name)
@@ -126,13 +126,13 @@ class TableContext:
 
 
 class CapturedTable:
-    """Converts the rows of one definition of a table into records.
+    """Converts a table's rows into records. Each version of the table's schema has its own instance.
 
     `relation` describes the table when the rows were written. `facts` come from the catalog, and may be newer.
     """
 
     def __init__(self, context: TableContext, relation: Relation, facts: TableFacts) -> None:
-        """Map the table's columns to fields, and work out whether the log has its complete key."""
+        """Map the table's columns to fields, and work out whether the write-ahead log contains all key columns."""
         self._context = context
         self._settings = context.settings
         self.relation = relation
@@ -200,7 +200,9 @@ class CapturedTable:
             return None
 
     def has_outdated_key(self, row: RawRow) -> bool:
-        """Return whether a row has NULL in a key column that has since become NOT NULL or was dropped.
+        """Return whether a row has NULL in a key column because the row predates a schema change.
+
+        This is the case if the column has since become NOT NULL or was dropped.
 
         If the column still allows NULL, raise ConfigError or warn, as `event.processing.failure.handling.mode` says.
         """

@@ -106,7 +106,7 @@ class _ProtobufValueMapper(ValueMapper):
         return (lambda name, value: {scrubbed(name): value}) if protobuf_schemas.is_union(schema) else None
 
     def struct(self, schema: Schema) -> Mapper | None:
-        """Return a function that finishes a struct for Protobuf, or None if the struct has no unions or lists.
+        """Return a function that adapts a struct for Protobuf, or None if the struct has no unions or lists.
 
         The function moves the chosen member of each union into the struct itself. It also warns once for each list
         field that is null.

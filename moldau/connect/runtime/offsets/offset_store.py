@@ -54,8 +54,8 @@ class SourceOffsetStore:
         with BulkReader(connection) as reader:
             # After partitions are added, a key may have records in two partitions. The later timestamp wins.
             last: dict[bytes | None, tuple[int, int]] = {}
-            # Wait for open transactions, because another connector's open transaction can hide this connector's
-            # records.
+            # Wait for open transactions to end. A read_committed reader stops at another connector's open transaction,
+            # and would miss this connector's later records.
             for partition, record in reader.whole_topic(topic, _LONGEST_WAIT_S, with_open=True):
                 last_partition, time_ms = last.get(record.key, (partition, 0))
                 if last_partition == partition or record.timestamp >= time_ms:

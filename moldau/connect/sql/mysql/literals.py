@@ -76,7 +76,7 @@ def _test(declared: str, name: str, type_: TypeEngine[Any]) -> Callable[[Any], b
 def _is_stored_form(value: float, scale: int) -> bool:
     """Return whether a FLOAT(M,D) column stores exactly this number.
 
-    For example, change capture reports a stored 19.99 as 19.989999771118164.
+    For example, the column stores 19.99 as 19.989999771118164, and a CDC record carries that longer number.
     """
     return c_float(round(value, scale)).value == value
 

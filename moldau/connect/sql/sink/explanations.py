@@ -1,4 +1,4 @@
-"""Adds the table's name and advice on a fix to the errors of a batch."""
+"""Adds the table's name and a suggested fix to the errors that occur when a batch is written."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ class Explanations:
         return TableFailed(f"{line} (table {self.table}): {advice.general_advice(cause)}")
 
     def _step_for_type(self, name: TableName, error: BaseException) -> str | None:
-        """Return advice if a captured value was rejected because of its column's type, and otherwise None."""
+        """Return advice if a value in a CDC record was rejected because of its column's type, and otherwise None."""
         line = advice.first_line(error)
         # The sink's own conversion errors begin with the field's name.
         fields = [field for field in self.schemas if line.startswith(f"{field}: ")]
@@ -85,7 +85,7 @@ class Explanations:
         return self._retyped.step_for_rejected(table, {field: self.schemas[field] for field in fields})
 
     def _step_for_captured(self, name: TableName, error: BaseException) -> str | None:
-        """Return advice for a constraint that rejected a captured change, or None if there is no specific advice."""
+        """Return advice for a constraint that rejected a CDC record, or None if there is no specific advice."""
         kind = advice.violation(error)
         if kind is Violation.NOT_NULL and (table := self._db.find(name)) is not None:
             column = advice.named_column(error, table.traits.not_null - set(self._db.primary_key(name)))

@@ -33,8 +33,9 @@ from moldau.connect.sql.values import ColumnKind, ValueChanged, in_zone
 
 _GAINED_FIELDS = REPEATED_FIELDS | {"timestamp_missing", PRECISE_TIME, BODY_FORMAT, BYTES_PATHS}
 _TIME_FIELDS = frozenset(field for field in REPEATED_FIELDS if SOURCE_OF[field] == "timestamp")
-# Matches only times that are more precise than milliseconds, because the parsers keep the original field for such
-# times. A less precise time could be unrelated data that differs from `timestamp` by whole hours by chance.
+# Matches a time without a zone that has more than three fraction digits. The log parsers keep the original field for
+# such a time, so its zone can be derived from `timestamp`. A less precise time is not matched, because it could be an
+# unrelated value that only resembles `timestamp`.
 _PRECISE_LOCAL_TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]{4,9}")
 _ValuesOf = Callable[[str], Sequence[Any]]  # Takes a field name, and returns that field's value in each row.
 

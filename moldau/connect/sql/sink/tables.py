@@ -67,7 +67,7 @@ def format_problem(table_format: str) -> str | None:
 
 def read_value(database: Database, select: sa.Select[Any], *, if_denied: object) -> object:
     """Return the query's first value, or `if_denied` if the user lacks the privilege to read the table."""
-    # This waits for pending statements. It is outside the `try`, so that their errors are not swallowed.
+    # Getting the connection waits for pending statements. Do it outside the `try`, so that their errors propagate.
     connection = database.connection
     try:
         with connection.begin_nested() if database.family == "postgresql" else nullcontext():
@@ -98,7 +98,7 @@ class TargetTables:
     def name(self, record: SinkRecord) -> TableName:
         """Return the record's target table. Raise ValueError if the record lacks a field that the name needs.
 
-        A dot in the name of a topic or source table does not separate a schema.
+        A dot in the name of a topic or source table stays part of the table's name. It is not read as SCHEMA.TABLE.
         """
         return self.name_for(record.topic, record.value.get("source") if isinstance(record.value, dict) else None)
 
@@ -246,7 +246,8 @@ class TargetTables:
             if len(self._unaddable) > _UNADDABLE_MAX:
                 self._unaddable.clear()
             for column, type_ in columns.items():
-                # This waits for pending statements. It is outside the `try`, so that their errors are not caught.
+                # Getting the connection waits for pending statements. Do it outside the `try`, so that their errors
+                # propagate.
                 connection = database.connection
                 try:
                     with connection.begin_nested() if database.has_transactional_ddl else nullcontext():
@@ -254,7 +255,7 @@ class TargetTables:
                 except (ValueError, database.driver_error, sa.exc.DBAPIError) as error:
                     if database.is_transient(error) or is_lock_timeout(error):
                         raise
-                    # This entry is harmless if the cause was that another task added the column first.
+                    # Do not try this column again. That is also right if another task has just added it.
                     self._unaddable.add((name, column))
 
         self._altered(name, columns, add_each)
@@ -311,7 +312,7 @@ class TargetTables:
 
     def execute(self, cause: str, statements: Sequence[str]) -> None:
         """Run DDL. If it is rejected, raise UnusableTable with the statements, and keep the transaction usable."""
-        # This waits for pending statements. It is outside the `try`, so that their errors are not caught.
+        # Getting the connection waits for pending statements. Do it outside the `try`, so that their errors propagate.
         connection = self._db.connection
         try:
             with connection.begin_nested() if self._db.has_transactional_ddl else nullcontext():

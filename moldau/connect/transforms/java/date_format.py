@@ -72,7 +72,8 @@ class _Field(NamedTuple):
 def means_week_year(letters: Collection[str]) -> bool | None:
     """Return whether a date pattern with these letters needs the week year, or None if either year could fit.
 
-    Around New Year, combining the week year with a month, or the calendar year with a week, is off by a year.
+    Around New Year, the two years can differ. A pattern with a month then needs the calendar year, and a pattern with a
+    week needs the week year.
     """
     has_week, has_date = "w" in letters, any(letter in letters for letter in "MLdD")
     return None if has_week and has_date else has_week

@@ -1,4 +1,4 @@
-"""Replaces what detectors find, in values of any type.
+"""Replaces sensitive data, such as passwords and card numbers, in values of any type.
 
 A value keeps its type. A value without a match is returned as the same object, and callers rely on that.
 """
@@ -34,7 +34,8 @@ _BINARY = re.compile(r"[\x00-\x08\x0e-\x1a]")  # these control characters indica
 _LEAST_CARD, _MOST_CARD = 4 * 10**12, 10**19
 _MOST_NAMES = 4096
 _CHUNK = 64  # the number of values searched at once; larger chunks cause cache misses and page faults
-_MOST_HINTS = 32  # limited, because checking a hint takes a pass over the whole value
+# The most candidate positions (hints) to check in a value. Each check takes a pass over the whole value.
+_MOST_HINTS = 32
 
 
 class Replacer(Protocol):
@@ -80,7 +81,7 @@ class Redactor:
         for first in range(0, len(parts), _CHUNK):
             chunk = parts[first : first + _CHUNK]
             content = b"\n".join(chunk)
-            # Every escape counts as a hint, because it may stand for any character.
+            # Every escape is a possible match, because it may stand for any character.
             hints = [*positions(content, b"\\u"), *positions(content, b"\\x")]
             hints += positions(content, LAST_MARK.encode())
             for search in searches:
@@ -97,7 +98,7 @@ class Redactor:
     def hinted_json(self, content: bytes, hints: Sequence[int]) -> bytes | None:
         """Redact JSON by examining only the strings at the positions in `hints`.
 
-        Return None if this shortcut may miss something, such as a copy of a match.
+        Return None if this shortcut may miss something, for example if a matched text also occurs elsewhere.
         """
         strings = None if self._secrets or b"\\" in content or b"%" in content else _strings_at(content, hints)
         if not strings:
@@ -174,7 +175,7 @@ class Redactor:
         for start, negated_end, name, decoded in sorted(spans):
             if start >= at:
                 parts += (text[at:start], replacement := self.replacement(name, decoded))
-                if (written := text[start:-negated_end]) != decoded:  # note the escaped form too, to find its copies
+                if (written := text[start:-negated_end]) != decoded:  # the escaped form may occur elsewhere too
                     self.matches.append((name, written, replacement, False))
             at = max(at, -negated_end)  # overlapping matches share one replacement
         return "".join(parts) + text[at:]
@@ -207,7 +208,7 @@ class Redactor:
         ]
 
     def _items(self, items: Sequence[Any], is_secret: bool, *, is_nested: bool) -> Any:
-        """Redact the items of a list, including secrets that the previous item names, such as `--password`."""
+        """Redact the items of a list. An item is also a secret if it follows an item such as `--password`."""
         is_pair = is_nested and len(items) == 2
         clean = [
             self._items(item, is_secret or self._names_next(before, item, is_pair), is_nested=True)

@@ -1,4 +1,4 @@
-"""Masks a log record's key when the field that it repeats (`file`, `sender` or `host`) is masked.
+"""Masks a log record's key if the key is a copy of a masked field (`file`, `sender` or `host`).
 
 The records with a masked key then share one partition.
 """
@@ -12,9 +12,9 @@ from moldau.connect.transforms.base import Record, Transform
 
 
 def mask_origin_key(transform: Transform, record: Record, before: dict[str, Any], after: dict[str, Any]) -> None:
-    """Mask a log record's key if it repeats an origin field, such as `host`, that was just masked.
+    """Mask a log record's key if the key is a copy of a field, such as `host`, that was just masked.
 
-    Such a key is not a record id, so no record is lost if all keys become the same.
+    Such a key only says where the record came from. It is not an id, so no record is lost if all keys become the same.
     """
     key = record.key
     for name in ORIGIN_FIELDS if type(key) is str else ():

@@ -91,7 +91,7 @@ class TxnMarkerSender:
             self._finish(end)
 
     def forget(self, concerns: Callable[[str], bool]) -> None:
-        """Drop the transactions whose ids `concerns` selects, because their coordinator has moved."""
+        """Drop the transactions whose coordinator has moved. `concerns(transactional_id)` selects them."""
         for name in [name for name in self._ends if concerns(name)]:
             _wake(self._ends.pop(name).waiters, ended=False)
 

@@ -53,7 +53,7 @@ class GroupDone:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoundDone:
-    """Reports that a round of compaction has finished and the log is clean below `end_offset`."""
+    """Reports that a compaction job has finished and the log is clean below `end_offset`."""
 
     end_offset: int
     records_read: int
@@ -65,7 +65,7 @@ class RoundDone:
 
 @dataclass(frozen=True, slots=True)
 class RoundFailed:
-    """Reports a failed round. `corrupt` means that the log's content is the cause, so a retry will not help."""
+    """Reports a failed job. `corrupt` means that the log's content is the cause, so a retry will not help."""
 
     reason: str
     corrupt: bool

@@ -63,8 +63,8 @@ Key = tuple[str, int]
 SavedCallback = Callable[[bool], None]
 DelayedDeletion = tuple[int, list[str]]  # how long files are kept, and their paths
 
-# How often to retry creating the disk reserve. RESERVE_MS applies after the disk was full, and FIRST_RESERVE_MS if the
-# reserve has never existed.
+# How often to retry creating the disk reserve (space that is set aside, and freed when the disk fills up). RESERVE_MS
+# applies after the disk was full, and FIRST_RESERVE_MS if the reserve has never existed.
 RESERVE_MS, FIRST_RESERVE_MS = 1000, 60_000
 
 # Background syncs use fdatasync for up to this many dirty files.
@@ -176,7 +176,7 @@ class LogDirectory:
 
     def mark_offline(self, problem: str) -> None:
         """Mark a directory that cannot be opened as offline, without calling `on_offline`."""
-        self._make_rounds(lambda: -1)  # these sync rounds never start, so they need no handle
+        self._make_rounds(lambda: -1)  # an offline directory never syncs, so a dummy file handle is enough
         self.offline, self.problem = True, problem
         logger.critical("the data directory %s is offline: %s", self.path, problem)
 
@@ -250,7 +250,7 @@ class LogDirectory:
             )
 
     def _start_rounds(self) -> None:
-        """Create the sync rounds, connect the writer and the checkpointer to this directory, and choose how to sync."""
+        """Set up the batched disk syncs, and connect the writer and the checkpointer to this directory."""
         self._make_rounds(self._sync_handle)
         self.writer.on_checkpoint_due = self.checkpoints.take
         self.writer.on_disk_failure = self.fail
@@ -265,8 +265,8 @@ class LogDirectory:
         self.checkpoints.logs = self._all_logs
         self.checkpoints.on_idle = self._checkpoint_done
         self.checkpoints.filesystem_handle = self._sync_handle()
-        # Background syncs switch to syncfs only at a higher number of files. No response waits for them, and a syncfs
-        # would also flush all logs with page-cache durability.
+        # Background syncs need more dirty files before they switch from fdatasync to syncfs. No response waits for
+        # them, and syncfs would also flush the logs that are configured to rely on the page cache.
         threshold = max(BACKGROUND_FDATASYNC_MAX, self.writer.durable_rounds.syncfs_threshold)
         if self._config.sync_method == "auto":
             self.writer.background_rounds.syncfs_threshold = self.checkpoints.syncfs_threshold = threshold
@@ -315,8 +315,8 @@ class LogDirectory:
         try:
             self.writer.durable_rounds.sync_now(logs)
         except OSError:
-            # The kernel reports a failed write only once. Delete the written points, so that the next start scans the
-            # affected data again.
+            # The kernel reports a failed write only once, so the next start would not notice the failure. Delete the
+            # checkpoint of written offsets, which makes that start scan the affected data again.
             self._delete_written_points()
             raise
 
@@ -333,7 +333,10 @@ class LogDirectory:
             logger.warning("%s: the written-point checkpoint could not be deleted: %s", self.path, error)
 
     def _make_rounds(self, handle: Callable[[], int]) -> None:
-        """Create the writer's durable and background sync rounds. `handle` opens a handle for syncfs."""
+        """Create two `SyncRounds`, which sync logs in batches: one for durable writes, and one for background syncs.
+
+        `handle` opens a file handle for syncfs.
+        """
         for attribute, worker in (
             ("durable_rounds", self._workers.sync),
             ("background_rounds", self._workers.background_sync),
@@ -526,7 +529,7 @@ class LogDirectory:
             self._call_soon(self._persist_start_offsets)
 
     def _persist_start_offsets(self) -> None:
-        """Persist all start offset changes of this loop turn together."""
+        """Persist all start offsets that changed in this iteration of the event loop."""
         moved, self._moved = self._moved, []
         waits, self._start_waits = self._start_waits, []
         if self.offline:
@@ -606,7 +609,7 @@ class LogDirectory:
             self._retention.begin(self._clock.wall_ms())
 
     def _take_reserve(self, now_ms: int) -> None:
-        """Periodically try to create the disk reserve until there is space for it."""
+        """Periodically try to set disk space aside for emergencies, until the attempt succeeds."""
         self.writer.update_disk_full()
         apart_ms = RESERVE_MS if self.reserve.released else FIRST_RESERVE_MS
         if self._reserve_tried_ms is None or now_ms - self._reserve_tried_ms >= apart_ms:
@@ -614,7 +617,7 @@ class LogDirectory:
             self._workers.files.submit(self.reserve.take, self._reserve_taken)
 
     def _reserve_taken(self, taken: bool | None, _: BaseException | None) -> None:
-        """Accept records again if the disk reserve has been created."""
+        """Accept records again if the emergency disk space was set aside successfully."""
         if taken:
             self.reserve.taken()
             self.writer.update_disk_full()
@@ -652,7 +655,7 @@ class LogDirectory:
         self._continue_shutdown()
 
     def _round_done(self) -> None:
-        """Continue the checkpoint, the writes and the shutdown that were waiting for a sync round."""
+        """Continue the checkpoint, the writes and the shutdown that were waiting for a disk sync."""
         self.checkpoints.round_done()
         self.writer.release_held()
         self._continue_shutdown()

@@ -83,8 +83,9 @@ class LogManager:
         if size is not None:
             self._arriving[topic, partition] = size
         former = self._left.pop((topic, partition), None)
-        # Make the old log's deletion durable, so that a power loss cannot leave both logs. This is needed even in the
-        # same directory, because the new log may move before its first write.
+        # If this partition had a log here before, make its deletion durable. Otherwise a power loss could leave two
+        # logs for the partition. This is needed even if both use the same directory, because the new log may be moved
+        # to another directory before its first write.
         if former is not None and len(self.all) > 1:
             self._sync(former)
         log = place.create_log(topic, partition, topic_id, config)
@@ -125,7 +126,7 @@ class LogManager:
         return candidates[0] if size is None else min(candidates, key=lambda home: self._load_with(home, size))
 
     def _load_with(self, directory: LogDirectory, size: int) -> float:
-        """Return how full `directory` would be with `size` more bytes, including the copies that are under way.
+        """Return how full `directory` would be with `size` more bytes, including replicas that are still being copied.
 
         If `size` is 0, which means unknown, return the number of incoming partitions per free byte instead.
         """
@@ -169,7 +170,7 @@ class LogManager:
                 directory.fail(f"it cannot be synced: {error}")
 
     def resume_moves(self) -> None:
-        """Restart the moves that the last run left unfinished."""
+        """Restart the moves between log directories that were unfinished when the broker stopped."""
         for target in self.online:
             for key in target.unfinished:
                 home = self.directory_of(*key)

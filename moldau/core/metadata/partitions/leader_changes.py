@@ -28,8 +28,9 @@ def remove_from_isrs(
 ) -> Iterator[PartitionChangeRecord]:
     """Remove a broker from all ISRs, and elect other leaders for its partitions.
 
-    Without ELR, the last ISR member stays in the ISR but stops leading. `lost` says that the broker may have lost
-    records, so it is removed from the ELR too. `directories` limits the change to replicas in these directories.
+    If eligible leader replicas (ELR) are disabled, the last ISR member stays in the ISR but stops leading. `lost` says
+    that the broker may have lost records, so it is removed from the ELR too. `directories` limits the change to
+    replicas in these directories.
     """
     candidates = LeaderCandidates(image, without=broker_id)
 
@@ -130,7 +131,7 @@ def _changes(
     settings: TopicConfigLookup,
     choice: ElectionStrategy | None = None,
 ) -> Iterator[PartitionChangeRecord]:
-    """Yield the records that move each partition selected by `concerned` towards its `target`.
+    """Yield the change records for the partitions that `concerned` selects. `target` gives each desired state.
 
     Without `choice`, the rules of each topic decide the election strategy.
     """

@@ -43,8 +43,8 @@ TRANSACTIONAL = 0x10
 WRITABLE_MAX = 16  # cached writable topics per connection
 IDS_SINCE = 6
 
-# Maps each Produce fast path to the handler that it wraps. The fast path for tenants checks a single batch itself, and
-# then calls that handler directly.
+# Maps each Produce fast path to the handler that it wraps. For a tenant's request with one batch, the tenant code
+# checks the ACLs itself, and then calls the wrapped handler directly.
 AFTER_FAST_PATH: WeakKeyDictionary[Handler, Handler] = WeakKeyDictionary()
 
 

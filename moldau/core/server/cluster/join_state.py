@@ -70,7 +70,9 @@ def _read(files: Files, path: str) -> JoinState | None:
 
 
 def propose(files: Files, directory: str, log_dirs: list[str], state: JoinState) -> None:
-    """Store the settings for a first start, and give the directories of an earlier attempt the new node id.
+    """Store the settings for a joining node's first start.
+
+    If an earlier attempt has formatted the directories, write the new node id into them.
 
     Raise StorageError if the directories cannot be prepared.
     """

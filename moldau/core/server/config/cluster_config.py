@@ -169,7 +169,7 @@ def inter_broker_listener(config: BrokerConfig, cluster: ClusterConfig) -> str:
         return config.inter_broker_listener_name.upper()
     name = cluster.security_inter_broker_protocol
     listeners = [endpoint.name for endpoint in config.endpoints()]
-    # A single node may lack that listener: brokers that join later use its first one.
+    # A single node may have no listener with that name. Brokers that join later then use the node's first listener.
     return name if name in listeners or is_multi_node(config) or not listeners else listeners[0]
 
 

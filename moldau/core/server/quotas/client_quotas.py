@@ -106,7 +106,7 @@ class ClientMeters:
         """Apply quotas before a request is handled: charge a Produce, or cap the size of a Fetch.
 
         Return the throttle time so far and the start time, or None if no further accounting is needed. `lately_ms` is
-        the time of the last tick, which is accurate enough for a client far below its limit.
+        the time of the broker's last timer tick. It saves a clock call for a client that is far below its limit.
         """
         held_ms = 0
         if type(request) is SingleBatchProduce or type(request) is ProduceRequest:
@@ -134,8 +134,8 @@ class ClientMeters:
     def _limit_share_fetch(self, request: ShareFetchRequest) -> int:
         """Cap a ShareFetch, and return the throttle time for the records that the client acquired earlier.
 
-        A throttle can last longer than record locks. A throttled request therefore acquires no records, and a request
-        that only acknowledges or renews is not throttled.
+        A record's acquisition lock could expire while the client is throttled. So a throttled request acquires no
+        records. For the same reason, a request that only acknowledges records or renews locks is never throttled.
         """
         metered, readable = self._find(FETCH), self._quotas.max_fetch_bytes(self.quota_identity)
         if metered is None or readable is None or request.max_bytes <= 0 or request.max_records <= 0:
@@ -337,9 +337,9 @@ def _finite_limit(limit: float) -> float:
 
 
 def _active_meters(meters: dict[K, M], is_busy: Callable[[M], bool]) -> dict[K, M]:
-    """Return the meters to keep when the table of meters is full, which are normally the busy ones.
+    """Return the meters to keep when there are too many. Normally, the busy meters are kept.
 
-    If more than half are busy, keep none. Otherwise the table would be full again at once.
+    If more than half are busy, none are kept, because the limit would soon be reached again.
     """
     kept = {whose: meter for whose, meter in meters.items() if is_busy(meter)}
     return kept if len(kept) <= METERS_MAX // 2 else {}

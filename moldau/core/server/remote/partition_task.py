@@ -88,21 +88,23 @@ class PartitionTask:
         self._has_lost_records = False
         if self.holds_appends:
             self._hold_clients()
-        # Block appends, because a new batch would become part of the transaction whose marker may be lost.
+        # A transaction that looks open may have ended, with its commit or abort marker lost. Block appends, because a
+        # new batch would become part of that transaction.
         elif self._is_leader and self._may_lack_marker():
             self.holds_appends = True
             log.hold_appends(_HELD)
         elif is_new or (context.writer().is_restored and not log.config.remote_restore_id):
-            # This is safe for an empty follower in a restored cluster: it is elected only if its leader is empty too.
+            # In a restored cluster, even a follower may note that the partition is unused. The note matters only on a
+            # leader, and an empty follower is elected only if its leader was empty too.
             self._note_if_unused()
 
     def _hold_clients(self) -> None:
-        """Block clients until remote storage has shown where this empty log continues."""
+        """Block clients until remote storage has shown at which offset this empty log must continue."""
         self.holds_appends = self.remote.is_searching = True
         self._log.hold_appends(_HELD)
 
     def _may_lack_marker(self) -> bool:
-        """Return whether an open transaction may really have ended, with its marker lost from this log."""
+        """Return whether a transaction may only look open, because this log has lost its commit or abort marker."""
         log, first = self._log, self._log.producers.first_open()
         return first is not None and (self._is_unclean or log.earliest_offset <= first < log.start_offset)
 
@@ -126,7 +128,7 @@ class PartitionTask:
     # -- when a round starts
 
     def check(self, now_ms: int) -> bool:
-        """Check the task's timeouts, and return whether a round is due. Call this at least every second."""
+        """Check the task's timeouts, and return whether tiered storage work is due. Call this at least every second."""
         if self.remote.waiters:
             self.remote.wake()
         if self.remote.read_problem and now_ms >= self._reread_ms:
@@ -146,7 +148,7 @@ class PartitionTask:
         return self._has_work(now_ms)
 
     def _hides_first_record(self) -> bool:
-        """Return whether this leader has records although the manifest still says that it has none.
+        """Return whether this leader has records, while the manifest in remote storage still says that it has none.
 
         Until the manifest is updated, the loss of this log would go unnoticed.
         """
@@ -159,32 +161,32 @@ class PartitionTask:
         return manifest.end_offset > 0 or manifest.used_by == uuid_text(self._log.topic_id)
 
     def _has_work(self, now_ms: int) -> bool:
-        """Return whether a round is needed, to load the manifest, delete local copies, or do the leader's work."""
+        """Return whether the manifest must be loaded, local segments must be deleted, or the leader has work to do."""
         log, manifest, wall_ms = self._log, self.remote.manifest, self._context.clock.wall_ms()
         if self._is_unsettled or manifest is None or retention.expired_local_copies(log, wall_ms):
             return True
         return self._leader is not None and self._leader.has_work(manifest, now_ms)
 
     def _hurry(self) -> None:
-        """Start a round now because something waits for it, unless the retry delay is still running."""
+        """Start the tiered storage work now because something waits for it. A retry delay is still respected."""
         self._is_unsettled = True
         if self._context.clock.monotonic_ms() >= self._retry_ms:
             self.start()
 
     def _offset_moved(self, leader_start: int) -> None:
-        """Start a round, because the leader no longer has this follower's next offset in its local log."""
+        """Check remote storage, because the leader no longer has this follower's next offset in its local log."""
         self._leader_start = leader_start
         self._hurry()
 
     def start(self) -> None:
-        """Start a round, unless one is running or the task is outdated."""
+        """Start a round (one pass of tiered storage work), unless a round is running or the task is outdated."""
         if self._round is None and self.is_current:
             self._round, self.is_loading, self._is_unsettled = self._run_round(), True, False
             self._retry_ms = self._context.clock.monotonic_ms() + FIRST_RETRY_MS
             self._continue(self._round, None, None)
 
     def _continue(self, running: Round, result: Any, failure: BaseException | None) -> None:
-        """Resume a round with the outcome of its last job, and run the next job that it yields."""
+        """Send the outcome of the last job to the generator `running`, and run the next job that it yields."""
         if running is not self._round:
             return
         context, job = self._context, None
@@ -209,12 +211,13 @@ class PartitionTask:
     def _patience_ms(self, job: Job) -> int:
         """Return how long a job may take before the store is reported as unresponsive.
 
-        Requests to S3 time out by themselves, but a folder can hang. Writes get more time, because they can be queued.
+        Requests to S3 time out by themselves, but access to a store in a mounted folder can hang. Writes get more time,
+        because they can be queued.
         """
         return self._context.config.timeout_ms * (120 if job.writes else 4)
 
     def _fail(self, error: BaseException, *, is_of_job: bool) -> None:
-        """Record a failed round, and schedule a retry with exponential backoff."""
+        """Record that the tiered storage work has failed, and schedule a retry with exponential backoff."""
         context = self._context
         context.failures += 1
         self._failures += 1
@@ -248,9 +251,9 @@ class PartitionTask:
         self.remote.problem = problem
 
     def _release_if_never_used(self) -> None:
-        """Unblock appends without hearing from the store, if a local marker proves that the log was unused.
+        """Unblock appends without waiting for remote storage, if a local marker file says that the log was never used.
 
-        While the store is down, only this marker distinguishes an unused log from a lost log.
+        While remote storage is down, only this file distinguishes an unused log from a lost log.
         """
         self._hold_until_ms = LONG_MAX
         is_doubtful = self._log.config.remote_restore_id or self._is_unclean or not self.remote.is_searching
@@ -356,13 +359,14 @@ class PartitionTask:
 
     def _committed(self, manifest: Manifest) -> None:
         """Adopt a manifest that the leader has just written."""
-        # A successful write clears only a problem with the store. Other problems may recur in this round.
+        # The write proves that the store works again, so clear an earlier store error. Keep other problems, which may
+        # still apply.
         if self._is_problem_of_job:
             self._report(None)
         self._use(manifest)
 
     def _was_backed_up_empty(self, loaded: LoadedManifest) -> bool:
-        """Return whether this log is empty because it was restored from a backup in which it was unused.
+        """Return whether this log is empty because it was restored from a backup taken before its first record.
 
         The remote records are then newer than the backup. They must not be adopted, because the other partitions have
         been reset to the time of the backup.

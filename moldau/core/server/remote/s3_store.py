@@ -157,7 +157,8 @@ class BucketStore:
             return [entry["path"] for entry in page]
 
         keys = self._request("list", path, partial(page_after, None))
-        # Confirm only once, because every cleanup lists folders that are already deleted.
+        # An empty listing may be false, so verify it. Do that only once, because empty listings are common: every
+        # cleanup lists folders that are already deleted.
         if not keys and not self._has_confirmed_listing:
             self._confirm_empty_listing()
         while keys:
@@ -165,7 +166,7 @@ class BucketStore:
             keys = self._request("list", path, partial(page_after, keys[-1])) if len(keys) == DELETE_KEYS_MAX else []
 
     def _confirm_empty_listing(self) -> None:
-        """Raise RemoteError if the store's listings are empty although the claim object exists.
+        """Raise RemoteError if the store returns an empty listing although the object `CLAIM` exists.
 
         obstore mistakes any web page, such as a proxy's, for an empty listing.
         """

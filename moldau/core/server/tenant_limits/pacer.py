@@ -22,8 +22,8 @@ PARTITION_NS = 50_000  # opening or deleting a log
 class BurstPacer:
     """Inserts short pauses into a tenant's request bursts.
 
-    The tenant's connections share one pacer. A connection's pause also covers the work that the others have been
-    charged for, so the connections resume one after another.
+    The tenant's connections share one pacer. Each new pause is added after the pauses of the other connections, so the
+    connections resume one after another.
     """
 
     __slots__ = ("_clock", "_ns_per_ms", "_paid_at_ms")

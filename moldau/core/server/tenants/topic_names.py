@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from moldau.security.tenants.tenant import Tenant
 
-# The prefix would make these names valid, so they are stored with a character that keeps them invalid.
+# Adding a tenant's prefix would make these invalid names valid. So they also get a character that topic names do not
+# allow.
 _RESERVED = frozenset({"", ".", ".."})
 LONGEST_RESERVED = 2
 INVALID_MARK = "!"

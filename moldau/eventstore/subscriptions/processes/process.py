@@ -49,7 +49,7 @@ class Rejection(NamedTuple):
 
 @dataclass
 class Process(Generic[S]):
-    """One process of a `ProcessManager`, as its handlers receive it.
+    """One running instance of a `ProcessManager`, such as the workflow of one order.
 
     The methods only record what the handler decides. That takes effect after the handler has returned.
 

@@ -156,7 +156,10 @@ class _JsonSchemaComparison:
         return node.at(reduced)
 
     def discriminators_of(self, branch: SchemaNode) -> tuple[Discriminators, Discriminators]:
-        """Return two sets of discriminators for a union's branch: for its use by a writer, and by a reader."""
+        """Return the properties that distinguish this branch of a union from the other branches.
+
+        The first result applies if the branch is in the writer's schema, and the second if it is in the reader's.
+        """
         if id(branch.schema) not in self._marks:
             leaves = self.flat([branch]) or []
             self._marks[id(branch.schema)] = discriminators.of_writer(leaves), discriminators.of_reader(leaves)
@@ -172,7 +175,10 @@ class _JsonSchemaComparison:
         return node.at(self._made.setdefault((id(node.schema), purpose), {"anyOf": list(schemas)}))
 
     def same_entries(self, leaves: list[SchemaNode], part: SchemaNode, key: str) -> bool:
-        """Return whether the writer's schemas imply each entry of a reader's keyword like `dependencies`."""
+        """Return whether the writer's schemas guarantee every entry of the reader's keyword `key`.
+
+        This is for keywords with one entry per property, such as `dependencies`.
+        """
 
         def has(leaf: SchemaNode, name: str) -> bool:
             theirs, ours = leaf.schema.get(key, {}), part.schema[key][name]
@@ -185,7 +191,7 @@ class _JsonSchemaComparison:
         return all(any(has(leaf, name) for leaf in leaves) for name in part.schema[key])
 
     def same_keyword(self, leaves: list[SchemaNode], part: SchemaNode, key: str) -> bool:
-        """Return whether a writer's schema has the keyword with the same meaning as the reader's `part`."""
+        """Return whether the keyword `key` means the same in one of the writer's schemas as in the reader's schema."""
         return any(key in leaf.schema and self._sameness.same_keyword(leaf, part, key) for leaf in leaves)
 
 
@@ -364,7 +370,8 @@ class _ReaderConstraints:
     def _choice(self, key: str, leaves: list[SchemaNode], types: frozenset[str]) -> Iterator[SchemaDifference]:
         """Yield a difference if the data fits no branch of the reader's union, or several branches of a `oneOf`.
 
-        `key` is "anyOf" or "oneOf". Discriminators rule out most branches without a full comparison.
+        `key` is "anyOf" or "oneOf". Most branches are ruled out quickly by a distinguishing property, such as a
+        constant "type" field.
         """
         branches = [self.part.at(branch) for branch in self._schema[key]]
         data = discriminators.of_writer(leaves)
@@ -402,8 +409,8 @@ class _ReaderConstraints:
     def _is_covered(self, branches: list[SchemaNode], fitting: int, types: frozenset[str]) -> bool:
         """Return whether another branch of a `oneOf` overlaps the branch at index `fitting`.
 
-        They overlap if `fitting` accepts all values of the other branch, or all its values of one type. Such data
-        matches two branches, which `oneOf` forbids.
+        The branches overlap if every value of the other branch also matches `fitting`. It is enough if this holds for
+        one type, such as all strings. Such data matches two branches, which `oneOf` forbids.
         """
         comparison, reader = self.comparison, branches[fitting]
         _, accepted = comparison.discriminators_of(reader)

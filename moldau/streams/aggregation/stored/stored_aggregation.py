@@ -1,7 +1,7 @@
 """The operator that aggregates single records in a keyed store. `needs_store` decides which tables use it.
 
-If the input is a stream, a commit emits every group that received records, even if its result is unchanged. This
-matches tables of partial aggregates. If the input has updates, unchanged results are omitted.
+If the input is a stream, a commit emits every group that received records, even if its result is unchanged. The other
+aggregation engine, `aggregation.partial`, does the same. If the input has updates, unchanged results are omitted.
 """
 
 from __future__ import annotations
@@ -76,7 +76,9 @@ class StoredAggregation(QueryableOperator):
         self._needs_initial_row = what.group.has_initial_row
         self._now_ms = 0
         self._is_idle = False
-        self._watermark = UNKNOWN  # Lags by one commit, because a retraction may arrive with the next watermark.
+        # The watermark of the previous commit. The current watermark cannot be used yet, because a retraction may
+        # arrive together with it.
+        self._watermark = UNKNOWN
 
     @property
     def pending_rows(self) -> int:
@@ -222,9 +224,9 @@ class StoredAggregation(QueryableOperator):
     def _by_record(
         self, groups: list[GroupChange], rows: GroupedRows
     ) -> Iterator[tuple[int | None, list[GroupChange]]]:
-        """Yield each record number with its group changes, if every record gets its own result.
+        """Yield pairs of an input record's number and the changes that this record makes to groups.
 
-        Otherwise yield all changes together, with None as the number.
+        If the table does not emit a result per record, yield a single pair: None and all changes.
         """
         if not self._group.emits_each:
             return iter([(None, groups)])

@@ -1,4 +1,4 @@
-"""Sends the messages of a captured table to its operator."""
+"""Sends the change data capture (CDC) events of a database table to the operator that processes them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from moldau.streams.operators.operator import GROUP_KEY
 
 
 class ChangeShuffleWriter(ShuffleWriter):
-    """Repartitions the messages of a captured table.
+    """Repartitions the change data capture (CDC) messages of a database table.
 
     A message without a key concerns all rows. It is sent to every partition, in order with the other messages.
     """

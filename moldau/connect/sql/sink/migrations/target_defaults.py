@@ -1,4 +1,4 @@
-"""Warns if captured records lack a nullable column for which the target table has a default.
+"""Warns if change data capture (CDC) records lack a nullable column that has a default in the target table.
 
 There are two possible causes. The records may be from before the source added the column; the target then stores its
 default where the source may have NULL. Or the column may exist only in the target; the default is then intended.
@@ -22,14 +22,17 @@ logger = logging.getLogger("moldau.connect")
 
 
 class TargetDefaults:
-    """Warns about defaults that captured rows get in the target. Methods run in the sink's transaction."""
+    """Warns if the target table fills a column of CDC rows with its default. Methods run in the sink's transaction."""
 
     def __init__(self, database: Database) -> None:
         self._db = database
         self._checked: set[tuple[TableName, str]] = set()
 
     def check(self, table: SqlTable, samples: Sequence[SinkRecord]) -> None:
-        """Warn about columns with a default that the records lack. `samples` has one record for each schema."""
+        """Warn about each column that has a default and is missing from the records.
+
+        `samples` has one record for each schema.
+        """
         for record in samples:
             if record.value is None or record.value_schema is None:
                 continue

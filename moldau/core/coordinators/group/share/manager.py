@@ -20,7 +20,8 @@ from moldau.core.coordinators.timers import CoordinatorTimers
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.stored.share_groups import ShareGroupMetadataKey
 
-# Changes a group's draft, given the metadata as the group sees it. A Refusal discards the changes.
+# A function that changes a working copy of a group. It also gets the cluster metadata that is visible to the group. If
+# it returns a Refusal, the changes are discarded.
 GroupChange: TypeAlias = Callable[[ShareGroup, MetadataImage], Refusal | None]
 
 WAITING_INTERVAL_MS = 250  # heartbeat interval of a member that waits for its first partitions

@@ -36,7 +36,7 @@ def _describable(scope: TenantScope) -> list[str]:
 def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
     """Serve a tenant's Metadata request, and cache the mapped response.
 
-    A response with an error is not cached, because the next such request may need auditing or create a topic.
+    A response with an error is not cached, because the next such request may have to be audited, or may create a topic.
     """
     ctx, version, topics = scope.ctx, scope.version, request.topics or []
     asks_for_all = request.topics is None or (version == 0 and not topics)
@@ -94,7 +94,7 @@ def _pages_in_own_order(scope: TenantScope, request: DescribeTopicPartitionsRequ
 
 
 def _ascending_runs(scope: TenantScope, names: list[str]) -> Iterator[list[str]]:
-    """Split sorted names into runs whose stored names are sorted too."""
+    """Split a tenant's sorted topic names into slices that are also sorted by their cluster-wide (stored) names."""
     run: list[str] = []
     last = ""
     for name in names:

@@ -29,8 +29,8 @@ TEXT_AT_ENCODING = FieldKind(unchanged, unchanged)
 def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
     """Install a Produce fast path that adds the tenant's prefix in place, for its own existing topics."""
     general, prefix, by_id = endpoint.handle, view.tenant.prefix, endpoint.version >= IDS_SINCE
-    # Maps the tenant's topic names to stored names, and its topic ids to "". A change of the shared topics replaces the
-    # endpoint, and with it this cache.
+    # Caches the stored name of each of the tenant's topic names. A topic id maps to "". If the topics shared with the
+    # tenant change, the endpoint is replaced, and this cache is discarded with it.
     known: dict[str | bytes, str] = {}
     unguarded, services = AFTER_FAST_PATH.get(handler, handler), view.services
 
@@ -56,7 +56,8 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
             if stored is None and (stored := learn(name, request.key)) is None:
                 return general(ctx, request.whole(), version)
             request.topic = stored
-            # Repeat the guard's check of cached permissions inline. The two saved calls offset the cost of the mapping.
+            # Check the cached permissions here instead of calling the ACL guard. This saves two function calls, which
+            # makes up for the cost of mapping the name.
             writable, records = ctx.writable, request.records
             if (
                 writable is not None

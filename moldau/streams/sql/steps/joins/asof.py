@@ -78,7 +78,7 @@ class _KeyedScan(NamedTuple):
 
 
 class _Versions:
-    """A `Source` that reads a keyed table with its history. Each row is valid from `time_column` on."""
+    """A `Source` that reads a keyed table with its history. `time_column` says when each row became valid."""
 
     def __init__(self, table: DeclaredTable, time_column: str) -> None:
         self.columns, self.hidden_columns = table.columns, table.hidden_columns
@@ -141,7 +141,7 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
 
 
 def _is_python_table(relation: Relation) -> bool:
-    """Return whether the rows come from a topic's table that was declared in Python instead of SQL."""
+    """Return whether the rows come from a topic that was declared as a table in Python instead of SQL."""
     table = topic_table(relation.stream._step)
     return table is not None and row_format(table.value.type) is None
 
@@ -236,7 +236,8 @@ def _look_up(
             f"value of that column's type: move other conditions to WHERE, {_AS_STREAM}",
             node.at,
         )
-    # The lookup time can be earlier than the record's timestamp, as a window's start is. Keep that much more history.
+    # The lookup time can be earlier than the record's timestamp, for example if it is the start of a window. Extend the
+    # table's history by that difference.
     lag = timedelta(milliseconds=max(0, left.times[uncast(order.left).name]))
     stream = left.stream.join(
         right.stream,
@@ -262,9 +263,9 @@ def _lookup_time(order: Comparison, scan: _KeyedScan, translation: Translation) 
 
 
 def _record_key(values: list[exp.Expr], translation: Translation) -> list[Expr]:
-    """Compile primary key values to the parts of a declared table's record key.
+    r"""Compile primary key values into expressions for the record key of a declared table.
 
-    A single text or binary value is escaped if it looks like the key that stands for NULL.
+    The key `\N` stands for NULL. A single text or binary value that looks like this key gets an extra backslash.
     """
     kinds = [field_type(translation.type_of(value)) for value in values]
     if FieldType.FLOAT in kinds:
