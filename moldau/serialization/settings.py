@@ -143,7 +143,7 @@ class SerializerSettings:
     validate_json: bool = option(
         "json.fail.invalid.schema", False, doc="Validate every JSON value that is read or written against its schema."
     )
-    # The settings taken from the Kafka client. These are only its CA settings, unless its login is inherited too.
+    # The settings taken from the Kafka client: always its CAs, and its login if that is inherited.
     inherited: Mapping[str, str] = field(default_factory=dict, hash=False)
 
     @classmethod

@@ -1,4 +1,4 @@
-"""An asyncio client for one topic, in our own codec: appends single batches and fetches batches.
+"""An asyncio client that appends and fetches the batches of one topic, without librdkafka.
 
 It serves the event store, whose append is one request with one batch. It never retries after an error,
 because only the caller knows whether that is safe.
@@ -47,13 +47,15 @@ READ_UNCOMMITTED, READ_COMMITTED = 0, 1
 PARTITION_BYTES = 1 << 20
 LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
 NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is asked too
-METADATA_AGE_MAX_S = 1.0  # a stream read checks the leader with another broker if the last check is older
+# Before reading a stream, ask another broker who leads the partition if the last check is older than this.
+METADATA_AGE_MAX_S = 1.0
 DOWNLOAD_POLL_S = 0.02  # the pause between fetches while the broker downloads from remote storage
 # The ids of the connections to one broker. A partition's long polls use the partition index as their id. Connections
 # for stream reads ("lanes") have ids from FIRST_LANE downwards.
 SHARED = -1
 FIRST_LANE = -2
-NO_OFFSET = -1  # sent with stream queries, so that a broker without support for them fails at once
+# Queries for event streams carry this invalid offset, so that a broker that does not support them fails at once.
+NO_OFFSET = -1
 
 R = TypeVar("R")
 
@@ -254,7 +256,8 @@ class AsyncTopic:
     ) -> R:
         """Send a request to a partition's leader. Raise Unreachable as soon as the leader changes.
 
-        A long poll (`wait_s`) and each `lane` use their own connection, so that they do not delay other requests.
+        Long polls (`wait_s`) use a separate connection, so that they do not delay other requests. `lane` selects one of
+        the connections that are reserved for reading event streams.
         """
         which = FIRST_LANE - lane if lane is not None else partition if wait_s else SHARED
         key = partition, leader.address, which

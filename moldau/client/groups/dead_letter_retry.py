@@ -30,7 +30,8 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 PROGRESS_SUFFIX = "-moldau-retry"
 
 _HEADER_PREFIX = "__dlq.errors."
-_ORIGINAL_PREFIX = _HEADER_PREFIX + "original."  # marks a job's own headers that began with _HEADER_PREFIX
+# The broker puts this prefix on a job's own headers if their names begin with _HEADER_PREFIX.
+_ORIGINAL_PREFIX = _HEADER_PREFIX + "original."
 _COMMIT_EVERY = 100  # the progress is committed after this many dead letters
 _POLL_S = 0.2
 _FETCH_BYTES = 16 << 10  # a batch that is larger than this limit is still returned in full
@@ -66,10 +67,11 @@ class RetryResult(NamedTuple):
 
 
 class DeadLetterRetry(ExitStack):
-    """Queues the jobs in a share group's dead letters again. Use it as a context manager, for one run.
+    """Puts the failed jobs of a share group back into their topics. Use it as a context manager, for one run.
 
-    When an operator retries a tenant's group, `prefix` is the tenant's prefix. It is needed because the headers of a
-    dead letter name topics and groups without it. `overwrite` allows jobs to be written to compacted topics.
+    When an operator retries a tenant's group, `prefix` is the prefix of that tenant's stored names, such as `red.`. The
+    headers of a dead letter omit this prefix from topic and group names. `overwrite` allows jobs to be written to
+    compacted topics.
     """
 
     def __init__(
@@ -234,8 +236,9 @@ class DeadLetterRetry(ExitStack):
     def _prefix_of(self, letter_topic: str, context: Mapping[str, str]) -> str | None:
         """Return the tenant prefix to add to the names in a dead letter, or None if the letter is another group's.
 
-        If the tenant `red` was deleted and its data kept, the dead letters of `red.mailers` still name the group
-        `mailers`. A separate group named `mailers` may also exist. The source topic's id shows which group is meant.
+        The group name in a letter can be ambiguous. Suppose that the tenant `red` was deleted and its data kept. The
+        dead letters of its group `red.mailers` still say `mailers`, which may also be the name of another group. The
+        source topic's id shows which group is meant.
         """
         group, topic = context.get("group"), context.get("topic", "")
         if group == self._group:

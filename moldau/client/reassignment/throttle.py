@@ -52,7 +52,7 @@ def planned_moves(
 def with_moves(lists: ReplicaLists, moves: Iterable[PartitionReassignment]) -> ReplicaLists:
     """Return the throttled replica lists with the replicas of `moves` added.
 
-    Every existing replica is listed as a leader, because leadership can change.
+    All existing replicas go on the list of throttled leaders, because any of them may become the leader.
     """
     result = dict(lists)
     for move in moves:
@@ -123,7 +123,7 @@ def remove_throttle(
     after = without(before, finished)
     if finished and not after:
         # The rates are removed first, so that an interrupted call can be repeated. A broker that is down keeps its
-        # rate, which has no effect without listed replicas.
+        # rate. That is harmless, because a rate applies only to replicas on a throttled list.
         brokers.refresh()
         _on_brokers(brokers.nodes(), lambda id: alter_broker_configs(brokers, id, {}, RATES))
     _write_lists(brokers, before, after, timeout_s)

@@ -21,8 +21,8 @@ logger = logging.getLogger("moldau.connect")
 
 FIRST_READ_S = 120.0  # the timeout for reading a topic from its start
 _TRACE_MAX = 16_000  # characters; the end of a trace is kept, because it names the error
-# Kafka Connect does not overwrite a status of a later generation with a failure. Moldau therefore always writes
-# generation 0, and identifies a status by its writer.
+# Kafka Connect does not record a failure if the existing status has a higher group generation. Moldau therefore always
+# writes generation 0, and identifies a status by its writer.
 _GENERATION = 0
 
 
@@ -92,7 +92,10 @@ class ClusterContext:
         return Status(state, text or None, self.worker_id, _GENERATION, None, details)
 
     def has_old_tasks(self, name: str, commit_offset: int) -> bool:
-        """Return whether a live worker still runs a task of the connector that predates `commit_offset`."""
+        """Return whether a live worker still runs one of the connector's tasks with an outdated config.
+
+        A config is outdated if it precedes `commit_offset` in the config topic.
+        """
         return any(
             task.connector == name and status.is_held(self.membership.members) and status.moldau.offset < commit_offset
             for task, status in self.statuses.state.tasks()

@@ -11,7 +11,7 @@ from moldau.serialization.changes.snapshot_marks import Deletes
 
 
 class TopicRoutes:
-    """Predicts topic names by applying the transforms that route by name alone. Other routing is not predicted."""
+    """Predicts topic names after a connector's transforms. It applies only transforms that need just the name."""
 
     def __init__(self, chain: Chain) -> None:
         self._steps = chain.steps

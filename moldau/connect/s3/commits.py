@@ -124,16 +124,16 @@ class PartitionCommits:
             record = replace(record, topic_id=topic_id, altered=False)
         self._write(replace(record, epoch=record.epoch + 1, token=uuid.uuid4().hex))
         keys = self._bucket.keys(self._directory)
-        # Do not trust this listing. A proxy's error page can be parsed as an empty listing, and committed files would
-        # then never be published.
+        # The listing must include the commit record. A proxy's error page can be parsed as an empty listing, and
+        # committed files would then never be published.
         if self._key not in keys:
             raise StoreUnavailable(f"the store does not list {self._key}, which was just written")
         staged = {key.rpartition("/")[2] for key in keys if key.startswith(f"{self._staging}/")}
-        # Publish only the files that are still missing. A staged file may remain after publishing because Object Lock
-        # prevented its deletion, and each further copy would be retained too.
+        # Publish only the files that are still missing. With Object Lock, a staged file cannot be deleted after it is
+        # published. Publishing it again would add another version that cannot be deleted.
         leftovers = [entry for entry in record.objects if entry.name in staged]
         self._workers.map(self._publish_if_missing, leftovers)
-        # This task may have been frozen since its write, so it must not delete the files of later epochs.
+        # Delete only the files of earlier epochs. If this task has stalled, a newer task may be staging files by now.
         abandoned = [name for name in sorted(staged) if _epoch(name) < self.record.epoch]
         self._delete(abandoned)
 
@@ -205,8 +205,8 @@ class PartitionCommits:
     def _write(self, record: CommitRecord) -> None:
         """Replace the commit record. Raise Fenced or Conflict if another task has changed it.
 
-        Reading the record first detects an earlier write whose response was lost. The read also fences this task if the
-        store ignores conditions.
+        The record is read first. This detects an earlier write whose response was lost. It also detects another task's
+        change if the store does not support conditional writes.
         """
         stored = self._bucket.get(self._key)
         token = "" if stored is None else self._decoded(stored.content).token

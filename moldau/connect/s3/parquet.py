@@ -50,8 +50,8 @@ _INFIXES = {"none": "", "gzip": ".gz", "brotli": ".br"}
 class Parquet(FileFormat):
     """The format of Parquet files.
 
-    The shape of a chunk is an Arrow type or a `ColumnType`. Its content is a pickled list, which never leaves this
-    process.
+    A `Chunk` holds values that wait to be written. Here its `shape` is an Arrow type or a `ColumnType`. Its content is
+    a pickled list, which never leaves this process.
     """
 
     def __init__(self, settings: S3Settings) -> None:

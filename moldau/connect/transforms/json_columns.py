@@ -1,7 +1,9 @@
 """Masks, removes, renames and inserts fields of JSON objects without decoding their values.
 
-The transforms run once, on an object of placeholders. The result shows where each column of the batch goes. The few
-rows that may hold a copy of a removed value are listed, so that the transforms can process them as ordinary records.
+The transforms run once, on an object of placeholders. The result shows where each column of the batch goes.
+
+A removed value may also occur elsewhere in its row, for example in a log message. The few rows where this is possible
+are listed, so that the transforms can process them as ordinary records.
 """
 
 from __future__ import annotations
@@ -73,7 +75,7 @@ def reshaped(values: JsonValues, topic: str, steps: Sequence[Reshape]) -> Reshap
 
 
 def _suspects(contents: Sequence[bytes], rows: Sequence[Any], columns: Sequence[Column]) -> list[int]:
-    """Return the indexes of the rows that may still contain a copy of a removed value."""
+    """Return the indexes of the rows in which the value of a removed field may also occur elsewhere."""
     names = {name for column in columns for name in column.signs}
     removed = [(column, _searched_texts(column, rows)) for column in columns if column.is_removed]
     if not names and not removed:

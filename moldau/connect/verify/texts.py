@@ -32,7 +32,7 @@ _FRACTION_ZEROS = re.compile(r"\.?0*Z$")
 class Form(Enum):
     """The types whose text is the same in all databases.
 
-    Each member's value is a regular expression for the texts that a query can search for.
+    Each member's value is a regular expression. A query can search for a text only if it matches that expression.
     """
 
     INTEGER = r"-?[0-9]{1,20}"
@@ -104,7 +104,10 @@ def normalized_float(number: str) -> str:
 
 
 def normalized_instant(instant: str) -> str:
-    """Remove the trailing zeros from a ZonedTimestamp's fraction. MySQL's changes have them, but snapshots do not."""
+    """Remove the trailing zeros from the fractional seconds of a ZonedTimestamp.
+
+    MySQL's change events have these zeros, but its snapshot rows do not.
+    """
     return _FRACTION_ZEROS.sub("Z", instant) if "." in instant else instant
 
 

@@ -1,4 +1,4 @@
-"""A login's cache of cluster data. Values are served immediately and refreshed in the background while in use."""
+"""Caches cluster data for one logged-in user, and refreshes the values in the background while they are used."""
 
 from __future__ import annotations
 

@@ -75,7 +75,7 @@ def findings(
 
 def partition_findings(state: ClusterState, copies: Copies = NO_COPIES) -> Iterator[HealthFinding]:
     """Yield findings for brokers that are down, offline or under-replicated partitions, and a missing controller."""
-    offline: dict[str, str] = {}  # the topic of each partition
+    offline: dict[str, str] = {}  # maps each offline partition to its topic
     last: dict[str, str] = {}
     behind: dict[str, str] = {}
     for topic, part in state.partitions():

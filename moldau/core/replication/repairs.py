@@ -8,9 +8,9 @@
 
 Each step is derived from the metadata and the disk, so a repair continues after a crash at any point.
 
-A damaged replica that is alone in the ISR keeps leading until another replica is eligible, because most of its records
-are readable and no other replica has them all. The exception is a log that lost its tail: as leader, it would make the
-other replicas truncate the lost records too.
+A damaged replica that is alone in the ISR keeps leading until another replica is eligible. Most of its records are
+readable, and no other replica has them all. But a log that lost its newest records must not lead, because the other
+replicas would then truncate those records too.
 """
 
 from __future__ import annotations
@@ -115,7 +115,8 @@ class ReplicaRepairs:
         if in_sync is None or not in_sync.handing_over:
             self.handovers.discard(key)
         elif in_sync.successor in state.isr:
-            self._assign(key, LOST_DIRECTORY)  # forces an election; the next step assigns the replica back
+            # This forces an election. The next step assigns the replica to its real directory again.
+            self._assign(key, LOST_DIRECTORY)
 
     def _step_while_lost(self, key: Key, state: PartitionImage, home: LogDirectory, damage: Damage | None) -> None:
         """Continue repairing a replica that the metadata marks as lost: empty its log, or put it back in service."""
@@ -124,8 +125,8 @@ class ReplicaRepairs:
             if not self._is_copying(key) or (follower is not None and follower.has_committed):
                 self._assign(key, home.id)
         elif state.leader == NO_LEADER:
-            # The other in-sync replicas failed before the controller got the request. There is nobody to copy from, so
-            # put the damaged replica back in service if possible.
+            # The other in-sync replicas failed before the controller marked this one as lost. There is nobody to copy
+            # from, so put the damaged replica back in service if possible.
             if damage.kind is not DamageKind.TAIL and not self._is_copying(key):
                 self._assign(key, home.id)
         elif follower is not None and self._node_id not in state.isr:

@@ -75,8 +75,8 @@ class BrokerStreams:
         self._connection = connection
         self._index_path = index
         self._local: LocalStreams | None = None
-        # The leaders that do not support stream queries, by partition. An entry no longer matches after an upgrade,
-        # which changes the leader epoch.
+        # The leaders that do not support stream queries, by partition. Upgrading a broker changes the leader epoch, so
+        # its entry then no longer matches.
         self._earlier_release: dict[int, LeaderAndEpoch | None] = {}
         # The waiting calls by partition. A partition has an entry only while its sender task runs.
         self._queued: dict[int, deque[_Call]] = {}
@@ -283,8 +283,8 @@ def _events_of(partition: int, fetched: FetchedStreams, queries: Sequence[Stream
         for offset, time_ms, stream, version, type, id, data, _, metadata in read_events(batch, keys):
             if offset >= fetched.start_offset:
                 kept = events[stream]
-                # A version that does not increase means that the stream was started again, after a deletion that this
-                # leader missed. Discard the older events.
+                # If the version does not increase, the stream was deleted and started again, and this leader missed the
+                # deletion. Discard the older events.
                 if kept and version <= kept[-1].version:
                     kept.clear()
                 kept.append(StoredEvent(stream, version, partition, offset, time_ms, type, id, data, metadata))

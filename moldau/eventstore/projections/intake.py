@@ -1,6 +1,6 @@
 """Decides whether a view applies, skips or parks (sets aside) each record.
 
-The decisions are stored in the view's lineage, its record of what it was built from.
+The decisions are stored in the view's `Lineage`, which describes what the view was built from.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ class Intake:
         return any(input.store.parts.privacy is not None for input in self.inputs.values())
 
     def take(self, chunk: Chunk, connection: Connection, lineage: Lineage, *, error: str = "") -> list[Recorded]:
-        """Advance `lineage` past a chunk, and return the events to apply.
+        """Record in `lineage` that a chunk of records was read, and return the events to apply.
 
-        `error` means that a handler has failed on the chunk's only decoded record, which is then parked.
+        Pass `error` if a handler has failed. The chunk then has only one decoded record, which is parked (set aside).
         """
         topic_id = chunk.position.topic_id
         source = lineage.sources[topic_id]
@@ -128,7 +128,7 @@ class Intake:
             )
 
     def _park(self, chunk: Chunk, connection: Connection, lineage: Lineage, error: str) -> list[Record]:
-        """Park the failed record and any records of already parked streams, and return the remaining records."""
+        """Park (set aside) the failed record, and any record whose stream has a parked event. Return the rest."""
         topic_id = chunk.position.topic_id
         source, streams = lineage.sources[topic_id], self.parked.streams(connection, topic_id)
         passed, parked = [], []

@@ -1,8 +1,10 @@
 """Waits until a view contains a write, by polling the checkpoint of its live version.
 
-Only the database is read. The wait continues while the write is parked, or is known to have been skipped by an older
-release of the projection. If the view has read a different write at the same offset, the store must have lost one of
-the two writes, and `EventsLost` is raised.
+Only the database is read. The wait continues while the write is parked (set aside after a failure). It also continues
+if an older release of the projection is known to have skipped the write.
+
+If the view has read a different write at the same offset, the store must have lost one of the two writes, and
+`EventsLost` is raised.
 """
 
 from __future__ import annotations
@@ -95,14 +97,15 @@ class ViewWaiter:
     def _check_lineage(self) -> str:
         """Return a message if the view has skipped the write, or else "". Raise EventsLost if a write was lost.
 
-        An older release of the projection may skip types that this one handles. That is detected only for tagged
-        structs, because other classes' stored names are unknown without a store.
+        An older release of the projection may have skipped event types that this release handles. This is detected only
+        for msgspec structs with a tag, which is their stored type name. For other classes, only a `Store` knows that
+        name.
         """
         lineage, wanted = None, self._wanted
         with (
             suppress(DBAPIError),
             self._database.transaction() as connection,
-        ):  # Ignore database errors, because the lineage table may be missing or unreadable.
+        ):  # Ignore database errors, because the table of applied and skipped types may be missing or unreadable.
             if (live := read_live(connection, self._view)) is not None:
                 lineage = LineageRow(self._view, live.version).read(connection)
         source = None if lineage is None else lineage.sources.get(wanted.topic_id)

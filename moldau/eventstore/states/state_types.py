@@ -83,9 +83,9 @@ def fields_checksum(event: type) -> int:
 
 
 def personal_markers(events: Iterable[type]) -> list[str]:
-    """Return a sorted description of the personal fields of event types, with their masks and subjects.
+    """Return a sorted description of the event fields that are marked `Personal`, with the markers' options.
 
-    If it changes, older snapshots are invalid, because they may hold values that are now masked.
+    If the description changes, older snapshots are invalid, because they may hold values that are now masked.
     """
     markers, seen, aliases = set[str](), set[type](), set[tuple[str, int]]()
     left: list[tuple[str, Any]] = [("", event) for event in events]

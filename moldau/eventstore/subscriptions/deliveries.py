@@ -1,8 +1,11 @@
-"""Turns a partition's records into deliveries for handlers, and finds the events that wait for a parked one.
+"""Turns a partition's records into deliveries for handlers, and collects the events for a replay.
 
-If an upcaster splits a record, each part is delivered, retried and parked separately. Parts are identified by their
-index. If the upcaster later returns a different number of parts, a parked part cannot be replayed. A different order of
-the parts is not detected.
+An event whose handler fails may be parked: set aside until it is replayed or discarded. Later events of the same stream
+or process manager instance may have to wait for it.
+
+An upcaster can split a record into several events, called parts. Each part is delivered, retried and parked separately,
+and is identified by its index. If the upcaster later returns a different number of parts, a parked part cannot be
+replayed. A different order of the parts is not detected.
 """
 
 from __future__ import annotations
@@ -44,7 +47,7 @@ class Deliveries:
         return not unwanted.stream.startswith(RECEIPT_PREFIX) and not codec.class_of(codec.type_of(unwanted))
 
     async def of(self, stored: StoredEvent) -> list[Delivery]:
-        """Return a delivery for each event in a record that has a handler.
+        """Decode a record, and return a delivery for each of its events that has a handler.
 
         A record that cannot be decoded or correlated still gets a delivery, which fails later and is parked.
         """
@@ -68,7 +71,10 @@ class Deliveries:
             return None
 
     def _route(self, stored: StoredEvent, recorded: Recorded, count: int) -> Delivery | None:
-        """Return a delivery for the event's stream or process, or None if `correlate` skips the event."""
+        """Assign an event to its stream or process manager instance, and return the delivery.
+
+        Return None if `correlate` skips the event.
+        """
         part, parts = (recorded.part, count) if count > 1 else (None, 0)
         try:
             lane = stored.stream if self._run.process_id is None else self._run.process_id(recorded)
@@ -100,7 +106,7 @@ class Deliveries:
         return ""
 
     def report_trimmed(self, what: str) -> None:
-        """Raise EventsDeleted for events that were deleted unhandled, or only warn with `skip_deleted`."""
+        """Raise EventsDeleted for events that were deleted before being handled. With `skip_deleted`, only warn."""
         run = self._run
         text = f"subscription {run.name}: {what} were deleted from {run.parts.topic} before they were handled"
         if not run.skip_deleted:
@@ -111,7 +117,10 @@ class Deliveries:
         logger.warning("%s", text)
 
     async def in_stream(self, entry: Parked, end: int) -> AsyncIterator[Delivery]:
-        """Yield the deliveries of a parked record, and of its stream's held records before the offset `end`."""
+        """Yield the deliveries of a parked (set-aside) record, and of the records that wait behind it.
+
+        Those records are from the same stream, and precede the offset `end`.
+        """
         after, upto = entry.version - 1, None if entry.holds_stream else entry.version
         while after != upto:
             (page,) = await self._run.parts.log.read_streams([StreamQuery(entry.stream, after, upto)])
@@ -147,9 +156,10 @@ class Deliveries:
     async def in_process(
         self, entry: Parked, end: int, collecting: Awaitable[dict[str, list[Delivery]]]
     ) -> AsyncIterator[Delivery]:
-        """Yield a parked event and the events of its process that wait for it, from any stream.
+        """Yield a parked (set-aside) event, then the later events for the same process manager instance.
 
-        `collecting` supplies the first deliveries. If that list is full, the log is scanned for the rest.
+        The events may be from any stream. `collecting` supplies the first deliveries. If their number has reached the
+        limit, the log is scanned for the rest.
         """
         collected = await collecting
         first = collected[entry.key]
@@ -179,7 +189,7 @@ class Deliveries:
             await asyncio.sleep(0)  # Let other tasks run, because reading a MemoryLog may never yield.
 
     async def _of_held(self, stored: StoredEvent) -> list[Delivery]:
-        """Return the deliveries of a record during a replay. Record it as skipped if its type is unknown."""
+        """Return a record's deliveries during a replay. If its type is unknown, note that it was skipped."""
         if self.is_wanted(stored):
             return [self._backlog.as_held(delivery) for delivery in await self.of(stored)]
         if self.is_unknown(stored):
@@ -194,5 +204,5 @@ def is_parked_as(delivery: Delivery, entry: Parked) -> bool:
 
 
 def _waits_for(delivery: Delivery, entry: Parked) -> bool:
-    """Return whether a delivery is the parked event itself, or a later event of the same process."""
+    """Return whether a delivery is the parked event, or a later event for the same process manager instance."""
     return is_parked_as(delivery, entry) or (delivery.lane == entry.process and delivery.order > entry.order)

@@ -3,8 +3,8 @@
 A store runs the commands for the same stream one at a time. New events pass through `evolve` before they are stored.
 After a conflict, `handle` retries with backoff for `conflict_timeout` seconds.
 
-A repeated id returns the first result, even if that command had no events. Such a command is remembered by a receipt
-record, which needs brokers of version 0.3 or newer.
+Repeating a command with the same id returns the first result. If the command produced no events, its id is stored in a
+separate record, called a receipt. Receipts need brokers of version 0.3 or newer.
 """
 
 from __future__ import annotations
@@ -111,8 +111,8 @@ class StreamWriter:
             appended = await self._append(stream, events, loaded.version, write_id)
         except Conflict as conflict:
             return conflict
-        # Cache the state only if a load would certainly give the same result. With an id, the stored events may be from
-        # an earlier attempt. With personal data, a load may return masks.
+        # Cache the state only if loading the stream would certainly give the same state. With an id, the stored events
+        # may be from an earlier attempt. With personal data, the loaded events may have masked values.
         if not id and parts.privacy is None:
             self.loader.remember(decider, stream, state, appended.version, loaded)
         self.loader.snapshots.reached(decider, stream, appended.version)
@@ -123,7 +123,8 @@ class StreamWriter:
     ) -> Appended:
         """Return the result of a command that produced no events.
 
-        If it has an id, write a receipt, so that a repeat is not decided again on a later state.
+        If the command has an id, store that id in a separate record (a receipt). Otherwise a repeat would run against a
+        later state, and might produce events.
         """
         parts, end = self.parts, loaded.page.end_offset
         if receipt and self.writes_receipts:

@@ -103,8 +103,8 @@ class RegistryState:
         self._by_id: dict[tuple[str, int], dict[tuple[str, int], SchemaVersion]] = {}
         self._by_digest: dict[tuple[str, str, bytes], int] = {}  # maps (context, kind, digest) to a schema id
         self._settings: dict[SchemasKey, dict[str, Any]] = {}
-        # The byte encodings in which each key occurs in the topic. A schema key is listed only if it has an unusual
-        # encoding.
+        # The same JSON key can occur in the topic as different bytes. This holds the variants of each key. The key of a
+        # schema version is left out if it occurs only in the usual encoding.
         self._keys: dict[SchemasKey, tuple[bytes, ...]] = {}
         self._contexts: dict[str, None] = {}
         self._largest: dict[str, int] = {}
@@ -303,7 +303,7 @@ class RegistryState:
         return context == DEFAULT_CONTEXT or context in self._contexts
 
     def largest_id(self, context: str) -> int:
-        """Return the largest id ever assigned in the context. For a tenant, it is at least the base of its id range."""
+        """Return the largest id ever assigned in the context, but at least the base of the tenant's id range."""
         return max(self._largest.get(context, 0), self._id_base)
 
     def largest_ids(self) -> dict[str, int]:

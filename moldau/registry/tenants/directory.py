@@ -64,7 +64,10 @@ class TenantDirectory:
         return topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def topic_with_id(self, topic_id: bytes) -> str | None:
-        """Return a topic's stored name, "" if it was deleted, or None if the registry may not describe it."""
+        """Return a topic's name, including any tenant prefix.
+
+        Return "" if the topic was deleted, and None if the registry is not allowed to describe it.
+        """
         request = MetadataRequest([MetadataRequestTopic(topic_id=topic_id, name=None)], allow_auto_topic_creation=False)
         (topic,) = self._reconnecting(lambda: self._brokers.any.ask(request, MetadataResponse)).topics
         return "" if topic.error_code == ErrorCode.UNKNOWN_TOPIC_ID else topic.name or None

@@ -78,7 +78,10 @@ class _AvroDerivation:
         return branches[0] if len(branches) == 1 else AvroUnion(branches=branches)
 
     def _one(self, annotated: mi.Type, earlier: list[AvroType], path: str) -> AvroType:
-        """Return the Avro type for a non-union Python type. `earlier` has the latest version's branches."""
+        """Return the Avro type for a Python type that is not a union.
+
+        `earlier` has the Avro types that the subject's latest version allows at this place.
+        """
         info = shapes.bare(annotated)
         by_kind: dict[str, Any] = {branch.kind: branch for branch in earlier}
         if isinstance(info, mi.StructType):

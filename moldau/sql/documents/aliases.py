@@ -23,7 +23,8 @@ _COLUMN_LIST = re.compile(
 class FieldFlow(NamedTuple):
     """The names under which a query may use a field.
 
-    `is_compared` is true if the field reaches `<`, `>` or BETWEEN through a call or a subquery, as in `max(field) > 1`.
+    `is_compared` is true if a call or subquery that uses the field is compared with `<`, `>` or BETWEEN, as in
+    `max(field) > 1`.
     """
 
     names: frozenset[str]

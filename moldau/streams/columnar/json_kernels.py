@@ -392,10 +392,13 @@ def _repeated_members(
 ) -> Any:
     """Read consecutive object members on the fast path, and stop at the first that needs the general parser.
 
-    A member qualifies if it matches the layout and holds plain ASCII or a small non-negative integer. Return the next
-    position, the next layout entry, the mask of fields seen, and whether the next member's prefix matches.
+    A member qualifies if its value is plain ASCII or a small non-negative integer. The text before the value, such as
+    `, "price": `, must also match the layout, which holds these texts from an earlier object.
+
+    Return the next position, the next layout entry, the mask of fields seen, and whether the text before the next value
+    matches.
     """
-    last = len(data) - 3 * BLOCK  # leaves room for a prefix, a quote and a block
+    last = len(data) - 3 * BLOCK  # leaves room for the text before a value, a quote and a block
     while entry < known and not rarely(at > last):
         size, column = layout[entry + _PREFIX_SIZE], layout[entry + _COLUMN]
         differences = different_bytes(data, at, layout[entry + _PREFIX_AT]) & (1 << size) - 1
@@ -521,7 +524,7 @@ def project(
                 layout[entry + _PREFIX_AT], layout[entry + _PREFIX_SIZE] = prefix, begin - prefix
                 layout[entry + _FIELD], layout[entry + _BIT], layout[entry + _COLUMN] = field, bit, column
                 layout[entry + _KIND] = kind if wanted == ANYTHING else wanted
-                # If this prefix is too long to compare as one block, end the layout before it.
+                # If the text before this value is too long to compare as one block, the layout ends here.
                 known = entry + _ENTRY if begin <= prefix + BLOCK <= len(data) else entry
             entry += _ENTRY
         if not entry or seen & required != required or at + 1 != begins[record] + sizes[record]:

@@ -1,6 +1,7 @@
 """Adds joins of two streams to the topology, and computes their time bounds. Does not import polars.
 
-Exactly one of `within`, `window` and `ttl` says which records pair. Each is converted to a `JoinBound`.
+Exactly one of `within`, `window` and `ttl` says how close in time two records must be to match. Each is converted to a
+`JoinBound`.
 
 With `within` or `window`, an outer join emits an unmatched record only once it is too late for a match. With `ttl`, the
 join is eager: it emits the unmatched record at once, and retracts it if a match arrives. With `ttl=None`, a match can
@@ -98,7 +99,7 @@ class JoinOptions:
 
 @dataclass(frozen=True, slots=True)
 class JoinBound:
-    """Decides which timestamps pair in a join of two streams, and when a record is late.
+    """Decides which timestamps can match in a join of two streams, and when a record is late.
 
     A right record may be up to `before_ms` earlier or `after_ms` later than the left one. If `size_ms` is greater than
     1, both must instead be in the same tumbling window of that size.
@@ -110,11 +111,11 @@ class JoinBound:
     grace_ms: int = 0
 
     def earliest(self, side: int, time: Time) -> Any:
-        """Return the earliest timestamp that can pair with a record of `side` at `time`."""
+        """Return the earliest timestamp that a partner can have, for a record at `time` on the given side."""
         return self._start(time) - (self.before_ms if side == LEFT else self.after_ms)
 
     def latest(self, side: int, time: Time) -> Any:
-        """Return the latest timestamp that can pair with a record of `side` at `time`."""
+        """Return the latest timestamp that a partner can have, for a record at `time` on the given side."""
         return self._start(time) + (self.size_ms - 1 + (self.after_ms if side == LEFT else self.before_ms))
 
     def deadline(self, time: Time) -> Any:
@@ -348,7 +349,7 @@ def _warn_of_session_times(node: StreamJoinNode, steps: tuple[Step, Step]) -> No
 
 
 def _session_delay_ms(step: Step) -> int:
-    """Return how much later a session result's timestamp is than its last record, or 0 for other steps."""
+    """Return the time from a session's last record to its result's timestamp, or 0 if `step` has no sessions."""
     while step.previous is not None and step.previous.label == step.label and not isinstance(step.what, SessionNode):
         step = step.previous
     window = step.what.aggregation.group.window if isinstance(step.what, SessionNode) else None

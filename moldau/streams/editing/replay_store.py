@@ -3,7 +3,7 @@
 Each key starts with a letter for its kind, and a topic name. The topic is omitted in this list of keys and values:
 
     "s" + partition + key        a changelog's last value
-    "d" + partition + key        a stored table's row, prefixed with the last replay round that saw it
+    "d" + partition + key        a stored table's row, after the number of the last run of the replay that saw it
     "m" + key                    the partition and the timestamp of a key's last record, for `moved_keys`
 
 The module `replay_results` defines further kinds of keys.
@@ -37,9 +37,9 @@ class ReplayPosition(msgspec.Struct):
         tables: The next offsets of the partitions that are read as tables.
         streams: The next offsets of the partitions that are read as streams.
         times: The stream times of each task.
-        frontiers: The frontiers of each task.
+        frontiers: How far event time has advanced in each task.
         queues: The records that wait in internal topics.
-        outputs: The topics that have results, including topics chosen by routes.
+        outputs: The topics that have results, including topics that were chosen per record.
         newest: For each stream output, the highest stream time of its results.
         dropped: The number of dropped records, by reason.
         rounds: How often the replay was started or continued.

@@ -1,7 +1,7 @@
 """Joins two streams. Each commit's records are looked up in the stored rows of the other side, and then stored.
 
-A record is stored until any partner that could still arrive would be late. If time has passed that point only because
-an input is idle, the record is kept longer, within the limits `revise_for` and `revise_bytes`. If later steps read only
+A record is stored for as long as a partner can arrive without being late. An idle input can make time advance too
+early. The record is then kept longer, within the limits `revise_for` and `revise_bytes`. If later steps read only
 simple fields, only these fields are stored.
 
     "s"        a `StreamJoinState` in msgpack
@@ -52,14 +52,14 @@ from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, Numbers
 
 _STATE_KEY = b"s"
 _PLACES = (TOPIC, PARTITION, OFFSET)
-_KEY_CODE = "\0key_code"  # holds the key's code while the CODE column holds the row's closing time
+_KEY_CODE = "\0key_code"  # keeps the join key's sort value while the rows are sorted by closing time
 _VALUES = ("\0left", "\0right")
 _ORDER = ("\0later", "\0earlier")  # the sequence numbers of a result's two input rows
 _OWN = {GROUP_KEY, KEY, TIME, STREAM_TIME, CHANGE, CODE, SEQUENCE, VALUE, *_PLACES}
 _QUEUED_ROWS = 1 << 14
 _SIDES = (LEFT, RIGHT)
 _SLICED_ROWS = 64  # With fewer rows than this, the time interval is searched in one step.
-_SLICE_SHIFTS = (12, 8, 4, 0)  # a slice covers the interval's length shifted right by this many bits
+_SLICE_SHIFTS = (12, 8, 4, 0)  # the search covers 1/4096 of the time interval, then 1/256, 1/16 and all of it
 
 PairFilter = Callable[[int, int], bool]  # takes the sequence numbers of a row and its partner
 TimeRange = tuple[Numbers, Numbers]
@@ -143,7 +143,7 @@ class StreamJoinOperator:
     # Input.
 
     def _accepted(self, side: int) -> pl.DataFrame | None:
-        """Take a side's buffered records, drop the late and expired ones, and add the key code column."""
+        """Take a side's buffered records, drop the late and expired ones, and add each key's integer sort value."""
         if not self._new[side]:
             return None
         frame = concat_rows(self._new[side])
@@ -204,7 +204,8 @@ class StreamJoinOperator:
                 self._results.append(self._pairs(side, take_rows(stored, matches[0]).hstack(places), matches[1]))
             if self._is_outer(side):
                 self._candidates[side].append(without_matches(stored, matches))
-        elif side == LEFT:  # Report failures only for earlier partners here. `_close` reports the others.
+        # If `where` raises, report that only for partners that arrived earlier. `_close` reports the later ones.
+        elif side == LEFT:
             self._candidates[side].append(stored[self._lacking_partners(located, gt)])
         self._rows[side].add(stored)
 
@@ -338,7 +339,7 @@ class StreamJoinOperator:
     # Rows without a partner.
 
     def _by_closing(self, side: int, rows: pl.DataFrame) -> pl.DataFrame:
-        """Replace the sort code of rows by their closing time, and keep the key's code in another column."""
+        """Make rows sort by their closing time instead of their key. The key's sort value moves to another column."""
         closings = self._bound.closing(side, rows[TIME].to_numpy())
         return rows.rename({CODE: _KEY_CODE}).hstack([pl.Series(CODE, closings)])
 
@@ -482,8 +483,8 @@ class StreamJoinOperator:
     def _evict(self, time: TimeProgress, now_ms: int) -> None:
         """Delete the stored chunks that no record can need any more.
 
-        A chunk that has closed only because an input is idle may still be needed. It is deleted when the age or size
-        limit is exceeded.
+        If time has passed a chunk only because an input is idle, a record may still need the chunk. It is then kept
+        until the age or size limit is exceeded.
         """
         closed = []
         for side, rows in enumerate(self._rows):

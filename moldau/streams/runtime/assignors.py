@@ -61,7 +61,7 @@ class TaskAssignor:
             (topic, partition)
             for _, partition in assigned
             for topic, count in self._inputs.items()
-            if partition < count or topic == self.anchor  # keep added anchor partitions, so that the caller sees them
+            if partition < count or topic == self.anchor  # the caller must notice if the anchor has gained partitions
         ]
 
     def check(self, members: Iterable[MemberDescription]) -> None:

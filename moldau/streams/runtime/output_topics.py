@@ -19,8 +19,9 @@ logger = logging.getLogger("moldau.streams")
 def prepare_outputs(cluster: Admin, plan: ExecutionPlan, *, warns: bool = True) -> None:
     """Check the existing outputs that have `create=True`, and create the missing ones.
 
-    The program's other input topics must exist. `warns` enables warnings about changed partitions or retention. Raise
-    ConfigError if a cleanup policy does not fit, and KafkaException if a request fails.
+    The program's input topics must exist, except for those that are created here. `warns` enables warnings about
+    changed partitions or retention. Raise ConfigError if a cleanup policy does not fit, and KafkaException if a request
+    fails.
     """
     check_outputs(cluster, plan, warns=warns)
     created = plan.created_outputs

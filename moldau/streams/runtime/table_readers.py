@@ -34,7 +34,7 @@ _PARTITIONS_S = 30.0  # how often global tables are checked for added partitions
 
 @dataclass(slots=True)
 class TableEnds:
-    """The table offsets that a stream's records before `stream_end` must wait for.
+    """The offsets that the tables must reach before a stream's records up to `stream_end` are joined.
 
     `offsets` are the tables' end offsets, looked up after those records were written. They are None until the lookup.
     """
@@ -91,7 +91,7 @@ class TableBarrier:
         self._offsets.close()
 
     def _look_up_ends(self) -> None:
-        """Look up the tables' end offsets for the held records that do not have them yet."""
+        """Look up the tables' end offsets, if any records are still waiting for that lookup."""
         unknown = [(place, ends) for place, held in self._held.items() for _, ends in held if ends.offsets is None]
         if not unknown or time.monotonic() < self._retry_s:
             return
@@ -151,7 +151,7 @@ class GlobalTableReader:
             self._engine.memory.enforce()
 
     def read(self, timeout_s: float = 0.0) -> None:
-        """Feed the next piece of the global tables' records to the engine, and tell it how far they were read."""
+        """Pass the next fetched records of the global tables to the engine, and report the offsets reached."""
         if not self._topics:
             return
         if not self._parts:
@@ -169,7 +169,8 @@ class GlobalTableReader:
                 )
         unread = {part[:2]: part.position for part in reversed(self._parts)}
         if self._checked_interruptions != self._reader.interruptions:
-            # Report no progress, so that joins wait until it is known that the topic has not lost any loaded rows.
+            # The connection was interrupted, so the topic may have lost rows that are already loaded. Report no
+            # progress, which makes joins wait until this has been checked.
             unread = dict.fromkeys(self._reader.positions, -1)
         self._engine.join_tables.reached_global({**self._reader.positions, **unread})
 

@@ -4,8 +4,8 @@ The sink stores a fingerprint of its last record. The fingerprint is compared wi
 and after a lost connection. If they differ, the sink fails at every start until the user sets its offsets.
 
 No comparison is possible if compaction or retention has removed the record, or if no fingerprint was stored, as in
-version 0.3 and earlier. The sink then continues. If its group has a lower offset, it only warns, because a crash looks
-the same as a restore.
+version 0.3 and earlier. The sink then continues. It warns if its consumer group's offset is lower than the stored
+offset. That is not an error, because it happens after a crash as well as after a restore.
 """
 
 from __future__ import annotations
@@ -104,8 +104,8 @@ class SinkHistoryCheck:
         last = last_records(last_messages)
         if self._is_supported and (places := self.unchecked & last.keys() & self._last_read.keys()):
             before = {place: self._last_read[place] for place in places}
-            # Fetch only offsets that this poll has passed. Other offsets may be beyond the log's end, and `advance`
-            # raises an error for them.
+            # Check a record only if this poll has returned a later offset. Otherwise the record may be beyond the log's
+            # end, and `advance` raises an error for that case.
             wanted: dict[PartitionKey, int] = {
                 place: record.offset for place, record in before.items() if record.offset < last[place].offset
             }
@@ -118,7 +118,10 @@ class SinkHistoryCheck:
         self._last_read |= last
 
     def advance(self, first: Mapping[PartitionKey, int], after: Offsets) -> None:
-        """Raise SinkLogWentBack if a poll starts before the expected offsets. Otherwise expect `after` next."""
+        """Raise SinkLogWentBack if a poll returns offsets that were already read.
+
+        `first` has the poll's first offsets. `after` has the offsets at which the next poll should start.
+        """
         for (topic, partition), offset in first.items():
             if offset < self._next_offsets.get(TopicPartition(topic, partition), 0):
                 raise SinkLogWentBack(f"{topic}-{partition} went back to offset {offset}")

@@ -51,19 +51,19 @@ _STAGING = "pg_temp.moldau_staging"
 _CHECK_DEFERRED = "SET CONSTRAINTS ALL IMMEDIATE;SET CONSTRAINTS ALL DEFERRED"
 _CANCEL_S = 5.0
 _DEFAULTS = {"fallback_application_name": "moldau", "client_encoding": "UTF8"}
-# Computes an interval's length in seconds as change capture does, with 30.4375 days per month. PostgreSQL's `epoch`
-# counts 30 days per month, so 37800 seconds are added for each month.
+# Computes an interval's length in seconds as the capture connector does, with 30.4375 days per month. PostgreSQL's
+# `epoch` counts 30 days per month, so 37800 seconds are added for each month.
 _SECONDS = "extract(epoch FROM {0}) + extract(month FROM {0}) * 37800"
 _LIMIT_LOCK_WAITS = "SELECT set_config('lock_timeout', '{}ms', true) WHERE current_setting('lock_timeout') = '0'"
-# Fix the output formats. The configured defaults could round floats, or print values in a form that another server
-# misreads.
+# Set the output formats explicitly. The configured defaults could round floats, or print values in a form that another
+# server misreads.
 _SNAPSHOT = """
 SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY;
 SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL extra_float_digits = 3
 """
-# Selects the current time, or the moment just before the oldest open transaction that began in the last two seconds.
-# Such a transaction may still write rows with its start time. Older transactions are ignored here, because the poller
-# fetches their rows separately once they end.
+# Selects the time up to which rows are safe to read, which is normally the current time. An open transaction may still
+# write rows that carry its start time. So if any began in the last two seconds, the result is just before the earliest
+# of these starts. Older transactions are ignored here, because the poller fetches their rows separately once they end.
 _CLOCK = """
 SELECT least(clock_timestamp(), min(xact_start) - interval '1 microsecond') FROM pg_stat_activity
 WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()
@@ -178,7 +178,11 @@ class PostgreSQL(Database):
             raise
 
     def find(self, name: TableName) -> SqlTable | None:
-        """Return the table's description with its traits and base types, or None if it does not exist."""
+        """Return a table's description, or None if the table does not exist.
+
+        The description includes the properties that restrict bulk writes, such as triggers, and the types that underlie
+        any domains.
+        """
         reflected = super().find(name)
         if reflected is None:
             return None
@@ -391,7 +395,7 @@ class PostgreSQL(Database):
         """Insert or update rows, in bulk if that gives the same result as writing them one by one."""
         traits, absent = table.traits, table.columns.keys() - set(columns)
         # INSERT checks constraints before it detects a duplicate key. It could therefore reject a row that omits some
-        # columns, even if that row already exists. Such rows need an UPDATE.
+        # columns, even if the existing row has values for them. Such rows need an UPDATE.
         is_partial = bool(absent & traits.required or (absent and (traits.has_checks or traits.row_by_row)))
         update_first = not _can_conflict(table, keys) or is_partial
         in_bulk = traits.can_stage and not traits.row_by_row and traits.comparable >= set(keys)

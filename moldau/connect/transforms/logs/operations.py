@@ -37,7 +37,8 @@ _RANKS = {
     severity.ERROR: 3,
     severity.CRITICAL: 4,
 }
-# These levels have the same severity as a more common level, but are not equal to it: "trace" is not "debug".
+# Comparisons keep these levels distinct, although each shares its severity with a more common level. For example,
+# "trace" has the severity debug, but does not equal "debug".
 _FINER_GRADES = {
     name: grade
     for grade in (
@@ -78,8 +79,9 @@ def as_text(value: Any) -> str | None:
 
 
 def is_true(value: Any) -> bool:
-    """Return a value's truth as in Python, but treat the text "false" as false, because logfmt and CSV have no
-    booleans.
+    """Return whether a value is true by Python's rules, except that the text "false" is false.
+
+    The exception is needed because logfmt and CSV have no booleans.
     """
     return bool(value) and not (type(value) is str and len(value) == 5 and value.lower() == "false")
 

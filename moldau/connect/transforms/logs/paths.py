@@ -67,14 +67,17 @@ def field_of(data: Any, name: str) -> Any:
 
 
 def field_or_parts(data: Any, name: str) -> Any:
-    """Return the field with a dotted name, or else a dict of its flattened subfields, or else None."""
+    """Return the field with a dotted name, or None if it is missing.
+
+    A flattened object is put together again: for `http`, the field `http.status` gives `{"status": ...}`.
+    """
     if (field := field_of(data, name)) is not None or type(data) is not dict:
         return field
     return parts_of(data, name) or None
 
 
 def part_names(fields: Iterable[Any], name: str) -> list[str]:
-    """Return the names of the fields that an object was flattened to."""
+    """Return the names of the flattened subfields of `name`, such as `http.status` for `http`."""
     prefix = f"{name}."
     return [part for part in fields if type(part) is str and part.startswith(prefix)]
 
@@ -82,13 +85,14 @@ def part_names(fields: Iterable[Any], name: str) -> list[str]:
 def moves_object(old: str, new: str, later_fields: Collection[str]) -> bool:
     """Return whether renaming `old` to `new` should also rename the flattened subfields of `old`.
 
-    They are not renamed if `new` lies inside `old`, or if a later step, such as a mask, still uses the old name.
+    The subfields keep their names if `new` is itself a subfield of `old`, as in renaming `user` to `user.name`. They
+    also keep them if a later transform, such as a mask, still uses the old name.
     """
     return old not in later_fields and not part_names([new, *later_fields], old)
 
 
 def parts_of(fields: dict[str, Any], name: str) -> dict[str, Any]:
-    """Return the flattened subfields of the object `name`, without that prefix. The object may be nested."""
+    """Return the flattened subfields of `name`, which may be nested. For `http`, `http.status` becomes `status`."""
     first, dot, rest = name.partition(".")
     nested = parts_of(fields[first], rest) if dot and type(fields.get(first)) is dict else None
     return nested or {part[len(name) + 1 :]: fields[part] for part in part_names(fields, name)}
@@ -117,7 +121,10 @@ def taken(fields: dict[str, Any], path: Path) -> tuple[dict[str, Any], Any]:
 
 
 def with_parts(exceptions: Sequence[str], is_chosen: Callable[[str], bool]) -> list[str]:
-    """Return the exception globs, plus `GLOB.*` for each that `is_chosen` selects, to cover flattened subfields."""
+    """Extend a list of globs so that it also matches flattened subfields.
+
+    For each glob that `is_chosen` accepts, such as `http`, the glob `http.*` is added.
+    """
     return [*exceptions, *(f"{glob}.*" for glob in exceptions if is_chosen(glob))]
 
 

@@ -1,8 +1,11 @@
-"""Follows a named value or a secret across the pieces of a split line, so that all of it is masked.
+"""Finds secrets and named values that continue from one record into the next, so that they are fully masked.
 
-Pieces are not marked, and a sink's transforms see them too. They are consecutive records with the same key, and all but
-the last are long. The end of each long text is therefore remembered, and searched again together with the next text. A
-task that starts in the middle of such a line does not know its beginning.
+A source splits a very long line into several records, called pieces. Nothing identifies a record as a piece, and a
+sink's transforms must recognize pieces too. They are consecutive records with the same key, and all but the last are
+long.
+
+The end of each long text is therefore remembered, and searched again together with the next text. A task that starts in
+the middle of a split line does not know the line's beginning.
 """
 
 from __future__ import annotations
@@ -13,8 +16,8 @@ from collections.abc import Callable, Hashable, Iterable
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.removal.assignments import Span, abridged
 
-# The minimum length in characters of any piece but the last. Pieces are longer than this, because record.max.bytes is
-# at least 8192 and lines are split in halves.
+# When a line is split into records, each record but the last has at least this many characters. This holds because
+# record.max.bytes is at least 8192 and lines are split in halves.
 SHORTEST_PIECE = 1024
 _SHORTEST_WITHOUT_BOUNDARY = 3500
 _BOUNDARIES = " \n\t,<>/"
@@ -37,9 +40,10 @@ class SplitLines:
         return bool(self.endings) and _stream(record) in self.endings
 
     def continued(self, record: Record, text: str, find: Callable[[str], Iterable[Span]]) -> list[Span]:
-        """Return the spans of `text` that `find` matches only when the previous piece of the line is put before it.
+        """Return the spans of `text` that continue a match from the previous record of a split line.
 
-        Also remember how `text` ends, for the next piece.
+        `find` is run on the end of the previous text followed by `text`. The end of `text` is remembered for the next
+        call.
         """
         before = self.endings.pop(_stream(record), "") if self.endings else ""
         if len(text) < SHORTEST_PIECE and self._is_in_key(before) and not _KEY_CONTINUES.match(text):

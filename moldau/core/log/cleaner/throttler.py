@@ -15,7 +15,7 @@ class CleanerThrottler:
     __slots__ = ("_bytes", "_clock", "_rate", "_sleep", "_started_ms")
 
     def __init__(self, bytes_per_second: float, clock: Clock, sleep: Callable[[float], None]) -> None:
-        """Set the rate, which is raised to at least one byte per second. `sleep` takes seconds."""
+        """Set the rate limit. The minimum is one byte per second. `sleep` takes seconds."""
         self._rate = max(bytes_per_second, 1.0)
         self._clock = clock
         self._sleep = sleep

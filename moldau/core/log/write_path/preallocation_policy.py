@@ -18,7 +18,8 @@ class PreallocationPolicy:
     """Starts and ends preallocation for the logs of one directory. All methods run on the loop."""
 
     def __init__(self, files: Files) -> None:
-        # Preallocate only if the `Files` implementation opts in, because some need every append to use `writev`.
+        # Preallocate only if the `Files` implementation opts in. Some implementations need every append to use
+        # `writev`.
         self._wanted = getattr(files, "makes_room", False)
         self._appends: dict[PartitionLog, int] = {}
         self._seen: dict[PartitionLog, int] = {}  # preallocated logs: end offset at the last check

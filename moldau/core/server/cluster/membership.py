@@ -125,15 +125,15 @@ class ClusterMembership:
         )
 
     def _is_unregistered(self) -> bool:
-        """Return whether this broker was unregistered. An image older than its registration does not count."""
+        """Return whether this broker was unregistered. Return False while the metadata predates its registration."""
         image = self._controller.image
         return image.offset >= self.lifecycle.epoch >= 0 and self._configs.broker.node_id not in image.brokers
 
     def _predecessor(self) -> int:
-        """Return the epoch of this broker's previous, dead process if it is still in an ISR with other brokers.
+        """Return the broker epoch of this node's previous process, which has died, or -1.
 
-        Otherwise return -1. A registered process that used one of our log directories must be dead, because we now hold
-        their locks.
+        The epoch is returned only if that process is still unfenced and in an ISR with other brokers. It is known to be
+        dead if it used one of our log directories, because we now hold their locks.
         """
         image = self._controller.image
         known = image.brokers.get(self._configs.broker.node_id)

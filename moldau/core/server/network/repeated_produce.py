@@ -109,7 +109,7 @@ class RepeatedProduce(DelayedSingleProduce):
         """
         ctx, endpoint, stop = self._ctx, self._endpoint, end - 3
         account = ctx.account
-        # Time this request for its tenant. The times sampled on the slower general path would overcharge it.
+        # Measure this request's time for the tenant. An estimate from the slower general path would be too high.
         began_ns = 0 if account is None else perf_counter_ns()
         read, template, at, pack_response, response_size, response_head = self._layout
         frame_size, api, correlation, common, index, size, more = read(view)

@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 class RequestHandling:
     """Builds the handlers' services, and keeps their settings and access rights current.
 
-    `stored` is the metadata on disk. Its ACLs apply until the committed image has caught up with it. This matters
-    because a controller accepts requests before it knows what is committed, and without ACLs it might allow everything.
+    `stored` is the metadata on disk. Its ACLs apply until the committed metadata is at least as new. A controller
+    accepts requests before it knows what is committed, and without ACLs it might allow everything.
     """
 
     def __init__(

@@ -33,7 +33,7 @@ EXIT_FAILED = 1
 
 POLL_S = 0.1  # poll interval while interrupting a start
 CONSOLE_STOP_TIMEOUT_S = 5.0
-NOTE_S = 0.5  # how often a supervised broker refreshes its note for the supervisor
+NOTE_S = 0.5  # how often a broker updates the details that its supervisor needs to fence it after a crash
 
 log = logging.getLogger("moldau.server")
 
@@ -180,7 +180,10 @@ async def _serve(configs: NodeConfig, report: Callable[[str], None] | None) -> i
 
 
 def _refresh_crash_note(broker: BrokerServer, report: Callable[[str], None], last: str | None) -> None:
-    """Keep the supervisor informed of what it needs to fence this broker after a crash."""
+    """Report this broker's epoch and the controller's address to the supervisor whenever they change.
+
+    The supervisor needs them to fence the broker after a crash.
+    """
     from moldau.core.server.process.crash_fencing import crash_note
 
     note = crash_note(broker.member.lifecycle.epoch, broker.member.other_controller)

@@ -131,7 +131,7 @@ class LeaderUploads:
                 continue
             if offsets[0] < manifest.tiered_at and self._awaits_removal(manifest):
                 return False
-            # Sync before uploading, so that a power loss cannot leave the local log without records that were uploaded.
+            # Sync before uploading. Otherwise a power loss could remove local records that are already in the bucket.
             if log.synced_offset < self._needed_offset(offsets[1]):
                 log.writer.request_sync(log)
                 return False
@@ -148,10 +148,11 @@ class LeaderUploads:
         return self._needed[1]
 
     def _awaits_removal(self, manifest: Manifest) -> bool:
-        """Return whether uploads must wait until the stream index is loaded and can show which streams were deleted.
+        """Return whether uploads must wait for the index of event streams to be loaded.
 
-        The events of streams that were deleted before the topic was tiered must not be uploaded. Raise RemoteError if
-        the cleaner has yet to remove such events.
+        An event stream may have been deleted before tiering was turned on. Its events must not be uploaded, and the
+        index shows whether there are such streams. Raise RemoteError if the log cleaner still has to remove their
+        events.
         """
         log, index = self._log, self._log.stream_index
         if not log.config.conditional or max(self.remote.cleaned_offset, log.start_offset) >= manifest.tiered_at:
@@ -165,8 +166,11 @@ class LeaderUploads:
     def _continued(self, stored: Manifest, claim: Claim) -> tuple[Manifest, Manifest | None]:
         """Check that the stored manifest matches the local log, and adopt it for this leader.
 
-        Return a pair: the adopted manifest, and the old manifest if a takeover has set it aside (otherwise None). Raise
-        RemoteError if the manifest and the log diverge without a takeover, or if offsets are missing between them.
+        If the two have diverged, raise RemoteError. An operator can override this with a takeover, which makes the
+        local log win and sets the stored manifest aside. Also raise RemoteError if offsets are missing between the
+        manifest and the log.
+
+        Return the adopted manifest, and the manifest that was set aside or None.
         """
         log, manifest, abandoned = self._log, stored, None
         is_takeover = stored.generation < claim.generation

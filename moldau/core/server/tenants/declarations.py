@@ -53,7 +53,7 @@ Serve = Callable[[Any], Any]
 # Called with the scope, the request and the next step. A step may respond by itself. In the next step's response, it
 # may modify only the structs that the mapping has copied.
 Step = Callable[[TenantScope, Any, Serve], Any]
-# Installs a fast path in a tenant's finished endpoint. It also gets the unmapped handler.
+# Installs a fast path in a tenant's endpoint. The last argument is the original handler, without name mapping.
 Tune = Callable[[ApiEndpoint, TenantView, Handler], None]
 
 NOT_FOR_TENANTS = "This request concerns the whole cluster and is not available to a tenant."
@@ -63,7 +63,8 @@ NOT_FOR_TENANTS = "This request concerns the whole cluster and is not available 
 class ApiMapping:
     """Describes how one API is served to tenants.
 
-    `request` and `response` hold each field's kind by its path. `undeclared` lists the paths that have no kind.
+    `request` and `response` say, by path, what kind of name each field holds, such as a user name. `undeclared` lists
+    the paths of the fields for which this is unknown.
     """
 
     api: ApiSpec
@@ -211,7 +212,7 @@ def mappers(key: int, version: int) -> tuple[MessageMapper | None, MessageMapper
 
 
 def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler: Handler) -> Handler:
-    """Wrap a handler so that it sees stored names, while the tenant's client sees its own names."""
+    """Wrap a handler so that it sees names with the tenant's prefix, while the client sees them without it."""
     api, response, inside, outside = mapping.api, mapping.api.response, mapping.inside, mapping.outside
     inward, outward = mappers(api.key, version)
     if not (inward or outward or inside or outside):

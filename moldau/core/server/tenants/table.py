@@ -1,4 +1,4 @@
-"""Keeps a dispatch table for each tenant, whose handlers map the tenant's names.
+"""Keeps a dispatch table for each tenant. Its handlers translate the tenant's names to stored names.
 
 A connection switches to its tenant's table at login, so connections without a tenant pay nothing for the mapping.
 
@@ -29,7 +29,7 @@ class TenantDispatchTable(DispatchTable):
         self.ready = {}
 
     def resolve(self, key: int, version: int) -> ApiEndpoint | None:
-        """Create and cache the tenant's mapped copy of an API endpoint. Return None if it is unsupported."""
+        """Create and cache an API endpoint that translates the tenant's names. Return None for an unsupported API."""
         shared = self._everybody.ready.get(key << 16 | version) or self._everybody.resolve(key, version)
         if shared is None:
             return None
@@ -70,7 +70,7 @@ class TenantTables:
         return table
 
     def update(self, tenants: Mapping[str, Tenant], before: Mapping[str, Tenant]) -> None:
-        """Apply changed tenants to their tables, and remove the fetch sessions of deleted tenants.
+        """Update the dispatch tables of changed tenants, and remove the fetch sessions of deleted tenants.
 
         A later tenant with the same name must not inherit those sessions.
         """

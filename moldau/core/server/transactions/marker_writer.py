@@ -101,7 +101,8 @@ class TxnMarkerWriter:
         topic, index = where
         partition = self._replicas.get(topic, index)
         if partition is None or partition.closed:
-            # A coordinator may load before this partition has a leader: only the metadata knows whether it exists.
+            # The coordinator may finish loading before this partition has a leader. So ask the metadata whether the
+            # partition exists.
             exists = self._image().partition(topic, index) is not None
             return completed(ErrorCode.NOT_LEADER_OR_FOLLOWER if exists else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         if topic_id not in (partition.topic_id, ZERO_UUID):
@@ -110,7 +111,8 @@ class TxnMarkerWriter:
         known = partition.log.producers.transactions.get(marker.producer_id)
         is_late = known is not None and known.first_offset >= 0 and marker.epoch <= known.epoch < EPOCH_MAX
         if marker.version >= TV2 and is_late:
-            # With KIP-890 each marker bumps the epoch (up to the maximum), so this one is from an earlier transaction.
+            # With KIP-890, a marker has a higher epoch than its transaction, unless the epoch is at its maximum. This
+            # marker's epoch is not higher, so it belongs to an earlier transaction.
             return completed(ErrorCode.INVALID_PRODUCER_EPOCH)
         producer = (marker.producer_id, marker.epoch)
         batch = build_marker(producer, marker.coordinator_epoch, self._clock.wall_ms(), commit=marker.commit)

@@ -74,15 +74,15 @@ class TableRows:
         self._results(_marked(self.aggregator.finish(rows, ignore_failure), ChangeKind.DELETE), None)
 
     def drop_expired(self, parts: pl.DataFrame) -> int:
-        """Count the records of `parts` as dropped, and return their number."""
+        """Count the records behind these partial aggregates as dropped, and return their number."""
         records, last = int(parts[RECORDS].sum()), parts.row(-1, named=True)
         self._policy.dropped[EXPIRED] += records
-        if last[OFFSET] is not None and last[OFFSET] >= 0:  # Parts in the older format have no offset.
+        if last[OFFSET] is not None and last[OFFSET] >= 0:  # The older format has no offset.
             self._policy.remember(EXPIRED, (self._policy.source.topic, last[PARTITION], last[OFFSET]))
         return records
 
     def combined(self, rows: pl.DataFrame, combine: Callable[[pl.DataFrame], pl.DataFrame]) -> pl.DataFrame:
-        """Merge panes into window rows with `combine`. Report and omit the groups for which it raises."""
+        """Merge the stored slices of each window with `combine`. Report and omit the groups for which it raises."""
         try:
             return combine(rows)
         except RECORD_ERRORS as error:

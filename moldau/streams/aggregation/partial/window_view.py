@@ -1,4 +1,7 @@
-"""Reads a table's state by window. The store holds panes (see `window_assignment`), which are merged into windows.
+"""Reads a table's state by window.
+
+The store holds panes. A pane is the aggregate of the records that belong to the same set of windows (see
+`window_assignment`). A window is read by merging its panes.
 
 Methods that return rows set WINDOW to the window's start. Where several panes contribute, a group has several rows,
 which `combine` merges. That is a separate step because it may run a user's function.
@@ -26,7 +29,7 @@ _ROWS_AT_ONCE = 1 << 18
 
 
 class WindowView:
-    """Reads a table in which each pane is a whole window, or which has no windows."""
+    """Reads a table whose windows do not overlap, or which has no windows. Each window is stored as one pane."""
 
     def __init__(self, store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> None:
         self._store = store
@@ -77,7 +80,7 @@ class WindowView:
             yield from self.slices(start) if self._store.is_spilled(start) else [self.window(start)]
 
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
-        """Return the rows of the groups and panes in `keys`, limited to the windows at `starts`."""
+        """Return the stored rows for `keys`, but only from the windows whose start is in `starts`."""
         return self._store.get(keys.filter(pl.col(WINDOW).is_in(starts)))
 
     def windows_of(self, panes: pl.Series) -> set[int]:
@@ -97,12 +100,12 @@ class WindowView:
             yield rows.with_columns(pl.lit(start, pl.Int64).alias(WINDOW)), last_group
 
     def unused_panes(self, since: int, before: int) -> list[int]:
-        """Return the panes that are no longer needed, among the windows that start in `[since, before)`."""
+        """Return the ids of the stored windows that start in `[since, before)` and are no longer retained."""
         return [pane for pane in self._stored(since, before) if not self._closings.is_kept(pane)]
 
 
 class HoppingView(WindowView):
-    """Reads a table with hopping windows, in which each window is the merge of several panes."""
+    """Reads a table with hopping windows. Each window is merged from panes, the slices that windows share."""
 
     def __init__(self, store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> None:
         super().__init__(store, aggregator, closings)
@@ -171,7 +174,10 @@ class HoppingView(WindowView):
         return rows.replace_column(rows.get_column_index(WINDOW), constant_column(WINDOW, start, pl.Int64, rows.height))
 
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
-        """Return the unmerged pane rows of the groups that `keys` affects, for each window in `starts`."""
+        """For each window in `starts`, return the rows of the groups that `keys` affects.
+
+        A group has one row for each pane (stored slice) of the window.
+        """
         group, frames = self._aggregator.group, [self._empty]
         first, last = pane_bounds(self._window, keys[WINDOW].to_numpy())
         groups = keys.select(group).unique()

@@ -70,7 +70,7 @@ logger = logging.getLogger("moldau.streams")
 ENTRY_BYTES = 100  # an entry's overhead besides its key and partial aggregates
 _BUFFERED_ROWS = 1 << 18
 _BUFFERED_VALUES = 1 << 15  # the row limit if an aggregate keeps a Python object per row
-_ROUNDS_AT_ONCE = 32  # Limits the records per key in one step with emit="record", which is slow.
+_ROUNDS_AT_ONCE = 32  # the maximum number of records per key in one step with emit="record", which is slow
 _KEY_TYPES = (FieldType.STR, FieldType.INT, FieldType.BYTES)  # types whose group value can be decoded from the key
 
 # The items are the key, encoded group values, start, end, partial aggregates, change kind and headers.
@@ -80,7 +80,7 @@ WindowResult = tuple[bytes, bytes, int, int, bytes, ChangeKind, bytes | None]
 class SortedRecords(NamedTuple):
     """A batch with the order that sorts its records by key and time.
 
-    `keys` and `groups` are indexed by the key numbers of `ordered`. `times` is already sorted.
+    `ordered` gives each distinct key a number, which is its index in `keys` and `groups`. `times` is already sorted.
     """
 
     batch: ColumnBatch
@@ -143,7 +143,7 @@ class DynamicWindows(ABC):
 
     @abstractmethod
     def _prepare(self, records: SortedRecords) -> Callable[[], None]:
-        """Aggregate records, and return a function that applies the result to the timelines.
+        """Aggregate records, and return a function that stores the result in each key's state.
 
         This step may raise, so it must not change the state.
         """
@@ -246,9 +246,10 @@ class DynamicWindows(ABC):
         return max(now_ms, self._retention.closed + self._END_OFFSET + 1, self._retention.horizon + 1)
 
     def _close_due(self, until: int, passed: int, now_ms: int, most: int) -> int:
-        """Close windows that end at or before `until`. Handle about `most` keys, and return the actual number.
+        """Close the windows that end at or before `until`, for about `most` keys. Return the number of keys.
 
-        Windows that end after `passed` close only because the input is idle, so they stay revisable.
+        `passed` is how far the records' own timestamps allow windows to close. Later windows close only because the
+        input is idle, so they are kept for corrections.
         """
         keys = self._close_timers.take(until, most)
         if closed := list(self._close(keys, until)):
@@ -271,7 +272,8 @@ class DynamicWindows(ABC):
         horizon = self._retention.horizon
         while self._close_due(horizon, horizon, 0, _BUFFERED_VALUES):  # Close all windows before deleting them.
             pass
-        if self._delete(1):  # Check that there is work, because `in_pieces` could report a backlog without any.
+        # Call `in_pieces` only if there is work. When time is up, it pauses the input even if nothing is left to do.
+        if self._delete(1):
             self._has_changed = True
             self._context.in_pieces(self._delete)
 
@@ -314,7 +316,8 @@ class DynamicWindows(ABC):
     def _take_singly(self, most: int) -> int:
         """Process queued records so that each gets its own early result. Return the number processed.
 
-        Each round takes one record per key, unless `_prepare` can itself emit a result per record.
+        The records are aggregated in passes of one record per key. One pass is enough if `_prepare` can itself emit a
+        result per record.
         """
         if not self._waiting:
             return 0
@@ -332,7 +335,7 @@ class DynamicWindows(ABC):
         return len(rounds)
 
     def _take_new(self) -> None:
-        """Aggregate the buffered rows, which may be single records or pre-aggregated session fragments."""
+        """Aggregate the buffered rows. A row is a single record, or a session fragment that the sender aggregated."""
         if not self._new:
             return
         frame, self._new = concat_rows(self._new), []
@@ -372,7 +375,7 @@ class DynamicWindows(ABC):
         )
 
     def _aggregate(self, batch: ColumnBatch) -> None:
-        """Add a batch to the timelines. A record that raises is reported, and the others are still added."""
+        """Add a batch to the keys' state. A record that causes an error is reported, and the others are still added."""
 
         def prepare(frame: pl.DataFrame) -> Callable[[], None]:
             return self._prepare(self._sorted(batch.having(frame)))

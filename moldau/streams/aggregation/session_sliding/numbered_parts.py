@@ -24,7 +24,8 @@ from moldau.streams.dsl.values.schema import FieldType
 ID = "\0id"
 Numbers = npt.NDArray[np.int64]
 
-_DIRECT_ROWS = 20_000  # Up to this total length, merging ranges directly is faster than sharing blocks.
+# If the ranges have at most this many rows in total, merging each directly is faster than using a segment tree.
+_DIRECT_ROWS = 20_000
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -164,7 +165,8 @@ class NumberedParts:
 def _blocks(numbers: Numbers, first: Numbers, after: Numbers) -> list[tuple[Numbers, Numbers]]:
     """Split the ranges `[first, after)` into aligned blocks whose sizes are powers of two.
 
-    For each height, return the `numbers` of the ranges and the indexes of their blocks. Block i starts at i << height.
+    Item h of the result describes the blocks of size 2**h. It holds the group number and the index of each block. The
+    block with the index i starts at i << h.
     """
     levels = []
     while len(numbers):

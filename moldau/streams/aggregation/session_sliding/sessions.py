@@ -7,8 +7,8 @@ An on-time record can therefore extend a closed session, for up to one session g
 retracted at once, and the corrected session is emitted when it closes. With `idle=None`, or if a later step needs final
 results, the operator avoids corrections by closing each session one gap later.
 
-Each entry of a key's timeline is one session. For a new key with a single session, creating the timeline is deferred
-until the end of the commit. In a backfill, most such sessions are closed and deleted by then.
+Each key has a timeline, the stored list of its sessions. For a new key with a single session, the timeline is not
+created until the end of the commit. In a backfill, most such sessions are closed and deleted by then.
 """
 
 from __future__ import annotations
@@ -66,8 +66,9 @@ class Sessions(DynamicWindows):
         self._backdated_ms = self._window.gap_ms - 1 if self._window.at_last_record else 0
         self._exact_times = self._window.exact_times
         self._long = LongSessions(self._what, self._parts, context.store, context.plan.layout)
-        # Per-record results can be computed in bulk, except with long sessions or user functions. These need a
-        # session's aggregates to be complete before the next record is added.
+        # Per-record results can usually be computed in bulk. That is not possible with user functions, or with
+        # aggregates that `LongSessions` stores, such as `collect`. Both need a session to be fully updated before the
+        # next record is added.
         self._prepares_singly = self._group.emits_each and not (self._long.is_used or self._what.calls_functions)
         self._defers_timelines = self._group.early_ms is None and not self._long.is_used
         self._deferred: dict[bytes, WindowResult] = {}  # open sessions without a timeline, by key
@@ -125,7 +126,7 @@ class Sessions(DynamicWindows):
         return partial(self._apply, changes, joins, list(deferred))
 
     def _joined(self, key: bytes, line: Timeline, sessions: list[Entry], joins: list[_Join]) -> list[Entry]:
-        """Return the sessions with each overlapping run replaced by one session. Record the merges in `joins`."""
+        """Merge the sessions that overlap, and return the new list. Record each merge in `joins`."""
         joined = [sessions[0]]
         members: list[Entry] = []
         for index, session in enumerate(sessions[1:], 1):
@@ -157,7 +158,8 @@ class Sessions(DynamicWindows):
     def _prepare_singly(self, records: SortedRecords) -> Callable[[], None]:
         """Compute the state of the session after each record. Return a function that stores and emits these versions.
 
-        Each version of a session is the merge of a prefix of a growing list of partial aggregates.
+        Each session has a list of partial aggregates, which grows with every record. A version is computed by merging
+        the items that the list had at that point.
         """
         times, numbers = records.times.tolist(), records.ordered.numbers.tolist()
         parts = self._partial(records, np.ones(len(times), np.bool_))
@@ -186,7 +188,7 @@ class Sessions(DynamicWindows):
         return partial(self._apply_singly, joins)
 
     def _apply_singly(self, joins: list[_Join]) -> None:
-        """Put each prepared session into its timeline, and emit it as an early result."""
+        """Add each prepared session to its key's state, and emit it as an early result."""
         for key, line, session, members in joins:
             for member in members:
                 self._absorb(key, line, session, member)
@@ -197,7 +199,7 @@ class Sessions(DynamicWindows):
             self._publish(key, line, session, EMITTED_EARLY)
 
     def _apply(self, changes: list[_Change], joins: list[_Join], deferred: list[WindowResult]) -> None:
-        """Put prepared sessions into their timelines, and set the timers for closing and early results."""
+        """Add the prepared sessions to their keys' state, and set the timers for closing and early results."""
         self._deferred = {result[0]: result for result in deferred}
         self._close_timers.added += map(_end_and_key, deferred)
         for key, line, session, members in joins:
@@ -220,7 +222,8 @@ class Sessions(DynamicWindows):
     def _absorb(self, key: bytes, line: Timeline, session: Entry, member: Entry) -> None:
         """Account for the earlier results of `member`, which is being merged into `session`.
 
-        A closed result is retracted now. An early result is retracted when `session` is next emitted.
+        If `member` was emitted as closed, that result is retracted now. An early result is retracted when `session` is
+        next emitted.
         """
         session.revision = max(session.revision, member.revision + (member.emitted == CLOSED))
         session.replaces += member.replaces
@@ -294,11 +297,11 @@ class Sessions(DynamicWindows):
         ]
 
     def _aggregates(self, parts: Sequence[bytes]) -> pl.DataFrame:
-        """Compute the final aggregate values from encoded session snapshots."""
+        """Compute the final aggregate values from the encoded states of sessions."""
         return self._long.finish(parts)
 
     def _create_timelines(self) -> None:
-        """Give a timeline to each deferred session that has to be kept."""
+        """Create the stored state of new keys whose only session is still needed at the end of the commit."""
         create, horizon = self._timelines.create, self._retention.horizon
         for key, group, start, end, parts, _, _ in self._deferred.values():
             create(key, Timeline([Entry(end, start, parts)], end, group))
@@ -309,7 +312,7 @@ class Sessions(DynamicWindows):
         self._deferred, self._deferred_closed = {}, []
 
     def _delete(self, most: int) -> int:
-        self._create_timelines()  # Done here because every commit calls this after updating the horizon.
+        self._create_timelines()  # Every commit calls `_delete` once it is known which sessions have expired.
         return super()._delete(most) + (self._long.delete(self._retention.horizon, most) if self._long.is_used else 0)
 
 

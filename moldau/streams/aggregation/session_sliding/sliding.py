@@ -1,6 +1,7 @@
 """The operator for sliding windows.
 
-A key's timeline holds partial aggregates per timestamp. A window is computed from them when it is emitted.
+Each key has a timeline: a list of entries, each with the partial aggregates of one timestamp. A window is computed from
+these entries when it is emitted.
 
 A window is identified by its end, which is inclusive. A record with timestamp t belongs to the windows that end from t
 to t + size. A window is emitted wherever the content changes: at t, and at t + size + 1 if that window is not empty. If
@@ -48,7 +49,7 @@ class SlidingWindows(DynamicWindows):
         return times + self._size_ms <= self._retention.horizon
 
     def _prepare(self, records: SortedRecords) -> Callable[[], None]:
-        """Aggregate the records by key and timestamp, and return a function that adds them to the timelines."""
+        """Aggregate the records by key and timestamp, and return a function that adds them to each key's state."""
         times, stream_times = records.times, records.column(STREAM_TIME)
         since = np.maximum(np.maximum(times, stream_times - self._group.grace_ms), self._retention.horizon + 1)
         is_new_key = records.is_new_key
@@ -57,7 +58,7 @@ class SlidingWindows(DynamicWindows):
         return partial(self._apply, records, entries, [*np.flatnonzero(is_new_key[is_first]).tolist(), len(entries)])
 
     def _apply(self, records: SortedRecords, entries: list[Entry], bounds: list[int]) -> None:
-        """Add entries to the timelines, queue any immediate results, and set timers.
+        """Add partial aggregates (`entries`) to each key's state, queue any immediate results, and set timers.
 
         `bounds` holds the index at which each key's entries start, followed by the total number of entries.
         """

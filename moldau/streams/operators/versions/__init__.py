@@ -1,1 +1,1 @@
-"""The operators that compute every version of a derived table's rows, for a lookup. See `dsl/row_versions.py`."""
+"""Computes every version of a derived table's rows, so that joins can look them up. See `dsl/row_versions.py`."""

@@ -40,7 +40,7 @@ def filtered(node: Node, condition: exp.Expr) -> Node:
 
 
 def _precedes(condition: exp.Expr, node: Node) -> bool:
-    """Return whether pushing `condition` down into `node` was useless, because it passed only stateless steps."""
+    """Return whether `condition` was pushed down into `node` past stateless steps only, which saves nothing."""
     while isinstance(node, Filter | Computation):
         if isinstance(node, Filter) and node.condition is condition:
             return not isinstance(node.input, Over) or node.input.limit is None

@@ -49,9 +49,10 @@ SELECT root, c.oid, relfilenode, links, nspname, relname, was_attached, relpersi
        ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND atthasmissing)
 FROM tree JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace WHERE kind <> 'p'
 """
-# This query returns an identifier for each way in which a table belongs to the publication. The identifier changes if
-# the table is removed and added again, or if its row filter or column list changes. If the connector has replaced FOR
-# ALL TABLES by a list, the listed tables also keep their earlier identifier.
+# A table can be in a publication in several ways, for example by name or through FOR ALL TABLES. This query returns an
+# identifier for each way. The identifier changes if the table is removed and added again, or if its row filter or
+# column list changes. If the connector has replaced FOR ALL TABLES by a list, the listed tables also keep the
+# identifier from FOR ALL TABLES.
 _MEMBERSHIPS = """
 WITH RECURSIVE above(root, oid, links) AS (
     SELECT oid, oid, '' FROM pg_class WHERE oid = ANY(%(oids)s::oid[])
@@ -94,12 +95,12 @@ SELECT whole, e.oid, e.xmin::text::bigint FROM parts JOIN pg_enum e ON enumtypid
 
 
 class ColumnState(msgspec.Struct, array_like=True, frozen=True):
-    """A column that the stream sends. A rename keeps its number, and no other column ever gets that number."""
+    """A column that the replication stream sends. Its number survives a rename, and is never reused."""
 
     number: int
     name: str
     type_oid: int
-    is_selected: bool  # whether the column lists select the column, or it is part of the key
+    is_selected: bool  # whether the column passes the include and exclude lists, or is part of the key
 
 
 class Shape(msgspec.Struct, array_like=True, frozen=True):

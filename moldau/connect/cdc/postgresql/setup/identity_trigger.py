@@ -1,4 +1,4 @@
-"""Manages the event trigger that keeps tables without a key writable under a publication FOR ALL TABLES.
+"""Manages an event trigger that keeps keyless tables writable when all tables are published.
 
 The trigger gives such tables REPLICA IDENTITY FULL. Polling would be too late, because a migration may create and
 update a table in one transaction, or while the connector is stopped. A publication with a list of tables needs no

@@ -65,8 +65,8 @@ class Widening:
                 break
             cause = f"the column {column} of the table {table.name} is GENERATED ALWAYS, so it cannot be updated"
             table = self._tables.evolved(table, cause, alterations.allow_identity_updates(table, column))
-        # Without schema evolution, leave the column alone. Updates still work, and a failing insert reports the
-        # statement to run.
+        # Without schema evolution, leave the column alone. Updates still work. If an insert fails, its error tells the
+        # user which statement to run.
         while options.evolves and options.insert_mode != "update" and (column := self._dropped(table, records, keys)):
             cause = f"the column {column} of the table {table.name} cannot be null, but its source lacks it"
             table = self._tables.evolved(table, cause, alterations.allow_null(table, column))
@@ -109,8 +109,8 @@ class Widening:
             known = [of_record[field] for of_record in schemas if field in of_record]
             is_stricter = column in table.traits.not_null and (not known or any(schema.optional for schema in known))
             has_null = is_stricter and any(row.get(field, 0) is None for row in rows)
-            # Try the write anyway, because a trigger may replace the NULL. If the write fails, the error has the
-            # statement to run.
+            # Try the write anyway, because a trigger may replace the NULL. If the write fails, its error tells the user
+            # which statement to run.
             is_left = table.traits.has_triggers and not self._options.evolves and self._db.family == "postgresql"
             if has_null and not is_left and column not in self._db.primary_key(table.name):
                 cause = f"{subject} cannot be null, but its source can"
@@ -165,8 +165,8 @@ class Widening:
         if schema.type != "string" or schema.name is not None:
             return None
         texts = (value for value in values if isinstance(value, str))
-        # MySQL strips trailing spaces from CHAR values, which earlier releases accepted. For compatibility, an upgraded
-        # sink without schema evolution still accepts this.
+        # MySQL strips trailing spaces from CHAR values. Earlier releases accepted that loss. A sink that was upgraded
+        # from such a release still accepts it, unless schema evolution is on.
         keeps_spaces = self._options.evolves or self._options.is_new
         if declared.startswith("char(") and keeps_spaces and any(text.endswith(" ") for text in texts):
             return sa.String(self._length(table, column))

@@ -162,8 +162,8 @@ class SnapshotTables:
     def _has_heirs(self, table: SqlTable) -> bool:
         """Return whether a PostgreSQL table has inheritance children, which a DELETE must not touch.
 
-        Triggers or rules may route the table's own rows to its children. In that case, only children that are
-        themselves copies of captured tables count.
+        If the table has triggers or rules, they may route its own rows to its children, and a DELETE must reach those
+        rows. A child then counts only if it mirrors a source table of its own.
         """
         if self._db.family != "postgresql":
             return False

@@ -55,7 +55,8 @@ class ConsumerGroup:
     target_epoch: TargetEpoch = FIRST_TARGET
     regexes: dict[str, ResolvedRegex] = field(default_factory=dict)
     instances: dict[str, str] = field(default_factory=dict)  # instance id -> member id
-    owners: dict[tuple[bytes, int], str] = field(default_factory=dict)  # assigned or unrevoked partition -> member id
+    # The member id by partition. A member owns a partition until it has revoked it.
+    owners: dict[tuple[bytes, int], str] = field(default_factory=dict)
     # Whether the log has a TOPICS record, which only Kafka up to 4.0 writes. It is deleted at the next group epoch.
     has_topics_record: bool = False
     # The topics that `topics_hash` was last compared with. Not persisted.

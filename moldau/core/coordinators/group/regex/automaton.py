@@ -199,7 +199,7 @@ class _DfaBuilder:
         return self._open(reached, self._always)
 
     def _open(self, reached: int, passable: int) -> int:
-        """Return the epsilon closure of the NFA states `reached`, following only the `passable` forks."""
+        """Return the epsilon closure of the NFA states `reached`, passing only through the states in `passable`."""
         waiting = reached & passable
         while waiting:
             fork = waiting & -waiting

@@ -1,4 +1,4 @@
-"""Incremental fetch sessions (KIP-227): opens, continues and closes them, and parks their fetches.
+"""Opens, continues and closes incremental fetch sessions (KIP-227), and serves their fetches.
 
 Only the "due" partitions are read: those that the request names or that have changed. Unchanged results are omitted, so
 an idle partition costs nothing, however large the session. The sessions themselves are in
@@ -42,10 +42,10 @@ from moldau.core.server.handlers.common.fetch_reader import (
 # A response to a follower waits up to this many loop iterations (tens of microseconds each) for more records.
 GATHERING_TURNS = 8
 ALONE_MAX = 4  # Stop waiting after this many waits in a row that brought no more records.
-# Try waiting again after this many responses. The number is odd, so that with records arriving in pairs, the attempt
-# does not always fall on the second record.
+# A session that has stopped waiting tries it again after this many responses. The number is odd because records may
+# arrive in pairs. With an even number, every try could fall on the second record of a pair, and gain nothing.
 ALONE_TRIES = 31
-WEIGHT_DUE = 200  # bytes of memory that one due partition of a waiting request takes
+WEIGHT_DUE = 200  # bytes of memory that a waiting request needs for each partition to be read
 
 
 def fetch_in_session(ctx: RequestContext, request: FetchRequest, version: int) -> Any:
@@ -126,7 +126,7 @@ class IncrementalFetchReader:
     def look(self) -> None:
         """Read the session's changed or requested partitions, and set `enough` if no wait is needed."""
         session, reading, answers = self.session, self.reading, self.answers
-        # A different follower id or an invalid size limit affects every partition, so all become due.
+        # A different follower id or an invalid size limit affects every partition, so all must be read.
         if reading.follower != session.follower or reading.request.max_bytes < 0:
             session.due = dict.fromkeys(session.partitions.values())
         unknown: list[tuple[SessionPartition, PartitionData]] = []
@@ -152,7 +152,8 @@ class IncrementalFetchReader:
         answers += unknown
         if reading.syncing:
             reading.wait_for_sync()
-        # Record the offset later from the session, because the follower will not send it again.
+        # The follower's offset could not be recorded yet, and the follower will not send it again. It is taken from the
+        # session later.
         if reading.offset_unrecorded:
             session.invalidate_offsets()
         self.enough = failed or reading.size >= reading.bytes_min or len(unknown) == len(session.partitions)
