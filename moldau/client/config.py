@@ -329,7 +329,8 @@ def invalid_client_settings(settings: Mapping[str, str]) -> dict[str, str]:
         try:
             Producer({name: value, **_QUIET})
         except KafkaException as error:
-            # "Failed to create" means that a related setting is missing. That is expected when each is tested alone.
+            # "Failed to create" means that a related setting is missing. That is expected, because each setting is
+            # tested alone.
             if not error.args[0].str().startswith("Failed to create"):
                 problems[name] = error.args[0].str()
         except (TypeError, ValueError) as error:

@@ -29,10 +29,10 @@ class InexactRow(list[Any]):
 
 
 def header_form(value: Any) -> Any:
-    """Return a field's value in the form that the `moldau.texts` header uses to identify it.
+    """Return the form in which the `moldau.texts` header stores a record's value.
 
-    Converters encode dates and array elements in different ways. A date therefore becomes ISO text, and an array
-    becomes its length.
+    The form must be the same with every converter, but converters encode dates and array elements in different ways. A
+    date is therefore stored as ISO text, and an array as its length.
     """
     if isinstance(value, list):
         return len(value)

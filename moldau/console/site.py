@@ -61,7 +61,7 @@ class ConsoleOptions:
     def for_tenant(self, tenant: str) -> ConsoleOptions:
         """Return the options with only the services of `tenant`.
 
-        A service without authentication would otherwise show everything to every tenant's administrator.
+        The services of other tenants must be hidden here, because a service may have no authentication of its own.
         """
         if not tenant:
             return self

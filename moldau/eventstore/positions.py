@@ -19,7 +19,10 @@ CHECKSUM_LENGTH = 4
 
 
 def id_checksum(id: str) -> str:
-    """Return the checksum of a write's id, which distinguishes writes that get the same offset after a data loss."""
+    """Return the checksum of a write's id.
+
+    After a data loss, another write can get the same offset. The checksum tells the two writes apart.
+    """
     return f"{zlib.crc32(id.encode()) & 0xFFFF:04x}"
 
 
@@ -72,9 +75,9 @@ class Anchor(NamedTuple):
 
 
 def newer(one: Anchor | None, other: Anchor) -> Anchor:
-    """Return the anchor with the higher offset.
+    """Return the anchor (a record's offset and checksum) with the higher offset.
 
-    Only that anchor needs checking, because a log always loses its newest records first.
+    A log always loses its newest records first. So if the newer record still exists, the older one was not lost either.
     """
     return one if one is not None and one.offset > other.offset else other
 

@@ -1,4 +1,7 @@
-"""Builds the report for `moldau status` inside `moldau up`, from each part's process state and its own report."""
+"""Builds the report for `moldau status`. This code runs inside `moldau up`.
+
+A *part* is a process that `moldau up` runs. Its row combines the state of the process with the status that it reports.
+"""
 
 from __future__ import annotations
 
@@ -77,7 +80,7 @@ async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
 
 
 def _process_summary(part: SupervisedPart) -> PartSummary:
-    """Return a part's status row, based only on the state of its process."""
+    """Return the status row of a supervised process, without the status that the process itself reports."""
     # Do not show a worker as starting while it waits for its connectors, because each connector has its own row.
     is_starting = part.state is PartState.RUNNING and part.waits_for and part.spec.kind is not PartKind.CONNECT
     state = PartState.STARTING if is_starting else part.state

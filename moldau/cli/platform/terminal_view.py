@@ -1,4 +1,4 @@
-"""The output of `moldau up` in a terminal: a live table of the parts, below their most recent lines."""
+"""Draws the output of `moldau up` in a terminal: recent log lines, and below them a live table of its processes."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class StatusRow(NamedTuple):
 
 
 class TerminalView:
-    """A live table of a platform's parts. `write` only buffers lines, and `refresh` draws them and the table."""
+    """A live table of the processes of `moldau up`. `write` buffers lines, and `refresh` draws them and the table."""
 
     def __init__(self, console: Console | None = None) -> None:
         self._console = console or Console(highlight=False)
@@ -88,7 +88,7 @@ class TerminalView:
 
 
 def status_rows(supervisor: PlatformSupervisor, graph: PipelineGraph) -> Iterator[StatusRow]:
-    """Yield the rows of the live table: the parts, a worker's connectors, and the topics that they use."""
+    """Yield the rows of the live table: the processes, a worker's connectors, and the topics that they use."""
     nodes = {node.id: node for node in graph.nodes}
     own_ids = set()
     for part in supervisor.parts.values():

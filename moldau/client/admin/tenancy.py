@@ -17,10 +17,11 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 def own_tenant(brokers: BrokerPool) -> str:
     """Return the tenant of the logged-in user, or an empty string if the user has none.
 
-    A tenant's user sees exactly one tenant in the list of tenants, but so does an administrator of a cluster that has
-    only one. To tell them apart, the function reads that tenant's id. A tenant's user either is denied access, or gets
-    an id equal to the cluster id that the broker reports to this user. Raise Unreachable or LoginFailed if the broker
-    cannot be asked.
+    The list of tenants alone is not enough. A tenant's user sees exactly one tenant in it, and so does the
+    administrator of a cluster with one tenant. The function therefore asks for that tenant's id. The user belongs to
+    the tenant if access is denied, or if the tenant's id equals the cluster id that the broker reports to this user.
+
+    Raise Unreachable or LoginFailed if the broker cannot be asked.
     """
     names = visible_tenants(brokers)
     if names is None or len(names) != 1:

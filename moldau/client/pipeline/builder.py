@@ -276,8 +276,8 @@ class _GraphBuilder:
     def _service(self, node: PipelineNode) -> None:
         """Add the node of a supervised service.
 
-        If the service's consumer group has neither members nor offsets, the node gets a waiting input, so that it is
-        eventually reported as blocked.
+        If the service's consumer group has neither members nor offsets, a placeholder for unread input is added. The
+        health check then reports the service as blocked after a while.
         """
         if group := self._sample.groups.get(node.group or ""):
             node = self._group_reads(node, group)
@@ -316,8 +316,8 @@ class _GraphBuilder:
     def _dead_letters(self, node: PipelineNode, group: GroupDescription) -> None:
         """Add an edge from a share group's node to its dead-letter topic, if it has one."""
         if topic := (group.share_configs or {}).get(DEAD_LETTER_TOPIC, "").strip():
-            # The config of a tenant's group names the topic without the tenant's prefix, but an operator sees it with
-            # the prefix.
+            # A tenant's group config has the topic name without the tenant prefix. A cluster administrator sees topic
+            # names with the prefix.
             owner, separator, _ = group.name.partition(NAME_SEPARATOR)
             prefixed = owner + separator + topic
             self._writes(node, prefixed if separator and prefixed in self._topics else topic, None, dead_letter=True)
@@ -349,7 +349,8 @@ class _GraphBuilder:
             records = sum(ends.values()) if len(ends) == count else None
             owner = node_id(NodeKind.TOPIC, name)
             rate = self._rate_of(owner, None if records is None else self._passed(owner, ends))
-            if "READ" not in topic.may or not self._sample.passed:  # the rate is then based on offsets
+            # No record counts are available, so the rate includes transaction markers.
+            if "READ" not in topic.may or not self._sample.passed:
                 rate = _without_markers(rate, _total(self._written.get(name, [None])), count)
             state = NodeState.RUNNING if has_leaders else NodeState.FAILED
             detail = count_text(count, "partition")
@@ -436,7 +437,7 @@ class _GraphBuilder:
     def _passed(self, owner: str, offsets: Mapping[PartitionKey, int]) -> int:
         """Return a running total of the records written or consumed up to `offsets`, for computing a rate.
 
-        The offsets are also added to `metered`, the offsets for which the sampler counts records.
+        Also add the offsets to `metered`, so that the sampler counts the records up to them.
         """
         self.metered.update(((owner, key), offset) for key, offset in offsets.items())
         return sum(self._sample.passed.get((owner, key), offset) for key, offset in offsets.items())

@@ -74,8 +74,8 @@ class HealthTracker:
     def _assess(self, node: PipelineNode, now_ms: int) -> PartHealth:
         """Update a node's history with the current sample, and return the node's health."""
         counters = node.progress.rejections
-        # Rejections in the very first sample may be days old, so they only set the baseline. If a node appears in a
-        # later sample, all its rejections are recent and count as new.
+        # Rejected records that the tracker's first sample reports may be days old, so they do not count as new. A node
+        # that first appears in a later sample has just started, so all its rejected records count as new.
         history = self._histories.setdefault(node.id, _History({} if self._has_sample else dict(counters)))
         for counter, count in counters.items():
             if count > history.counters.get(counter, 0):
@@ -147,7 +147,7 @@ class HealthTracker:
 
 
 def _waiting_inputs(node: PipelineNode) -> list[WaitingInput]:
-    """Return the inputs that a node must make progress on to avoid being reported as blocked.
+    """Return the inputs that wait for a node. If it makes no progress on them, it is reported as blocked.
 
     For a process that is down, a placeholder input is added, so that the node is reported even without lag.
     """

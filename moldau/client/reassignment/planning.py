@@ -55,8 +55,9 @@ class ClusterLayout:
     ) -> Plan:
         """Plan replica moves for `topics`, or for all topics.
 
-        Brokers that are in `without` or down lose their replicas. With `only_drains`, only the replicas on the brokers
-        in `without` move. Raise NotFound for an unknown topic or broker, and PlacementImpossible if no plan exists.
+        Replicas move off the brokers in `without`, and off brokers that are down. With `only_drains`, only the replicas
+        on the brokers in `without` move. Raise NotFound for an unknown topic or broker, and PlacementImpossible if no
+        plan exists.
         """
         if missing := set(topics).difference(topic.name for topic in self.state.topics):
             raise NotFound(f"topic {min(missing)} does not exist")

@@ -1,4 +1,7 @@
-"""Limits how often a table is read again, for causes that can recur with every change, such as cascades."""
+"""Limits how often a capture connector takes a new snapshot of a table.
+
+Some reasons for a snapshot, such as cascading deletes, can recur with every change.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ class PacedRereads:
 
     @property
     def position(self) -> Position:
-        """The waiting tables, as an entry that the connector adds to each position that it stores."""
+        """The tables that wait to be read again, as an entry for the connector's stored offset."""
         return {self._field: pack(sorted(self.waiting))} if self.waiting else {}
 
     def take_due(self, *, at_once: bool = False) -> list[TableId]:

@@ -32,7 +32,7 @@ _CHECKED_TYPES: dict[type, Any] = {
     str: str | None,
 }
 _SKIPPED_BATCHES = 50  # After the row reader fails, it is not used for this many batches.
-# Every Nth record is sampled. N is prime, so that the sample covers kinds of records that alternate.
+# Every Nth record is sampled. N is prime, so that a repeating pattern of records does not bias the sample.
 _SAMPLE_STEP = 101
 _SHAPES_MAX = 100  # Limits the cached row decoders. Each set of field names needs its own class, which is never freed.
 _SCHEMA_CACHE_SIZE = 1000  # The cache is bounded because a source may create a new schema for each record.
@@ -212,7 +212,10 @@ class _RowReader:
         self._passes = 0  # how many more batches to skip after a failure
 
     def read(self, contents: Sequence[bytes | None], exact: bool) -> Rows | None:
-        """Return the batch as rows, or None if that fails. After a failure, the next batches are not tried."""
+        """Decode a batch of JSON objects into rows, or return None if this fast path fails.
+
+        After a failure, the next `_SKIPPED_BATCHES` calls return None without trying.
+        """
         if self._passes:
             self._passes -= 1
             return None

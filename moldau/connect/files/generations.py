@@ -1,7 +1,8 @@
 """Keeps the read position of each file generation, and checks whether a file holds a given generation.
 
-A generation is one file's content from its first byte on: a rename does not end it, a truncation does. Its name is
-`device-inode-headlength-headcrc`, fixed when its first line is read, plus `-N` if that name was already taken.
+A *generation* is the content that was written to a file since the file was created or last truncated. A renamed file
+therefore keeps its generation. A generation gets its name when its first line is read:
+`device-inode-headlength-headcrc`, plus `-N` if that name is already taken. The *head* is the file's first bytes.
 """
 
 from __future__ import annotations
@@ -29,15 +30,15 @@ class ReadHistory(NamedTuple):
     """
 
     positions: Mapping[str, FilePosition]
-    closed: Collection[str] = ()  # the generations for which no loss is reported if their file is missing
+    closed: Collection[str] = ()  # generations whose file may be missing without a warning about lost lines
     ran_ms: int | None = None  # the time of the last known run; files rotated after it are read
-    checksums: ContentChecksums | None = None  # only for data files, which may be rewritten in any row
+    checksums: ContentChecksums | None = None  # only for data files, in which any row may be rewritten
     births: dict[str, int] | None = None  # the birth time of each generation's original file
     modified_ms: dict[str, int] | None = None  # the file's modification time at the first read
 
 
 class FileGenerations:
-    """Keeps the read position of each generation, and recognizes the files that hold it.
+    """Keeps the read position of each generation: a file's content since its creation or last truncation.
 
     For each log, only the `most` generations that were read last are kept.
     """
@@ -60,7 +61,7 @@ class FileGenerations:
         self.closed.update(history.closed)
 
     def new_name(self, file_id: FileId, head: bytes) -> str:
-        """Return an unused name for a new generation, built from the file's id and its first bytes."""
+        """Return an unused name for the content of a new or truncated file, built from its id and first bytes."""
         first = name = f"{file_id[0]:x}-{file_id[1]:x}-{len(head)}-{zlib.crc32(head):08x}"
         number = 0
         while name in self.positions:  # a truncated file can begin with the same header again
@@ -69,30 +70,31 @@ class FileGenerations:
         return name
 
     def birth_of(self, file: int | str) -> int | None:
-        """Return the birth time of a descriptor or a path in microseconds, if it is known."""
+        """Return a file's creation time in microseconds, if it is known. `file` is a descriptor or a path."""
         return None if self._births is None else birth_time_us(file)
 
     def note_birth(self, generation: str, handle: int) -> None:
-        """Remember the birth time of the file in which a generation began."""
+        """Remember the creation time of the open file from which `generation` is first read."""
         if self._births is not None and (birth_us := birth_time_us(handle)) is not None:
             self._births[generation] = birth_us
 
     def has_reused_inode(self, generation: str, file: int | str) -> bool:
-        """Return whether a file is not a generation's original file, although it has the same inode.
+        """Return whether `file` is a new file that reuses the inode from which `generation` was read.
 
-        The birth times decide. Return False if the file's birth time is not available.
+        This compares creation times. Return False if the file's creation time is not available.
         """
         if self._births is None or (birth_us := birth_time_us(file)) is None:
             return False
         if generation in self._births:
             return birth_us != self._births[generation]
-        return birth_us // 1000 > self.positions[generation].seen_ms  # older offsets have no birth time
+        return birth_us // 1000 > self.positions[generation].seen_ms  # older stored offsets lack the creation time
 
     def was_truncated(self, generation: str, path: str, file_id: FileId, *, surely: bool = False) -> bool:
         """Return whether the log at `path` was truncated in place after `generation` was read from it.
 
-        The truncation is certain if a later generation began in the same inode. It is likely if a later generation was
-        written after the last read. `surely` accepts only the certain case.
+        A generation is a file's content since its creation or last truncation. If a newer generation of this log has
+        the same inode, the file was certainly truncated. If a newer generation was only written after the last read, it
+        was probably truncated. With `surely`, only the certain case counts.
         """
         times, position = self.modified_ms, self.positions[generation]
         if path != position.key or generation not in times or file_id != inode_of(generation):
@@ -102,19 +104,22 @@ class FileGenerations:
         return is_evident and not self.has_reused_inode(generation, path)
 
     def of_inode(self, file_id: FileId) -> list[str]:
-        """Return the generations that began in this inode, newest first."""
+        """Return the generations (contents between truncations) that were first read from this inode, newest first."""
         return list(reversed(self._by_inode.get(f"{file_id[0]:x}-{file_id[1]:x}", {})))
 
     def is_in(self, generation: str, handle: int) -> bool:
-        """Return whether an open file holds a generation: its first bytes and the last line read must match."""
+        """Return whether an open file has the content that was read under the name `generation`.
+
+        The first bytes and the last line that was read must match.
+        """
         position = self.positions.get(generation)
         return position is not None and self.matches(generation, position, handle)
 
     def held_by(self, generations: Iterable[str], handle: int) -> list[str]:
-        """Return the generations among `generations` that an open file holds.
+        """Return the `generations` (file contents that were read earlier) that match an open file.
 
-        The last lines of the generations are checked in the order of their offsets, so that a gzip file is decompressed
-        only once to rule out mismatches.
+        Each generation's last line is looked up in the file. The lookups are sorted by offset, so that one pass through
+        a gzip file is enough for them.
         """
         head = self.files.pread(handle, HEAD_BYTES, 0)
         alike = {name: self.positions[name] for name in generations if has_head(name, head)}
@@ -145,8 +150,8 @@ class FileGenerations:
         stat = self.files.fstat(handle)
         if generation in self.closed and generation != next(reversed(self.by_key[position.key])):
             with suppress(OSError):
-                # The current file never matches an older, closed generation. An export that goes back to earlier
-                # content must be read again.
+                # If the file at the original path is rewritten with content that it had earlier, it must be read again.
+                # So it must not match the old, closed generation with that content.
                 if self.files.stat(position.key).id == stat.id:
                     return False
         if stat.id == inode_of(generation) and stat.modified_ns // 1_000_000 < position.seen_ms - _CLOCK_ERROR_MS:
@@ -165,7 +170,7 @@ class FileGenerations:
             self.forget(next(iter(names)))
 
     def set_closed(self, generation: str, *, closed: bool) -> None:
-        """Mark a generation as closed or as open again. No loss is reported for a closed generation."""
+        """Set whether a generation is closed, which means that its file may be missing without a warning."""
         if generation in self.positions and closed != (generation in self.closed):
             self.closed ^= {generation}
             self._closed_changes.add(generation)

@@ -128,7 +128,10 @@ class JournalReader:
             child.kill()
 
     def _take(self, file: JournalFile, entry: Entry, time_us: int, files: Collection[JournalFile]) -> bool:
-        """Advance the offset past an entry, and return False if it is a copy of an entry that was already read."""
+        """Advance the offset past an entry. Return False if the entry is a duplicate and must be skipped.
+
+        Duplicates arise when journald copies its runtime journal to the persistent journal.
+        """
         offset, cursor, marks = self.offset.of(file), entry.fields["__CURSOR"], self.offset.runtime
         is_copy = False
         for last in self.offset.last.not_before(cursor):
@@ -145,20 +148,21 @@ class JournalReader:
                     self._unrelated.add(pair)
         self.offset.cursor, offset.sequence, offset.time_us = cursor, entry.sequence, time_us
         is_copy |= marks.take_copy(file.sequence_id, cursor)
-        is_copy |= marks.take_copy(file.machine, cursor)  # Earlier releases stored their marks under the machine id.
+        is_copy |= marks.take_copy(file.machine, cursor)  # Earlier releases used the machine id as the key.
         if not is_copy:
             self.offset.last.note(cursor)
         return not is_copy
 
     def _is_flush(self, file: JournalFile, entry: Entry, last: str, files: Collection[JournalFile]) -> bool:
-        """Return whether the entries of `file` from `entry` on are copies from the runtime journal.
+        """Return whether `entry` and the entries after it were copied into `file` from the runtime journal.
 
-        `last` is the cursor of the last entry that was read from the presumed runtime journal.
+        journald makes such copies when it flushes the runtime journal to disk. `last` is the cursor of the last entry
+        that was read from the journal that may be their origin.
 
-        The entries are copies if either of these conditions holds:
+        The entries are copies in either of these cases:
 
-        - A copy of the entry at the cursor `last` follows in this file, or in a later file.
-        - `entry` itself was already read from the series of files that `last` belongs to.
+        - This file or a later one has a copy of the entry at `last`, after `entry`.
+        - `entry` was already read from another file with the same sequence id as `last`.
         """
         cursor, fields = entry.fields["__CURSOR"], cursor_fields(last)
         for other in files:
@@ -177,7 +181,7 @@ class JournalReader:
         )
 
     def _sequence_of_copy(self, cursor: str, file: JournalFile) -> int:
-        """Return the sequence number of an entry's flushed copy in a file, or 0 if the file has no such copy."""
+        """Return the sequence number with which the entry at `cursor` was copied into `file`, or 0 if it was not."""
         moment = "b={b};m={m};t={t}".format_map(cursor_fields(cursor))
         with (
             suppress(JournalError, OSError),  # errors are reported later, when the file is read
@@ -190,7 +194,7 @@ class JournalReader:
         return 0
 
     def _note_skipped(self, files: Collection[JournalFile]) -> None:
-        """Remember the last skipped entry of each active file series.
+        """Remember the last skipped entry of each journal (each sequence id) that is still being written.
 
         If journald later copies the skipped entries to the persistent journal, they are then skipped there too.
         """
@@ -256,7 +260,8 @@ class JournalReader:
     def _unread(self, file: JournalFile) -> Generator[Entry, None, None]:
         """Run journalctl on one file, and yield the entries after the file's stored offset."""
         offset = self.offset.of(file)
-        # The header counts an entry before it is indexed, so journalctl may miss it. The read is then repeated once.
+        # journald updates the file's header before it indexes a new entry, so journalctl may not find the newest entry
+        # yet. In that case the read is repeated once.
         is_repeated = self._tried.get(file.id, (None, None))[0] == file.last
         self._tried[file.id] = file.last, None if is_repeated else 0.0
         try:

@@ -1,7 +1,8 @@
 """Joins the parts into which Docker splits a log line above 16 KiB.
 
 The parts may arrive over several connections, out of order, or twice. They are kept as bytes, because Docker may split
-within a character. If parts wait too long or take too much memory, they are released as incomplete pieces.
+within a character. If an incomplete line waits too long or takes too much memory, the parts that have arrived are
+passed on. Each run of consecutive parts then becomes one *piece*.
 
 The caller supplies the time. Nothing here is thread-safe.
 """
@@ -123,19 +124,19 @@ class PartialLines:
         return [line for name in names if (line := self._lines.get((sender, *name))) is not None]
 
     def advance(self, elapsed_ms: int) -> list[JoinedLine]:
-        """Advance the clock, and release the pieces of the lines that have waited too long."""
+        """Advance the clock, and give up on the split lines that have waited too long. Return what arrived of them."""
         overdue = [key for key, line in self._lines.items() if self._now_ms - line.active_ms >= self.wait_ms]
         # Advance the clock only after the check, because a part may have arrived at the very end of the interval.
         self._now_ms += elapsed_ms
         return [joined for key in overdue for joined in self._release(key)]
 
     def flush(self, lines: Iterable[WaitingLine] | None = None) -> list[JoinedLine]:
-        """Stop waiting for the given lines, or for all lines, and return their pieces."""
+        """Stop waiting for the rest of these split lines, or of all lines. Return what has arrived of them."""
         lines = list(self._lines.values()) if lines is None else lines
         return [joined for line in lines if not line.is_released for joined in self._release(line.key)]
 
     def _release(self, key: tuple[str, ...]) -> Iterator[JoinedLine]:
-        """Remove a waiting line, and yield each run of its consecutive parts as one piece."""
+        """Stop waiting for a split line. Join each run of consecutive parts that have arrived, and yield it."""
         line = self._lines.pop(key)
         self.size -= line.size
         line.is_released = True

@@ -1,7 +1,8 @@
 """Pairs a sink's table with the source tables that are written to it, and reads both sides as comparable texts.
 
-Source values are converted to the type of the copy's column, as the sink would convert them. A column that the copy
-lacks counts as NULL. Columns that describe the change, such as `__op`, are not compared.
+The sink's table is called the *copy*. Source values are converted to the type of the copy's column, as the sink would
+convert them. A column that the copy lacks counts as NULL. Columns that describe the change, such as `__op`, are not
+compared.
 
 Rows are matched by their *identity*, which is the text of their key columns. The sink's key is used if it has one, and
 otherwise the source's key. Without any key, all compared columns form the identity.
@@ -36,17 +37,17 @@ _BATCH_BYTES = 4 << 20
 
 
 class Feed:
-    """A source table that is written to a copy.
+    """A source table whose rows the sink writes to a target table.
 
-    For each compared column of the copy, `fields` has the name of the record field that fills it, or None.
+    For each compared column of the target, `fields` has the name of the record field that fills it, or None.
     """
 
     def __init__(self, table: SourceTable, shape: Shape) -> None:
         self.table = table
         self.shape = shape
         self.fields: list[str | None] = []
-        # For each column of the identity, the source column that has the same text. An entry becomes None as soon as a
-        # row shows that the texts differ.
+        # For each target column that identifies a row, the source column that is copied into it unchanged. An entry
+        # becomes None as soon as a row shows that the two columns differ.
         self.origins: list[str | None] = []
 
 
@@ -73,7 +74,7 @@ class Copy:
         self._target = target
         self._route = route
         self._restored: set[str] = set()  # the fields for which the sink takes values from `moldau.texts`
-        self._unfit: set[str] = set()  # the fields that had an exact value which their column cannot hold
+        self._unfit: set[str] = set()  # fields whose value from `moldau.texts` did not fit into their column
         self._options = options
         self._ignored = ignored
         heirs = {heir for feed in feeds for heir in feed.table.heirs} - {feed.table.id.name for feed in feeds}
@@ -112,7 +113,7 @@ class Copy:
         self.reader.condition = " AND ".join(filter(None, conditions))
 
     def _column(self, field: str) -> str:
-        """Return the name of the copy's column for a field, or the field's own name if there is no such column."""
+        """Return the target table's column name for a field, or the field's own name if there is no such column."""
         return self._table.column(field) or field
 
     def _require_rows(self) -> None:
@@ -238,7 +239,7 @@ class Copy:
 
     @property
     def shared_key(self) -> list[str] | None:
-        """The copy's primary key, if source and copy can be divided into the same key ranges. Otherwise None.
+        """The target table's primary key, if source and target can be split into the same key ranges, or else None.
 
         This requires a single source table whose key sorts in the same way.
         """
@@ -251,14 +252,14 @@ class Copy:
         return key if all(one.order == other.order and one.form is not Form.OTHER for one, other in pairs) else None
 
     def target_rows(self, condition: str) -> Iterator[Texts]:
-        """Return the copy's rows that match a condition, as normalized texts."""
+        """Return the target table's rows that match a condition, as normalized texts."""
         rows = self.reader.query(self.reader.select(self.target_texts_sql, condition))
         return map(self._normalized if any(self._normalizers) else tuple, rows)
 
     def source_rows(self, feed: Feed, condition: str, limit: int | None = None) -> Iterator[Texts]:
         """Yield the rows that the sink should have written for the source rows that match a condition.
 
-        Set `origins_failed` if a key's text in the source differs from its expected text in the copy.
+        Set `origins_failed` if the connectors turn out to change the text of a key.
         """
         checked = [(index, name) for index, name in enumerate(feed.origins) if name is not None]
         rows = feed.table.rows([feed.table.reader.columns[name].text_sql for _, name in checked], condition, limit)
@@ -326,7 +327,10 @@ class Copy:
         return [text for half in halves for text in self._stored(shape, column, field, half)]
 
     def look_up(self, identities: Collection[Texts], range_rows: int) -> tuple[RowsByIdentity, RowsByIdentity]:
-        """Look up rows by identity in the source and in the copy. Return each row as one digest per column."""
+        """Look up rows by their identifying columns, in the source and in the target table.
+
+        Return each row as one digest per column.
+        """
         source: RowsByIdentity = defaultdict(list)
         target: RowsByIdentity = defaultdict(list)
         for feed in self.feeds:

@@ -1,8 +1,8 @@
-"""Runs one comparison: finds the copies, scans each of them, and checks the rows that did not match again.
+"""Compares source tables with their copies, the tables that a SQL sink writes.
 
-The scan reads the two databases at different moments, so a row that does not match is only a *suspect*. A suspect is
-looked up on both sides for up to `Limits.wait_s`, with the connectors' own conversions, before it is reported as a
-difference.
+Each copy is scanned once. The scan reads the two databases at different moments, so a row that does not match is only a
+*suspect*. A suspect is looked up again in both databases for up to `Limits.wait_s`, and its values are converted as the
+connectors convert them. If it still does not match, it is reported as a difference.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class Progress(NamedTuple):
 
 
 class _Check:
-    """The state of one copy's comparison: its report, and the mismatched rows that remain to be checked."""
+    """The state of one target table's comparison: its report, and the mismatched rows still to be checked."""
 
     def __init__(self, copy: Copy, report: TableReport) -> None:
         self.copy = copy
@@ -68,7 +68,7 @@ class _Check:
 
 
 class Verification:
-    """Compares the tables of a capture connector with the copies of a SQL sink."""
+    """Compares the source tables of a capture connector with the target tables of a SQL sink."""
 
     def __init__(
         self,
@@ -229,7 +229,7 @@ class Verification:
         self._progress(Progress(self._rows, self._estimated_rows, 0))
 
     def _scan(self, check: _Check) -> None:
-        """Scan a copy once, and queue the rows that did not match for another lookup."""
+        """Compare a target table with its source once, and queue the mismatched rows for another lookup."""
         report, check.on_servers, check.waiting = check.report, False, iter(())
         report.findings, report.unchecked = [], 0
         with self._reporting(report):
@@ -262,7 +262,10 @@ class Verification:
                     pause_s = min(1.5 * pause_s, _LONGEST_PAUSE_S)
 
     def _fill(self, check: _Check, shares: int) -> bool:
-        """Start watching a table's next mismatched rows, up to its share of memory. Return whether there are any."""
+        """Take a table's next mismatched rows for rechecking, up to its share of memory.
+
+        Return whether there are any.
+        """
         size, suspect_bytes = 0, _SUSPECT_BYTES + _COLUMN_BYTES * len(check.copy.columns)
         if check.report.differences < self._limits.differences:
             for identity in check.waiting:
@@ -273,7 +276,7 @@ class Verification:
         return bool(check.watched)
 
     def _look(self, check: _Check, is_last: bool) -> None:
-        """Look up the watched rows in both databases, and stop watching the rows that match.
+        """Look up the mismatched rows again in both databases, and forget the rows that now match.
 
         Report a row that still differs if this is the last lookup, or if the row changes too often.
         """
@@ -306,7 +309,7 @@ class Verification:
 
 
 def _key(copy: Copy, identity: Texts) -> dict[str, int | str | None]:
-    """Return a row's identity by column name for the report, with integers as numbers."""
+    """Return the values that identify a row in the report, by column name. Integers become numbers."""
     key: dict[str, int | str | None] = {}
     for name, value in zip(copy.columns, identity, strict=False):
         value = value and value.removeprefix("\0")

@@ -147,8 +147,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Any] | None:
         """Return a record's payload and destination, or None to leave the record out.
 
-        `part` numbers the records that transforms made from one message. Raise Invalid or ConversionFailed for a bad
-        record.
+        Transforms may turn one Kafka message into several records. `part` is this record's index among them. Raise
+        Invalid or ConversionFailed for a bad record.
         """
 
     @abstractmethod
@@ -250,7 +250,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._sizes += [len(items) - len(items) // 2, len(items) // 2]
 
     def fail_after_commit(self, why: str) -> None:
-        """Send nothing more, and fail the task when the records that have left the queue are committed."""
+        """Stop sending. Fail the task once the offsets of all accepted and skipped records are committed."""
         self._fatal = ConnectorTaskFailed(why)
 
     def send_next_alone(self) -> None:
@@ -409,8 +409,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     def _read(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
         """Interpret a response, and return (items to send again, error message or None).
 
-        An error message makes the retry wait for the backoff time. If the server rejected an unknown record of the
-        request, the next requests are made smaller to find that record.
+        An error message makes the retry wait for the backoff time. If the server rejects a record without saying which,
+        the next requests are made smaller to find it.
         """
         if not self.blames_records(response):
             self.require_success(response)

@@ -11,7 +11,7 @@ from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX
 
 
 def all_internal_topics(topics: Collection[TopicDescription], groups: Mapping[str, GroupDescription]) -> set[str]:
-    """Return the internal topics of brokers, registries, workers, programs, and event stores with subscriptions."""
+    """Return the topics that brokers, registries, Connect workers, stream programs and subscriptions use internally."""
     names = {topic.name for topic in topics}
     stores = {name for name in names if f"{name}-{PARKED_SUFFIX}" in names}
     return internal_topics(topics, groups) | {name for name in names if owner_of(name, stores)}

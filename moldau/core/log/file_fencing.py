@@ -177,7 +177,10 @@ class FencedFiles:
 
 
 class LogFencing:
-    """Provides the `files` that a log's background jobs use. Jobs from an older `generation` are obsolete."""
+    """Provides the `files` that a log's background jobs use.
+
+    `generation` is a counter. A job that was submitted under an earlier value is obsolete.
+    """
 
     __slots__ = ("_exclusive", "_unfenced", "files", "generation")
 

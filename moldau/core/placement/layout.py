@@ -106,12 +106,12 @@ class Layout:
     # Rules
 
     def may_host(self, number: int, taker: int) -> bool:
-        """Return whether broker `taker` supports the partition and has no replica of it yet."""
+        """Return whether broker `taker` is allowed to host partition `number`, and has no replica of it yet."""
         hosts = self.partitions[number].hosts
         return taker not in self.replicas[number] and (hosts is None or taker in hosts)
 
     def is_welcome(self, number: int, taker: int) -> bool:
-        """Return whether broker `taker` may receive the partition in an optional move."""
+        """Return whether broker `taker` may host partition `number`, and is not among the brokers that it avoids."""
         return taker not in self.partitions[number].avoided and self.may_host(number, taker)
 
     def keeps_racks(self, number: int, giver: int, rack: str) -> bool:

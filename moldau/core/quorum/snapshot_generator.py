@@ -47,7 +47,10 @@ class SnapshotGenerator:
         return (self.requested or self.appended_bytes >= self._due_bytes) and not self._running
 
     def take(self, id: SnapshotId, voters: VoterSet, values: Iterator[bytes], timestamp_ms: int) -> None:
-        """Write a snapshot, one batch per loop iteration. A failure is logged, and retried when the next is due."""
+        """Write a snapshot, one batch per loop iteration.
+
+        A failure is only logged. The next attempt happens when a snapshot is due again.
+        """
         self._running = True
         self.requested = False
         self.appended_bytes = 0

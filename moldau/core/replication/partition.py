@@ -193,10 +193,12 @@ class Partition(LocalReplica):
         before = progress.end_offset
         progress.broker_epoch, progress.start_offset = broker_epoch, start_offset
         progress.fetched(offset, self.log.written_offset, overseer.now_ms)
-        if progress.repeats == SUSPICIOUS_REPEATS:  # the follower may be rejecting corrupt data, so verify it
+        # A follower that repeats the same fetch may be rejecting corrupt data, so verify the data.
+        if progress.repeats == SUSPICIOUS_REPEATS:
             self.log.verify_before_serving(offset, self.leader_epoch, again=True)
         if follower not in in_sync.isr:
-            if offset < self.high_watermark:  # verify old data, because the follower cannot detect bad offsets
+            # Verify old batches before sending them, because the follower cannot detect a corrupt offset.
+            if offset < self.high_watermark:
                 self.log.verify_before_serving(offset, self.leader_epoch, again=False)
             self.maybe_expand_isr()
         elif offset < self.high_watermark and (change := in_sync.without(follower)) is not None:

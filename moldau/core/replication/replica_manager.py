@@ -45,15 +45,17 @@ from moldau.core.replication.replica import LocalReplica
 
 log = logging.getLogger("moldau.replication")
 
-# How long the log of a replica is kept after the replica was reassigned to another broker. If the replica is assigned
-# back at once, its leader may still assume that it has the records that it fetched before.
+# How long a log is kept after its replica was reassigned to another broker. The replica may be assigned back at once,
+# and the leader may then assume that this broker still has the records.
 REMOVED_REPLICA_RETENTION_MS = 10_000
 
 # A damaged follower waits this long before it fetches, because its log is about to be replaced. Otherwise a leader with
 # a shorter log could hand its leadership over to the damaged follower.
 DAMAGED_FOLLOWER_DELAY_MS = 10_000
 
-CLOCK_SKEW_MS = 5000  # the assumed limit between broker and controller clocks; more can cause a needless copy
+# The assumed maximum difference between the clocks of a broker and the controller. With a larger difference, a log may
+# be copied again needlessly.
+CLOCK_SKEW_MS = 5000
 
 # None: this broker does not lead the partition.
 LedPartition = Partition | None
@@ -62,7 +64,7 @@ LedPartition = Partition | None
 class ReplicaManager:
     """Holds this broker's replicas, and makes them lead or follow as the metadata says.
 
-    The led partitions of a topic are kept in a list, so a lookup by topic name or id costs one dictionary access.
+    Each topic has a list of the partitions that this broker leads, so finding one costs a single dictionary access.
     """
 
     __slots__ = (
@@ -241,7 +243,7 @@ class ReplicaManager:
             self.peers.tick(now_ms)
 
     def _read_versions(self) -> None:
-        """Continue building the stream indexes of the partitions that this broker follows."""
+        """Continue indexing the versions of event streams in the partitions that this broker follows."""
         for key, standby in list(self._standbys.items()):
             follower = self.followed.get(key)
             if follower is None:
@@ -252,7 +254,10 @@ class ReplicaManager:
                 standby.follow(follower.high_watermark)
 
     def _delete_removed_replicas(self, now_ms: int) -> None:
-        """Delete the logs of removed or outdated replicas whose grace period is over, and recopy any still assigned."""
+        """Delete the logs of removed or outdated replicas whose grace period is over.
+
+        If such a replica is still assigned to this broker, start copying it from the leader again.
+        """
         for key, (name, due_ms) in list(self._removed_replicas.items()):
             if due_ms > now_ms:
                 continue
@@ -336,7 +341,7 @@ class ReplicaManager:
                 synced_only = follower.synced_only
                 follower.reconfigure(self._config_of(image, follower.topic))
                 if follower.synced_only != synced_only and follower.leader != NO_LEADER and self.peers is not None:
-                    self.peers.unfollow(follower)  # each durability has its own fetcher
+                    self.peers.unfollow(follower)  # followers with different durability settings use different fetchers
                     self.peers.follow(follower)
 
     def _update(self, image: MetadataImage, topic: TopicImage) -> None:
@@ -427,7 +432,7 @@ class ReplicaManager:
         state = topic.partitions[index]
         key = (topic.id, index)
         if key in self._outdated and self.node_id in (*state.isr, *state.eligible):
-            self._outdated.remove(key)  # keep the log, because the cluster counts it as complete
+            self._outdated.remove(key)  # keep the log: a replica in the ISR or ELR may be elected
         is_wanted = self.node_id in state.replicas and key not in self._outdated
         follower = self.followed.get(key)
         if follower is not None:
@@ -546,7 +551,10 @@ class ReplicaManager:
         peers.flush()
 
     def _create_leader(self, image: MetadataImage, topic: TopicImage, index: int) -> Partition:
-        """Open a partition's log and return a new leader replica for it, with version checks if the topic has them."""
+        """Open a partition's log, and return a new leader replica for it.
+
+        If the topic uses conditional append, the replica also checks the expected versions.
+        """
         state = topic.partitions[index]
         partition_log = self._log_of(image, topic, index, state)
         internal, gates = topic.name in INTERNAL_TOPICS, self.validation_queues
@@ -573,7 +581,7 @@ class ReplicaManager:
     def _report_directory(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
         """Queue the replica's log directory for AssignReplicasToDirs, if the metadata names a different directory."""
         home = self.directories.directory_of(topic.name, index)
-        # `ReplicaRepairs` decides when a replica leaves the LOST directory.
+        # Do not report a replica that the metadata marks as LOST. `ReplicaRepairs` decides when to do that.
         if home is not None and directory_of(state, self.node_id) not in (home.id, LOST_DIRECTORY):
             self._unassigned[topic.id, index] = home.id
 
@@ -593,7 +601,10 @@ class ReplicaManager:
         return home if home is not None and (topic.name, index) in home.vanished else None
 
     def _log_of(self, image: MetadataImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
-        """Open the partition's log, and mark the losses found at startup as damage where they matter."""
+        """Open the partition's log, and mark it as damaged if records were found to be missing at startup.
+
+        A lost end of the log is only logged if there is no other replica to restore it from.
+        """
         partition_log = self._open_log(image, topic, index, state)
         partition_log.replica.set_under_replicated(len(state.isr) < len(state.replicas))
         home = self._vanished_from(topic, index, state)

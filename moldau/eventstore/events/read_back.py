@@ -197,7 +197,7 @@ def _class_change(given: Any, read: Any) -> str | None:
                 # Hide the name of an extra field, because the name itself may be personal data.
                 shown = "(an extra field)" if name in _extras(given) else name
                 return f"`{kind.__name__}.{shown}` would be lost, since its object is decoded as {declared.__name__}"
-    # Encryption follows the markers of the original object's class, not of the declared class.
+    # Which fields are encrypted depends on the object's actual class, not on the declared class.
     for deep in (False, True):
         if unmarked := set(_personal_fields(declared, deep=deep)).difference(_personal_fields(kind, deep=deep)):
             return f"`{declared.__name__}.{min(unmarked)}` is personal, but would not be encrypted in a {kind.__name__}"
@@ -229,8 +229,8 @@ def _undeclared(value: Any) -> set[str]:
 def unprotected_class(event: Any, *, encrypted: bool) -> str | None:
     """Return the class name of an object whose personal values would be stored in plain text.
 
-    `encrypted` means that the event's type declares personal fields. All its markers then take effect, except inside
-    classes that have a codec.
+    `encrypted` means that the event's type declares personal fields. All fields that are marked as personal are then
+    encrypted, except inside classes that have a custom codec.
     """
     pending, classes = [event], set[Any]()
     while pending:
@@ -260,7 +260,7 @@ _hides_markers = functools.lru_cache(maxsize=4096)(has_personal_attributes)
 
 @functools.lru_cache(maxsize=4096)
 def _personal_fields(kind: Any, *, deep: bool) -> tuple[str, ...]:
-    """Return the names of a class's personal fields. With `deep`, include fields with nested markers."""
+    """Return the names of a class's personal fields. With `deep`, also include fields that contain personal fields."""
     return tuple(
         field.name
         for field in resolved_fields(kind) or ()

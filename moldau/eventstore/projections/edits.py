@@ -43,8 +43,8 @@ class ViewCode:
     def note_applied(self, source: Source, name: str, decoded: str) -> None:
         """Record the fingerprints of the code that has applied an event.
 
-        If other code has applied this type before, the entry becomes "mixed", because reverting an edit does not revert
-        its results.
+        If different code has applied this event type before, "mixed" is stored instead of a fingerprint. The view then
+        has results of both versions, so it matches neither, even if the edit is reverted.
         """
         for key, fingerprint in self._applying(name, decoded).items():
             if source.code.setdefault(key, fingerprint) != fingerprint:
@@ -58,7 +58,7 @@ class ViewCode:
                 source.code |= self._applying(name, decoded)
 
     def edits(self, source: Source) -> set[str]:
-        """Return the keys of the parts that differ from the code that has built the view."""
+        """Return the keys of the tables, handlers and upcasters that were edited since the view was built."""
         return {key for key in source.code | self.tables if source.code.get(key) != self._current.get(key, "")}
 
     def _applying(self, name: str, decoded: str) -> dict[str, str]:

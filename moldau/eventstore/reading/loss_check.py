@@ -37,9 +37,10 @@ class Pages(Protocol):
 
 
 async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | None) -> bool:
-    """Return whether the log is consistent with a reader at `offset` whose last record was `anchor`.
+    """Return whether the log still has the records that a reader has read before `offset`.
 
-    The log must reach `offset`, and must have no other record between the anchor's record and `offset`.
+    `anchor` identifies the reader's last record by its offset and checksum. The log must reach `offset`, and must have
+    no other record between that record and `offset`.
     """
     # This request fails while a new leader's high watermark is outdated, which prevents a false alarm.
     await log.end(partition)
@@ -64,7 +65,7 @@ async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | 
 
 
 async def anchor_before(log: Pages, partition: int, offset: int) -> Anchor | None:
-    """Return the anchor of the last record before an offset, if the log has one."""
+    """Return the anchor (offset and checksum) of the last record before `offset`, if the log has one."""
     stop, window = offset, 2
     while stop > 0:
         first = max(0, stop - window)

@@ -1,8 +1,8 @@
 """Stores a subscription's checkpoints in the stream `NAME/TOPIC_ID/PARTITION/checkpoints` of `TOPIC-parked`.
 
-A checkpoint is appended before each offset commit, and names the records that the offset depends on. It cannot be
-stored in the commit's metadata, because earlier releases expect that metadata to be unchanged, and because recovery
-needs older checkpoints too.
+A checkpoint is appended before each offset commit. It identifies the newest records that were read and written up to
+that offset, so that their loss can be detected. It cannot be stored in the commit's metadata for two reasons: earlier
+releases expect that metadata to be unchanged, and recovery needs older checkpoints too.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ CHECKPOINT_TYPE = "moldau.checkpoint"
 
 
 class Checkpoint(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An offset of a subscription, with the records that it depends on.
+    """An offset of a subscription, with the newest records that were read and written up to it.
 
-    `owner` is the token of the worker that wrote the checkpoint. If the partition's current owner has another token, it
-    ran an earlier release of Moldau, which writes no checkpoints.
+    `owner` is the token of the worker that wrote the checkpoint. Earlier releases of Moldau write no checkpoints. So if
+    the partition's owner has another token, that owner ran an earlier release.
 
-    `undelivered` is the offset of a process manager's oldest parked or skipped event, which may still be handled after
-    this checkpoint.
+    `undelivered` is the offset of the oldest event that a process manager has parked or postponed. That event may still
+    be handled after this checkpoint.
     """
 
     owner: str
@@ -77,7 +77,7 @@ class CheckpointLog:
         return page.start_offset > 0
 
     async def loss(self, checkpoint: Checkpoint | None) -> str:
-        """Describe a lost record that the checkpoint depends on, or return "" if all exist."""
+        """Check that the records named in a checkpoint still exist. Return a description of a lost one, or ""."""
         if checkpoint is None:
             return ""
         return await self._basis.loss({self._partition: checkpoint.read}, checkpoint.written)

@@ -21,7 +21,10 @@ def is_tenants_acl(tenant: Tenant, acl: AclBinding) -> bool:
 
 
 def covers_tenant(tenant: Tenant, acl: AclBinding) -> bool:
-    """Return whether a prefixed ACL covers all of the tenant's names and more, such as `re` for the tenant `red`."""
+    """Return whether an ACL's prefix matches all of the tenant's resources, and other resources too.
+
+    For example, the prefix `re` matches everything of the tenant `red`.
+    """
     return acl.resource in _NAMED and acl.pattern == PatternType.PREFIXED and tenant.name.startswith(acl.name)
 
 

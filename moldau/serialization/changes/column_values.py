@@ -202,7 +202,7 @@ def _time_conversion(name: str, wanted: mi.Type) -> Conversion:
         # A time can be read as a timedelta, because MySQL's TIME can be up to 838 hours.
         is_span = kind is time and isinstance(wanted, mi.TimeDeltaType)
         return partial(temporal, timedelta if is_span else kind, unit_ns)
-    # A number is allowed only for this type. Its unit is milliseconds, like all integer times in Moldau.
+    # Only Timestamp may be read as a number, because its unit is milliseconds, like all integer times in Moldau.
     if name == "Timestamp":
         return lambda value: shapes.epoch_milliseconds(value) if isinstance(value, datetime) else value
     return partial(_reject, f"its type is {name}, and a number would lose the unit; declare it as a {kind.__name__}")

@@ -164,7 +164,7 @@ class RowReader:
 
 
 def _sweep(rows: CapturedRows) -> Iterator[None]:
-    """Run the pending sweep of `rows` in small steps, and yield after each step."""
+    """Delete the rows that a truncate or a snapshot has removed. Work in small steps, and yield after each."""
     while rows.is_sweeping:
         rows.sweep(_SWEPT_AT_ONCE)
         yield

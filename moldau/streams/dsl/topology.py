@@ -73,7 +73,7 @@ class Step:
     is_table: bool = False  # whether each record replaces the row with the same key
     follows_table: bool = False  # whether the records derive from table rows by stateless steps; keys may repeat
     is_rekeyed: bool = False  # whether the keys may have changed since the last stateful step
-    table_source: TableSource | None = None  # for a topic's table: the options that lookups need
+    table_source: TableSource | None = None  # for a table that is read from a topic: the options that lookups need
     memory: Step | None = None  # for a lookup whose input can be updated: the step that can store its results
 
     @property
@@ -96,7 +96,7 @@ class Step:
         return step
 
     def take_rows_of(self, source: Step, *, keeps_key: bool = True, many: bool = False) -> None:
-        """Inherit the table flags of `source`, for a step that transforms its records one at a time.
+        """Copy the flags that describe table rows from `source`, whose records this step transforms one at a time.
 
         `many` means that one input record may produce several output records.
         """
@@ -354,11 +354,10 @@ class OperatorNode(ABC):
         """A description of everything that the stored state depends on. State of another shape is rejected."""
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
-        """Return whether the operator needs progress reports from the table at input number `input`.
+        """Return whether the operator must know how far the table at input number `input` has been read.
 
-        This concerns tables without windows. A lookup needs their reports to know that they have caught up.
-
-        `step` is the operator's own step.
+        For example, a lookup waits until its table has caught up. This applies only to tables without windows. `step`
+        is the operator's own step.
         """
         return False
 
@@ -449,7 +448,8 @@ def add_table(
 ) -> Step:
     """Add an operator that emits updated rows, and return its step.
 
-    The rows have event time and become final only with `has_windows`.
+    With `has_windows`, the rows have an event time and eventually become final. Otherwise they have no event time, and
+    can be updated forever.
     """
     step = add_operator(what, row, inputs, is_updating=True)
     step.is_table = not has_windows
@@ -542,7 +542,7 @@ def _skips_failures(step: Step) -> bool:
 
 
 def is_awaited(step: Step) -> bool:
-    """Return whether an operator after `step` waits for it to catch up, and so needs its progress reports."""
+    """Return whether a later operator waits for `step` to catch up, so that `step` must report its progress."""
     return any(
         child.what.awaits_table if isinstance(child.what, InputNode) else is_awaited(child) for child in step.next
     )

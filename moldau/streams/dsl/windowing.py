@@ -90,8 +90,8 @@ def with_options(source: Step, group: Grouping, ttl: timedelta | None = None, em
 def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
     """Add the step that aggregates `source`, and return it.
 
-    The aggregation uses partial aggregates if possible. Sessions, sliding windows and aggregations that need single
-    records become operators instead.
+    If possible, each batch is aggregated before it is repartitioned. That is not possible for sessions, sliding
+    windows, and functions that need the individual records. These run in an operator, which receives every record.
     """
     window = what.group.window
     if what.group.has_initial_row and (window is not None or what.group.ttl_ms is not None or what.reduces):

@@ -1,7 +1,8 @@
 """Prepares the start of an edited program: rebuilds state, stores the manifest and logs the changes.
 
-State from an earlier release may have no fingerprints. Such state is assumed to match the program, and the fingerprints
-are added at the next start. If that start uses `--rebuild`, all state is rebuilt.
+The *manifest* is the stored description of the program. It has a *fingerprint*, a hash of the code, for each stateful
+step. State from an earlier release may have no fingerprints. Such state is assumed to match the program, and the
+fingerprints are added at the next start. If that start uses `--rebuild`, all state is rebuilt.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class ProgramEditor:
         self._assumed: set[str] = set()  # the stages whose stored state had no fingerprints
 
     def compare(self, storage: ProgramStorage) -> Comparison:
-        """Compare the program with its stored state, and let the plan use the topics of renamed steps."""
+        """Compare the program with its stored state. Update the plan so that renamed steps keep their old topics."""
         comparison = Comparison(self._prints, storage)
         self.graph, self.manifest = comparison.graph, comparison.current
         return comparison
@@ -98,10 +99,11 @@ class ProgramEditor:
         return manifest
 
     def distrust(self, storage: ProgramStorage, name: str) -> None:
-        """Record that a step has rejected its state, so that a rebuild includes it.
+        """Record that the stored state of step `name` does not fit its code, so that the next rebuild includes it.
 
-        If the state had no fingerprints before this start, the newly added fingerprints are removed again. This allows
-        the user to go back to the earlier version of the program.
+        State from an earlier release has no fingerprints (hashes of the code), and this start has added them on the
+        assumption that the state fits. They are removed again, so that the user can go back to the earlier version of
+        the program.
         """
         manifest = storage.manifest()
         later = self.graph.after(step for step in self.graph.stages if step.label == name)
@@ -138,7 +140,7 @@ class ProgramEditor:
 
 
 def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
-    """Warn about the edits with which the program starts without a rebuild."""
+    """Warn about the edits that take effect at this start although the state is not rebuilt."""
     for name, difference in comparison.at_least(Severity.FORWARD).items():
         if keeps:
             loss = f", so {difference.loss}" if difference.severity is Severity.MEANING else ""

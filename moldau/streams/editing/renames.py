@@ -1,8 +1,9 @@
 """Detects steps that were renamed but are otherwise unchanged, so that they keep their state.
 
-A step keeps the name under which it first stored state. This *stored name* appears in its topics, frontiers and
-fingerprints, so a rename changes only the manifest. To detect a rename, the new step is fingerprinted with an earlier
-step's stored name. If the fingerprints match, it is the same step.
+A step's *stored name* is the name under which it first stored state. Its topics, progress reports and fingerprint (a
+hash of its definition) keep using that name, so a rename changes only the program's manifest. To detect a rename, the
+fingerprint of a new step is computed as if it had the stored name of an earlier step. If the result equals the earlier
+step's fingerprint, it is the same step.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from moldau.streams.editing.storage import ProgramStorage
 
 
 def stored_names(prints: ProgramFingerprints, stored: Manifest, storage: ProgramStorage) -> dict[str, str]:
-    """Return the stored names of a program's stages, where they differ from the current names."""
+    """Map each stateful step's name to the name under which its state is stored, where the two differ."""
     earlier = {name: stored.stored_name(name) for name in stored.stages}
     stages = {step.label: stage for step, stage in prints.graph.stages.items()}
     # Match unchanged steps first, so that a newly added copy of a step cannot take over the original's state.
@@ -39,13 +40,13 @@ def stored_names(prints: ProgramFingerprints, stored: Manifest, storage: Program
 
 
 def renamed_stages(stored: Manifest, current: Manifest) -> dict[str, str]:
-    """Return the earlier name of each renamed stage, by its new name."""
+    """Map the new name of each renamed stateful step to its earlier name."""
     earlier = {stored.stored_name(name): name for name in stored.stages}
     return {name: old for name in current.stages if (old := earlier.get(current.stored_name(name), name)) != name}
 
 
 def with_new_names(stored: Manifest, renamed: Mapping[str, str]) -> Manifest:
-    """Return a manifest as if the renamed stages had always had their new names."""
+    """Return a manifest as if the renamed steps had always had their new names."""
     # A renamed step may now have the name of a removed step. Give the removed step a suffix to avoid the clash.
     names = {name: f"{name} (earlier)" for name in renamed} | {old: name for name, old in renamed.items()}
 

@@ -1,7 +1,7 @@
 """The tasks that process input partitions. Each partition has one task, whose class depends on the topic.
 
 SourceTask   a source topic: streams, and tables that are copied for joins
-MergeTask    an aggregation's repartition topic: merges parts into the table
+MergeTask    an aggregation's repartition topic: merges partial aggregates into the table
 JoinTask     the stream side of a join, and the steps after it
 
 The task of an operator's repartition topic is in `operator_task`. The task of a join's table is in `join_tables`.
@@ -140,8 +140,8 @@ class Subtopology:
     ) -> None:
         """Run the steps on a batch of the root's output.
 
-        `partitions`, `offsets` and `topics` say where each record was read, and are indexed by the column ORIGIN. An
-        offset of -1 is unknown. The default topic is the source topic of the error policy.
+        `partitions`, `offsets` and `topics` say where each input record was read. The batch's column ORIGIN holds
+        indexes into them. An offset of -1 is unknown. Without `topics`, all records are from `policy.source.topic`.
         """
         self._places, self._topics = (partitions, offsets), topics
         if flow_name(self.root):
@@ -195,7 +195,8 @@ class Subtopology:
             frame = parts.frame
             origins = frame.drop_in_place(ORIGIN).to_numpy()
             partitions, offsets = (column[origins] for column in self._places)
-            # Partial aggregates do not store a topic, so mark the offsets from any other topic as unknown.
+            # Partial aggregates store an offset but no topic. Set the offset to -1 (unknown) for records that are not
+            # from this subtopology's source topic.
             if self._topics is not None:
                 is_own = (self._topics[origins] == self.policy.source.topic).fill_null(False)
                 offsets = np.where(is_own.to_numpy(), offsets, -1)
@@ -285,7 +286,10 @@ class StreamReader:
         self.flow.sinks.flush_tombstones(rejections)
 
     def _without_repeats(self, records: RecordColumns, kinds: Mapping[int, tuple[str, bytes | None]]) -> RecordColumns:
-        """Drop the rows that capture has read again, unless the source has `repeated_rows` set."""
+        """Drop the rows that a capture connector sent again when it reread a table.
+
+        They are kept if the source has `repeated_rows` set.
+        """
         policy = self.flow.policy
         if policy.source.repeated_rows:
             return self._table_rows.taken(records, kinds)
@@ -392,7 +396,7 @@ def _checked(timestamp: int | None) -> int:
 
 
 class SourceTask:
-    """Feeds one partition of a source topic to its streams and table copies.
+    """Feeds one partition of a source topic to its streams, and to the tables that joins look up.
 
     Streams skip the records before `start_offset`, but tables read them.
     """
@@ -526,7 +530,10 @@ class JoinTask:
 
 
 def _without_time_records(records: RecordColumns, times: SourceTimes) -> RecordColumns:
-    """Apply the stream time records (null key) to `times`, and return the others."""
+    """Update `times` from the records that only report stream time, and return the other records.
+
+    The records that report stream time have a null key.
+    """
     if not records.keys.null_count():
         return records
     with_key = []

@@ -2,8 +2,9 @@
 
 confluent-kafka's consumer runs the group protocol. Its partitions stay paused, because the bulk reader fetches them.
 
-During a rebalance, the tasks that stay in this process keep their state. They also keep working between the batches of
-a restore. Only with the eager `range` assignor do they pause until the new assignment is known. See `assignors`.
+During a rebalance, the tasks that stay in this process keep their state. While new tasks restore their state, the
+existing tasks get regular turns to work. With the eager `range` assignor, however, all tasks pause until the new
+assignment is known. See `assignors`.
 """
 
 from __future__ import annotations
@@ -181,8 +182,8 @@ class GroupMembership:
 
         Other errors are ignored: they are transient, or will fail a later request.
         """
-        # Remove the member of a killed earlier process only after this process has begun to join. Otherwise the group
-        # would become empty, and wait for group.initial.rebalance.delay.ms.
+        # If this process replaces a killed one, remove the old member only after this process has begun to join.
+        # Otherwise the group would become empty, and would wait for group.initial.rebalance.delay.ms.
         if self._identity.has_predecessor and (self.member or self.problem):
             self._identity.remove_predecessor(self._worker.connection)
         message = self._consumer.poll(0)
@@ -229,9 +230,10 @@ class GroupMembership:
                 self._assigned = list(self._owned)
             return
         self._assigned, self._is_revoked = assigned, False
-        # Close the tasks of moved partitions at once. A later assignment may give a partition back after another member
-        # has processed it, and its state would be stale. A new member id means that this member expired during the
-        # rebalance. No callback reports that, so close all tasks in this case.
+        # Close the tasks of moved partitions at once. Another member may process such a partition and later give it
+        # back, and the state in memory would then be stale.
+        # If the member id has changed, this member expired during the rebalance, which no callback reports. Any
+        # partition may have moved meanwhile, so close all tasks.
         self._release(self.open.difference(assigned if self._joined_as == joined_before else ()))
 
     def _revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
@@ -316,7 +318,8 @@ class GroupMembership:
     def check_offsets(self) -> None:
         """Raise KafkaError if the group's offsets no longer match the state in memory.
 
-        A member can miss a whole generation, during which another member may have processed its partitions.
+        A member can miss a whole rebalance without noticing. Another member may have processed its partitions
+        meanwhile.
         """
         for stored in self._consumer.committed([TopicPartition(*place) for place in self.open], _REQUEST_TIMEOUT_S):
             if stored.offset != self._stored_offsets[stored.topic, stored.partition]:
@@ -324,9 +327,10 @@ class GroupMembership:
                 raise KafkaError(ErrorCode.ILLEGAL_GENERATION, reason)
 
     def _check_keyed_topics(self) -> None:
-        """Raise KeysMoved if a topic whose partitioning the state relies on has gained partitions.
+        """Raise KeysMoved if partitions were added to a topic whose keys must stay in their partitions.
 
-        Partition 0 is checked, because this process may own only new partitions, which have no committed offsets.
+        The check uses the committed offset of partition 0. This process may own only the added partitions, which have
+        no committed offsets yet.
         """
         if firsts := [TopicPartition(topic, 0) for topic in self.ids.keyed]:
             for stored in self._consumer.committed(firsts, _REQUEST_TIMEOUT_S):
@@ -346,8 +350,8 @@ class GroupMembership:
         for place, offset in committed.items():
             self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
             for log in self._engine.sent.keys() & logs[place]:
-                # Discard the stored results if a program version that did not update them has committed since, as in a
-                # rolling upgrade.
+                # In a rolling upgrade, the last commit may come from a program version that does not write this
+                # changelog. The results stored in it are then outdated, so discard them.
                 if has_ignored(metadata[place], log[0]):
                     self._engine.sent[log].store.delete_range(b"")
             start = first[place] if offset == OFFSET_INVALID else offset

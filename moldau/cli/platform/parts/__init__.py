@@ -1,1 +1,1 @@
-"""A part's process: what runs in it, and how the supervisor controls it."""
+"""The child processes ("parts") of `moldau up`: what runs in them, and how the supervisor controls them."""

@@ -1,7 +1,8 @@
-"""Checks a section of the platform file, and turns it into a call of the `moldau` command that runs that part.
+"""Checks a section of the platform file, and turns it into a call of a `moldau` command.
 
-This code runs in the part's own process. A key that is a flag of the command, such as `certificate`, becomes that flag.
-Any other key is a setting.
+Each section describes a *part*: a process that `moldau up` runs, such as the broker. This code runs in that process. If
+a key of the section is named like a flag of the command, such as `certificate`, it is passed as that flag. Any other
+key is passed as a setting.
 """
 
 from __future__ import annotations
@@ -49,7 +50,10 @@ class _SectionProblems(Exception):
 
 
 def prepare(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
-    """Import a part's code and check its section. Return the result, and a function that runs the part."""
+    """Check one section of the platform file, and import the code that it needs.
+
+    Return the result, and a function that runs the section's command.
+    """
     try:
         with _blaming(spec.name):
             return _PREPARERS[spec.kind](spec)
@@ -116,7 +120,8 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         raise _SectionProblems(*(line if line.startswith("broker.") else f"broker: {line}" for line in lines)) from None
     # The path is relative, because log.dirs would be split at any comma in the absolute path.
     settings.values.setdefault("log.dirs", "data")
-    # Drop the warnings about secrets in the process list. The section's values are not on a command line.
+    # Drop the warnings that secrets are visible in `ps`. They do not apply, because the section's values are not on a
+    # command line.
     warnings = [warning for warning in settings.warnings if "process list" not in warning]
     warnings += config_warnings(parse_node_config(settings.values))
 
@@ -380,7 +385,7 @@ def _flags(
     arguments: Sequence[str] = (),
     free_keys: bool = False,
 ) -> tuple[list[str], dict[str, str]]:
-    """Split a part's section into command-line flags, which `command` validates, and other settings.
+    """Split a section of the platform file into command-line flags and other settings. `command` validates the flags.
 
     `wiring` has the flags that `up` sets. Keys in `taken` are skipped, because the caller handles them. A setting's key
     must contain a dot, except with `free_keys`.
@@ -420,12 +425,15 @@ def _flags(
 
 
 def _login_flag(spec: PartSpec) -> dict[str, list[str]]:
-    """Return the flag that makes a part require a login, if the cluster uses SASL. A section can override it."""
+    """Return the flag that makes a server require a login, if the cluster uses SASL.
+
+    The server's section in the platform file can override the flag.
+    """
     return {"login": ["true"]} if spec.client.get("security.protocol", "").lower().startswith("sasl") else {}
 
 
 def _runner(command: click.Command, flags: Sequence[str], spec: PartSpec, settings: Mapping[str, str]) -> PartRunner:
-    """Return a function that runs `command` with these flags and the part's client settings."""
+    """Return a function that runs `command` with these flags and the client settings for `spec`."""
     overrides = [f"-X{key}={text}" for key, text in {**spec.client, **settings}.items()]
     if spec.pem_files:
         from moldau.client.config import follow_inherited_settings

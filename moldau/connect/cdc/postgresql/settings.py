@@ -240,7 +240,7 @@ class PostgresSettings(CaptureSource):
 
     @property
     def completes_changes(self) -> bool:
-        """Whether changes get the generated columns that the log lacks."""
+        """Whether the connector fetches generated columns for each change event, because the WAL lacks them."""
         return self.snapshots_generated and self.fetches_generated
 
     @property

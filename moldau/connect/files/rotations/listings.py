@@ -81,8 +81,8 @@ class DirectoryListings:
     def around(self, path: str, *, wide: bool) -> list[DirectoryListing]:
         """Return the listings of a file's folder and its subfolders.
 
-        With `wide`, also include the parent folder, the sibling folders, and other folders that have selected rotations
-        of this file name.
+        With `wide`, also include the parent folder, the sibling folders, and the folders that `archives` lists for this
+        file name.
         """
         folder, name = os.path.split(path)
         folders = [folder, *self.of(folder).folders[:_MAX_FOLDERS]]
@@ -92,7 +92,9 @@ class DirectoryListings:
         return [self.of(nearby) for nearby in dict.fromkeys(folders)]
 
     def rotations_around(self, key: str, *, wide: bool) -> Iterator[tuple[str, FileStat]]:
-        """Yield the files in the folders around a log that have a usual name for its rotations."""
+        """Yield the files in nearby folders that are named like a rotated copy of the log `key`, such as
+        `app.log.1`.
+        """
         for listing in self.around(key, wide=wide):
             paths = listing.named_after(os.path.basename(key))
             yield from ((path, listing.files[path]) for path in paths if self.is_named_for(path, key))
@@ -109,9 +111,9 @@ class DirectoryListings:
 
     @cached_property
     def archives(self) -> dict[str, list[str]]:
-        """The archive folders for each log file name.
+        """For each log file name, the folders that hold only its rotated files.
 
-        An archive folder has selected files such as `app.log.1`, but no selected `app.log`.
+        In such a folder, the setting `file` matches a file such as `app.log.1`, but no `app.log`.
         """
         selected = set(self._selected)
         archives: dict[str, list[str]] = {}

@@ -20,7 +20,7 @@ from moldau.connect.transforms.kafka.predicates import HasHeaderKey, RecordIsTom
 from moldau.connect.transforms.logs.base import LogTransform
 from moldau.connect.transforms.schemas import SchemaCache
 
-_SHARED_INTEGERS = range(-5, 257)  # CPython shares these objects, so identity cannot reveal a renamed field
+_SHARED_INTEGERS = range(-5, 257)  # CPython caches these integers, so `is` cannot show which field one came from
 
 
 def reads_values(chain: Chain) -> bool:
@@ -34,7 +34,10 @@ def reads_values(chain: Chain) -> bool:
 
 
 def keep_cast_of_times(chain: Chain, converter: Converter) -> None:
-    """Make Cast treat times as numbers, as it does for plain JSON without the types header."""
+    """Make Cast transforms see dates and times as numbers, if the records are JSON without schemas.
+
+    Cast then gives the same result whether or not the header `moldau.types` has restored the types.
+    """
     converted: set[str] = set()  # fields that earlier steps may have turned into real times
     for step in chain.steps if isinstance(converter, JsonConverter) and not converter.keeps_types else ():
         if isinstance(step.transform, Cast):
@@ -51,8 +54,8 @@ class LateTypes:
     def untyped(self, plain: SinkRecord, typed: SinkRecord) -> SinkRecord:
         """Return the record to pass to the transforms.
 
-        `plain` is the record as it was decoded, and `typed` has the types from its headers. The result is `typed`,
-        except that a key or value that was decoded without a schema is taken from `plain`.
+        `plain` is the record as it was decoded, and `typed` is the same record with the types from its headers. A key
+        or value that was decoded without a schema is taken from `plain`. Everything else is taken from `typed`.
         """
         if plain.key_schema is None:
             typed = structs.replace(typed, key=plain.key, key_schema=None)
@@ -74,7 +77,7 @@ class LateTypes:
         return result
 
     def _fields(self, data: Any, plain: SinkRecord, typed: SinkRecord) -> tuple[Any, Schema] | None:
-        """Return a transformed key or value with its unchanged fields typed, and their schema, or None."""
+        """Restore the types of the unchanged fields in a transformed key or value. Return (data, schema), or None."""
         before, after, schema = plain.value, typed.value, typed.value_schema
         if type(data) is not dict or type(before) is not dict or schema is None or plain.value_schema is not None:
             return None
@@ -125,5 +128,8 @@ class _Same:
 
 
 def _is_unique(value: Any) -> bool:
-    """Return whether a value can be traced by identity, because CPython does not share its object."""
+    """Return whether `is` can recognize this value after its field was renamed.
+
+    That works for strings and integers, except for the smallest ones, which CPython shares between all uses.
+    """
     return len(value) > 1 if type(value) is str else type(value) is int and value not in _SHARED_INTEGERS

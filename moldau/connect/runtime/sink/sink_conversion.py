@@ -79,7 +79,7 @@ class SinkConversion:
         self._late_types: LateTypes | None = None
         self._plain: dict[int, SinkRecord] = {}  # the untyped records of a batch, by the id() of their typed records
         if hasattr(config.kind, "reads_types_header"):
-            self._repeated = None  # a SQL sink handles repeated rows itself, table by table
+            self._repeated = None  # a SQL sink itself handles the rows that a capture connector sends again
             sink: Any = config.make()
             if sink.reads_types_header is not False:
                 self._types = RestoredTypes(config.key_converter, config.value_converter, chain, sink.key_fields)
@@ -272,9 +272,10 @@ class SinkConversion:
 
 
 def _untyped_rows(value: Any, before: SinkRecord, *, is_typed: bool) -> dict[str, Any] | None:
-    """Return the plain JSON rows of a transformed change event, or None if they are no longer known.
+    """Return the old and new row of a transformed change event as plain JSON, without restored types.
 
-    `before` is the record before the transforms. `is_typed` says whether they received it with its types.
+    `before` is the record before the transforms, and `is_typed` says whether the transforms received typed values.
+    Return None if the transforms have removed a row, or changed a typed row.
     """
     sides = before.untyped_rows or {}
     if type(value) is not dict or not value.keys() >= sides.keys():

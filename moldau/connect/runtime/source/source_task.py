@@ -100,9 +100,9 @@ class SourceTask:
         self._place: tuple[Partition, Position | None] = {}, None  # the source offset of the current batch
         self._records = 0  # since the last commit
         self._in_transaction = False
-        # A commit fails if a record was rejected, but does not say why. Delivery reports do, but cost too much for
-        # every record. They are needed only until the first commit, because a failed task restarts with the same
-        # records.
+        # If the broker rejects a record, the commit fails without a reason. Only delivery reports have the reason, but
+        # they are slow, so they are requested only until the first commit. That is enough: after a later failure, the
+        # task restarts and sends the rejected record again in its first transaction.
         self._wants_delivery_reports = self._transactional
         self._rejected: list[KafkaError] = []
         self._splits_grown_records = False  # whether the source can split records that transforms made too large
@@ -152,7 +152,11 @@ class SourceTask:
             source.stop()
 
     def _positions_for(self, source: SourceConnector) -> Positions:
-        """Return the positions to start from. Raise StoredStop if an earlier run stopped permanently at them."""
+        """Return the source offsets to start from.
+
+        If an earlier run found these offsets invalid, raise its StoredStop error again. A source with
+        `starts_anew_after_stop` starts without offsets instead.
+        """
         stop = stored_stop.standing_stop(source, self._stored.positions)
         if stop is None:
             return self._stored.positions
@@ -162,7 +166,7 @@ class SourceTask:
         return Positions()
 
     def _store_stop(self, source: SourceConnector, stop: StoredStop) -> None:
-        """Store that the source has stopped permanently, and commit the records that it gave before."""
+        """Store the error `stop`, so that later starts fail too, and commit the records produced before it."""
         positions = Positions([*self._stored.positions, *(new[:2] for new in self._new.values())])
         self._begin()
         self._note_offset(stored_stop.PARTITION, stored_stop.stop_position(stop, source, positions))
@@ -173,7 +177,7 @@ class SourceTask:
         self._new[key] = partition, position, value
 
     def _cause_of(self, error: KafkaError) -> KafkaError:
-        """Return the real cause of a generic fatal error from `produce`, which aborting the transaction reveals."""
+        """Abort the transaction to learn why `produce` reported a generic fatal error, and return that cause."""
         if error.code() == KafkaError._FATAL and self._in_transaction:
             self._in_transaction = False
             try:
@@ -317,7 +321,7 @@ class SourceTask:
         """Commit the produced records and their source offsets."""
         if not self._new:
             return
-        # If an earlier run stored a permanent stop, delete that marker in the same commit as the new offsets.
+        # If an earlier run stored a StoredStop error, delete it in the same commit as the new offsets.
         if self._stored.positions.get(stored_stop.PARTITION) is not None:
             self._note_offset(stored_stop.PARTITION, None)
         self._commit_offsets()

@@ -25,8 +25,9 @@ WITH RECURSIVE family(oid) AS (
         WHERE ev_class = family.oid AND refclassid = 'pg_class'::regclass
     ) AS found(member)
 )"""
-# Writers are found by their locks. A write locks its table, and nextval locks its sequence, until the transaction ends.
-# If the column has no sequence of its own, a lock on any sequence counts.
+# Finds the transactions that write to a table by their locks. Until a transaction ends, it holds a lock on each table
+# that it has written, and on each sequence that it has used with nextval(). If the column has no sequence of its own, a
+# lock on any sequence counts.
 _WRITERS = f"""{_FAMILY}, own(oid) AS (
     SELECT sequence FROM pg_attribute, LATERAL (
         SELECT refobjid FROM pg_attrdef JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = pg_attrdef.oid
@@ -195,7 +196,10 @@ def ancestors(connection: Connection) -> list[tuple[str, str, str, str]]:
 
 
 def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str, BaseType]]:
-    """Return the traits of an existing table, and the base types of its columns."""
+    """Return the properties that decide how a table may be written, and the base types of its columns.
+
+    The properties include the table's constraints, unique indexes and triggers.
+    """
     args = {"table": table}
     [(is_view, row_by_row, is_ordered, has_checks, can_stage, any_deferred)] = connection.execute(_TABLE, args)
     indexes = connection.execute(_UNIQUE, args).fetchall()

@@ -1,7 +1,8 @@
 """Turns off the target's foreign keys while captured changes are written, as a database replica does.
 
-The source has already checked the foreign keys. Each table has its own topic, so a row may arrive before the row that
-it refers to. A changed key arrives as a delete, which must not cascade.
+The source has already checked the foreign keys, and enforcing them again would do harm. Each table has its own topic,
+so a row may arrive before the row that it refers to. A change of a primary key arrives as a delete and an insert, and
+that delete must not cascade.
 
 There are three exceptions:
 

@@ -117,10 +117,11 @@ class Sample(LogTransform):
         return SameKeyRecords(records.topic, records.key, values)
 
     def _facts(self, data: Any, record: Record) -> tuple[int, bytes | None, bool]:
-        """Return the inputs of the sampling decision for a record, without changing any state.
+        """Return the three inputs of the sampling decision for a record, without changing any state.
 
-        They are the record's earlier sample rate, its hash (None if it always passes), and whether unrelated records
-        may have the same hash.
+        1. The rate at which the record was already sampled, or 1.
+        2. The record's hash, or None if the record always passes.
+        3. Whether identical lines get the same hash only because they have no offsets.
         """
         value = readable(data)
         before = value.get(self._field) if type(value) is dict else None
@@ -128,7 +129,8 @@ class Sample(LogTransform):
         if value is None or self._is_exempt(value, record):
             return before, None, False
         is_alone = _is_missing(identity := self._by(value, record))
-        # With the earlier rate in the hash, a second sampling is independent of the first.
+        # If the input was already sampled, the same hash would select the same records again. Including the earlier
+        # rate gives a different hash.
         digest = _digest([[data, record.offset] if is_alone else identity, before])
         return before, digest, is_alone and record.offset is None
 
@@ -169,7 +171,8 @@ class Sample(LogTransform):
 class _Windowed(LogTransform):
     """The base of transforms that drop records depending on earlier records in a time window.
 
-    It decides in two steps, so that a batch changes no state until all its expressions are evaluated.
+    It first evaluates the expressions for a whole batch, and only then updates its state. An expression that fails
+    therefore leaves the state unchanged.
     """
 
     exceptions = Setting("except", str, None, doc=_EXCEPT)
@@ -268,7 +271,8 @@ class Deduplicate(_Windowed):
         time_ms = self.now_s() * 1000 if time_ms is None else time_ms
         place = None if record.offset is None else (record.topic, record.partition, record.offset)
         kept_ms, kept_place = self._known.get(identity, (math.inf, None))
-        # A record that a sink reads again after a rebalance is not a duplicate, because it may not have been written.
+        # After a rebalance, a sink may read the kept record again. Keep it again, because it may not have been written
+        # the first time.
         is_reread = place is not None and kept_place is not None and place[:2] == kept_place[:2] and place <= kept_place
         if abs(time_ms - kept_ms) < self._window_ms and not is_reread:
             return False

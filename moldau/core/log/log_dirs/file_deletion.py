@@ -92,7 +92,7 @@ class LogStartChange(NamedTuple):
         first, start = log.segments[0], None
         if log.has_remote_start:
             start = encode_remote_start(log.directory, log.earliest_offset, log.start_offset)
-        elif not gone:  # tiered storage may have been turned off, so delete its start file
+        elif not gone:  # tiered storage may have been turned off, so delete its file of start offsets
             paths.append(f"{log.directory}/{REMOTE_START_FILE}")
         if not gone or first.size or len(log.segments) > 1:
             return cls(log.fencing.files, paths, log.config.file_delete_delay_ms, None, None, start)

@@ -1,8 +1,9 @@
-"""Decides when a sync round may run on the event loop instead of a thread.
+"""Decides when log files may be synced on the event loop ("inline") instead of on a thread.
 
-Syncing on a thread needs two thread wake-ups. With only one producer, these make up a fifth of the latency. So the loop
-itself syncs while a single client sends one request at a time and the disk is fast. A second client waits for at most
-one inline sync, because later rounds use the thread again.
+A *round* is one pass that syncs a directory's logs. Running it on a thread needs two thread wake-ups. With only one
+producer, these make up a fifth of the latency. The loop therefore syncs inline while the disk is fast and a single
+client sends one request at a time. A second client waits for at most one inline sync, because later rounds use the
+thread again.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ class RequestCounter(Protocol):
 
 
 class InlineSyncPolicy:
-    """The policy for the durable sync rounds of one log directory."""
+    """Decides whether one log directory is synced on the event loop or on a thread."""
 
     __slots__ = ("_before", "_counted", "_rounds", "other_nodes")
 
@@ -30,11 +31,11 @@ class InlineSyncPolicy:
 
     @property
     def allows_inline(self) -> bool:
-        """Whether the next round may run inline."""
+        """Whether the next sync may run on the event loop."""
         return self._rounds >= ROUNDS and self._counted.requests - self._before <= 1 and not self.other_nodes
 
     def ended(self, took_ms: int) -> None:
-        """Record a finished sync round, and count the consecutive fast rounds that served at most one request."""
+        """Record a finished sync. Count how many syncs in a row were fast and served at most one request."""
         requests = self._counted.requests
         self._rounds = self._rounds + 1 if requests - self._before <= 1 and took_ms <= QUICK_MS else 0
         self._before = requests

@@ -79,7 +79,7 @@ class ClusterControlManager:
         # Schedules a call for the next loop iteration. The default makes the call at once.
         self.defer: Callable[[Callable[[], None]], object] = operator.call
         self._in_transition: set[BrokerEpoch] = set()
-        self._ended: set[BrokerEpoch] = set()  # brokers that exited during their transition
+        self._ended: set[BrokerEpoch] = set()  # brokers that exited while their state change was being written
         # The incarnation ids of broker processes that newer processes have replaced.
         self._replaced: deque[bytes] = deque(maxlen=REPLACED_INCARNATIONS_MAX)
         self._rejections: deque[tuple[int, bytes, Refusal]] = deque(maxlen=LOGGED_REJECTIONS_MAX)
@@ -176,8 +176,8 @@ class ClusterControlManager:
         if refused is not None:
             return completed(BrokerHeartbeatResponse(error_code=refused.code))
         fenced = writer.latest.brokers[request.broker_id].fenced
-        # Keep a broker fenced if its heartbeat may have been sent just before it exited. Skip this check for
-        # want_fence, because a restarted broker sends that on behalf of its old process.
+        # This heartbeat may have been sent just before the broker exited, and must then not unfence it. A heartbeat
+        # with want_fence is always processed, because a restarted broker sends one on behalf of its old process.
         if (
             fenced
             and not request.want_fence
@@ -389,7 +389,7 @@ class ClusterControlManager:
     def _in_slices(
         self, wanted: Callable[[MetadataImage], Iterator[MetadataRecord]], then: Callable[[Refusal | None], None]
     ) -> None:
-        """Append partition changes in slices, one per loop iteration, so that heartbeats and votes are not delayed.
+        """Append a few partition changes per loop iteration, so that heartbeats and votes are not delayed.
 
         `wanted` yields the changes that remain for a given image.
         """

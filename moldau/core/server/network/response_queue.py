@@ -1,8 +1,10 @@
 """Sends one connection's responses in request order.
 
-A pending response holds back all later responses. These are encoded while they wait, and keep the files open whose
-slices they refer to. Responses that complete in the same loop iteration are written together, because a system call
-costs more than a response. Pending and held responses count against the send budget.
+A response that is not complete yet is *pending*. Complete responses behind it are *held*: they are encoded, and wait
+for their turn. If a held response refers to a slice of a file, that file stays open. Pending and held responses count
+against the memory budget for sending.
+
+Responses that complete in the same loop iteration are written together, because system calls are expensive.
 """
 
 from __future__ import annotations
@@ -61,12 +63,13 @@ class ResponseQueue:
         self._on_completed: Callable[[Any], None] = self._completed
         self._call_soon = call_soon
         self.due = False  # the head is complete and a send is scheduled
-        # (Pending, correlation id, endpoint) or (encoded chunks, 0, None), oldest first. The head is always a Pending,
-        # and is not done unless a send is scheduled. Other classes only read it, except that
-        # `RepeatedProduce` adds itself to an empty queue, and later calls `send_only` or `replace_first`.
+        # The responses, oldest first. An entry is (Pending, correlation id, endpoint) or (encoded chunks, 0, None). The
+        # first entry is always a Pending. If that Pending is done, a send is already scheduled.
+        # Only one other class changes this queue: `RepeatedProduce` adds itself when the queue is empty, and later
+        # calls `send_only` or `replace_first`.
         self.queue: deque[tuple[Any, int, Any]] = deque()
         self.held_bytes = 0
-        self.waiting_bytes = 0  # total weight of the pending responses
+        self.waiting_bytes = 0  # the memory that the pending responses hold (the sum of their `weight`)
         self.closed = False
 
     def send(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> None:
@@ -94,7 +97,8 @@ class ResponseQueue:
     def send_only(self, frame: bytes) -> bool:
         """Send `frame` in place of the only queued response. Return False if there are other responses.
 
-        The queued response must have no weight, because nothing is returned to the memory budget.
+        This method releases nothing from the memory budget, so the queued response must not be charged to it: its
+        `weight` must be 0.
         """
         queue = self.queue
         if len(queue) != 1 or self.closed:
@@ -105,13 +109,16 @@ class ResponseQueue:
         return True
 
     def replace_first(self, answer: Pending[Any]) -> None:
-        """Replace the pending response at the head with `answer`. The old response must have no weight."""
+        """Replace the pending response at the head of the queue with `answer`.
+
+        The old response must not be charged to the memory budget: its `weight` must be 0.
+        """
         _, correlation, endpoint = self.queue.popleft()
         self.wait(answer, correlation, endpoint)
         self.queue.rotate()
 
     def close(self) -> None:
-        """Release held responses and abandon pending ones."""
+        """Discard all queued responses, whether they are complete or not."""
         self.closed = True
         queue, self.queue = self.queue, deque()
         for answer, correlation, endpoint in queue:
@@ -205,7 +212,8 @@ class ResponseQueue:
     def _encode(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> list[Any]:
         """Encode a response as chunks of bytes and file slices, or close the connection if that fails.
 
-        This never raises, because the code that completed the response has other waiters to complete.
+        This never raises. The caller may be completing several requests, and an exception would leave the others
+        unanswered.
         """
         encode = endpoint.encode
         try:

@@ -84,8 +84,8 @@ def _unconvertible(where: str, logical: str, stored: Any, error: Exception) -> N
 def _block(data: bytes, position: int, empty_left: list[int] | None) -> tuple[int, int]:
     """Read the item count of an array's or map's next block, and return it with the new position.
 
-    Pass `empty_left` if the items take no bytes. Its only element is how many more such items are allowed, and is
-    reduced by the count.
+    `empty_left` limits the number of items that are encoded as zero bytes, such as nulls. It is a list with one number,
+    the remaining allowance, from which this block's count is subtracted. Pass None for other items.
     """
     count, position = codec.read_long(data, position)
     if count < 0:

@@ -45,7 +45,10 @@ class KeyOrder(NamedTuple):
     numbers: Numbers
 
     def run_numbers(self, is_first: Mask) -> pl.Series:
-        """Return the run number of each row, in the original order. `is_first` marks where the sorted runs begin."""
+        """Number the groups of consecutive sorted rows, and return each row's number in the original row order.
+
+        `is_first` is in sorted order, and marks the first row of each group.
+        """
         runs = np.empty(len(is_first), np.int64)
         runs[self.order] = np.cumsum(is_first) - 1
         return pl.Series(ID, runs)
@@ -74,7 +77,7 @@ class SessionCombiner:
         return [batch]
 
     def _combined(self, batch: ColumnBatch) -> Sequence[ColumnBatch]:
-        """Return a batch of session fragments, followed by a batch of any records that will be dropped."""
+        """Return a batch of pre-aggregated rows, followed by a batch of any records that will be dropped."""
         frame, rest = batch.with_fields(self._what.columns), []
         keys, now = pl.DataFrame(self._keys(frame) or [frame[KEY]]), frame[STREAM_TIME].to_numpy()
         is_dropped = late_records(self._window, self._what.group.grace_ms, frame[TIME].to_numpy(), now) | (
@@ -89,7 +92,8 @@ class SessionCombiner:
             rest = [batch.having(frame.filter(pl.Series(is_dropped)))]
             frame, keys = (rows.filter(pl.Series(~is_dropped)) for rows in (frame, keys))
         times = frame[TIME].to_numpy()
-        # Records of a key in the same gap-long period always belong to the same session.
+        # Divide time into periods as long as the session gap. A key's records in one period always belong to the same
+        # session.
         periods = pl.Series(_PERIOD, (times - times.min()) // self._window.gap_ms)
         groups = find_groups(keys.hstack([periods]))
         counts = groups.counts()

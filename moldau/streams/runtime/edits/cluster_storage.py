@@ -138,8 +138,8 @@ class ClusterStorage:
     def _is_own(self, batch: RecordBatch) -> bool:
         """Return whether one of the program's producers has written a batch.
 
-        Producers from before version 0.5 or before a reset are not in the manifest topic. The internal topics are
-        searched for them once.
+        The manifest topic lists the program's producer ids, but lacks those from before version 0.5 or before a reset.
+        To find those ids, the program's internal topics are read once.
         """
         if batch.is_transactional and batch.producer_id not in self.manifests.producers and not self._has_searched:
             self._has_searched, stored = True, self.manifest() or Manifest()
@@ -240,7 +240,8 @@ class ClusterStorage:
             self._stopping.wait(_READ_S)
 
     def write(self, record: Write) -> None:
-        # Buffer the records, because finding the next difference may take longer than the transaction timeout.
+        # Buffer the records instead of keeping a transaction open. A rebuild writes only the rows that have changed,
+        # and finding the next one may take longer than the transaction timeout.
         self._uncommitted.append(record)
         key, value = record[1:3]
         self._uncommitted_bytes += _RECORD_BYTES + len(key or b"") + len(value or b"")

@@ -3,8 +3,8 @@
 PostgreSQL rejects UPDATE and DELETE on a published table without a usable replica identity. A table is therefore
 published only after a check.
 
-A table may fail that check later. If a connector has created the publication, a captured table then gets REPLICA
-IDENTITY FULL, and any other table is removed from the publication.
+A table may lose its replica identity later. This is repaired only in a publication that a connector has created: a
+captured table gets REPLICA IDENTITY FULL, and any other table is removed from the publication.
 
 Many methods return *steps*: SQL statements that the connector could not run, and that are left to the administrator.
 """
@@ -81,7 +81,7 @@ class _Existing(NamedTuple):
 
     @property
     def replaces_all(self) -> bool:
-        """Whether this publication is the replacement of a publication FOR ALL TABLES.
+        """Whether this publication was created to replace an earlier publication FOR ALL TABLES.
 
         If so, it should include every selected table.
         """
@@ -128,7 +128,10 @@ class Publication:
         ]
 
     def readable_tables(self) -> list[TableId]:
-        """Return the captured tables for a snapshot without a stream. Raise ConfigError if they are not readable."""
+        """Return the tables to capture when only a snapshot is taken, and no changes are streamed.
+
+        Raise ConfigError if the user cannot read them.
+        """
         tables = list_tables(self._connection)
         wanted = self._wanted(tables, self._settings.via_root)
         self._require(self._read_rights(wanted))
@@ -253,9 +256,9 @@ class Publication:
         return self._runner.run(adding_generated(self._name)) if is_needed else []
 
     def _repair(self, wanted: Sequence[Table], tables: Sequence[Table], published: _Published) -> list[str]:
-        """Remove tables from the publication if they reject writes. Only do so if a connector created the publication.
+        """Remove the tables that reject UPDATE and DELETE from the publication, if a connector created it.
 
-        Return the statements that are left to the administrator.
+        Return the SQL statements that the administrator still has to run.
         """
         settings, existing = self._settings, self._existing()
         if existing is None or not existing.is_created_by_connector:
@@ -286,7 +289,7 @@ class Publication:
     def _for_lost_tables(
         self, missing: Sequence[Table], tables: Sequence[Table], earlier: Collection[int]
     ) -> list[str]:
-        """Return the statements that fix the captured tables which had to be removed from the publication."""
+        """Return the SQL statements that repair captured tables after they were removed from the publication."""
         existing = self._existing() if missing else None
         if existing is None or not existing.is_created_by_connector or not existing.needs_identity:
             return []
@@ -359,7 +362,7 @@ class Publication:
         return [fix for table in tables if (fix := identity_fix(table, self._version))]
 
     def _needs_generated(self, tables: Sequence[Table]) -> bool:
-        """Return whether any of these tables rejects UPDATE and DELETE if generated columns are not published."""
+        """Return whether any of these tables accepts UPDATE and DELETE only if its generated columns are published."""
         return self._version >= GENERATED_SINCE and any(STORED in table.generated_in_identity for table in tables)
 
     def _create(self, members: Sequence[Table], tables: Sequence[Table], *, may_run: bool) -> list[str]:

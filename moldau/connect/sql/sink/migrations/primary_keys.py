@@ -1,13 +1,15 @@
 """Changes a target table's primary key when its source's key changes.
 
-After a key change, Moldau's capture reads the source table again, and the sink proceeds as follows:
+After a key change, Moldau's capture connector takes a new snapshot of the source table. The sink then proceeds as
+follows:
 
 1. It skips the changes that precede this snapshot, whenever they arrive.
 2. It changes the key at the snapshot's first record, and empties the table if its rows do not fit the new key.
 3. It writes the snapshot, after which `gone_rows` deletes the rows that the source no longer has.
 
-If no such snapshot arrives, the sink deletes no rows, and uses the old key to apply older records that arrive late. If
-the key cannot be changed safely, the task stops with an error that has the statements to run.
+If no such snapshot arrives, the sink deletes no rows. Records from before the key change may still arrive, and are
+applied with the old key. If the key cannot be changed safely, the task stops, and its error lists the SQL statements to
+run.
 """
 
 from __future__ import annotations
@@ -77,8 +79,8 @@ class PrimaryKeys:
     def differs(self, table: SqlTable, keys: Sequence[str], record: SinkRecord) -> bool:
         """Return whether the table's primary key would have to change to match the key fields `keys`.
 
-        The result is False if there is a unique index on these fields. For a table without a primary key, the result is
-        True only if upserts need an index and a snapshot will refill the table.
+        The result is False if there is a unique index on these fields. A table without a primary key needs one only if
+        two conditions hold: upserts require a unique index, and a snapshot will refill the table.
         """
         columns = frozenset(table.column(key) or key for key in keys)
         if not keys or table.traits.is_view or columns in table.traits.unique:
@@ -89,7 +91,7 @@ class PrimaryKeys:
         return self.of(table) != columns and not self._db.has_unique_index(table, columns)
 
     def is_former(self, table: SqlTable, keys: Sequence[str], record: SinkRecord) -> bool:
-        """Return whether the record has a former primary key of the table, and is older than the key change."""
+        """Return whether the record is from before a key change, and still uses the table's old primary key."""
         columns, moment = sorted(table.column(key) or key for key in keys), Moment.of(record)
         migrations, progress = self._stored.get(table.name), self.sweep.progress
         brought_by = migrations.key_snapshot and migrations.key_snapshot.id
@@ -99,7 +101,7 @@ class PrimaryKeys:
         return any(key.columns == columns and not moment.is_after(key.seen) for key in former_keys)
 
     def can_apply(self, table: SqlTable, change: RowChange) -> bool:
-        """Return whether a change with a former key has the columns that the current table needs."""
+        """Return whether a row change that uses an old primary key has all columns that the table now needs."""
         if change.fields is None:
             return all(map(table.column, change.key))
         return self.of(table) <= {table.column(field) for field, value in change.fields.items() if value is not None}
@@ -139,10 +141,9 @@ class PrimaryKeys:
         return later is not None and later.id > snapshot
 
     def without_awaiting(self, records: Sequence[SinkRecord]) -> list[int]:
-        """Return the indexes of the records that no snapshot covers, and that must therefore be written.
+        """Return the indexes of the records that must be written although their key is not the table's primary key.
 
-        This is called for records whose key differs from the table's primary key. A record can be skipped if a later
-        snapshot of the source table includes its change.
+        The other records can be skipped, because a later snapshot of the source table includes their changes.
         """
         if self.sweep.are_late:
             return []
@@ -261,5 +262,6 @@ def _precedes(record: SinkRecord, snapshot: KeySnapshot) -> bool:
     if record.origin.topic != snapshot.topic:
         return False
     mark = find_mark(record.headers)
-    # A tombstone without a mark does not count as older, because a snapshot's own deletes have no mark.
+    # A record without the header `moldau.snapshot` counts as older. Tombstones are an exception, because the snapshot's
+    # own tombstones also lack the header.
     return record.value is not None if mark is None else mark.id < snapshot.id

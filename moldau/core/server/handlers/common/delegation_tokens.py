@@ -15,7 +15,7 @@ from moldau.core.server.dispatch.services import ANONYMOUS
 R = TypeVar("R")
 
 NO_TIME = -1  # the timestamps of an error response
-REQUESTER_SINCE = 3  # responses include the token's requester
+REQUESTER_SINCE = 3  # the first API version whose responses include the token's requester
 
 
 def token_request_error(ctx: RequestContext) -> ErrorCode:
