@@ -40,7 +40,7 @@ class FingerprintingSink(SinkConnector, ABC):
 
     @abstractmethod
     def mark_lost(self, offsets: Offsets) -> None:
-        """Store LOST as the fingerprint of these offsets, until the user changes them."""
+        """Store LOST as the fingerprint of these offsets. It stays until the user changes the offsets."""
 
     def differences(self) -> str:
         """Describe known differences between the target and its source, or return "" if there are none.

@@ -87,7 +87,7 @@ class MemoryGroup:
                 without `flush` and `close`. By default, there is no crash.
 
         Raises:
-            AssertionError: `flush` returned an offset after the records that the sink has received.
+            AssertionError: `flush` returned an offset beyond the last record that the sink has received.
         """
         partitions = sorted({TopicPartition(record.topic, record.partition) for record in self.records})
         try:

@@ -123,7 +123,8 @@ async def _handle(
     try:
         target = _target(site, request)
         if existing is None and request.headers.get("sec-fetch-site") == "cross-site":
-            # The browser omits the SameSite=Strict cookie from a cross-site request. This page repeats the request.
+            # The browser omits the SameSite=Strict cookie from a cross-site request. Return a page that repeats the
+            # request from this site, so that the cookie is sent.
             return HTMLResponse(site.render("again.html"))
         form = await _form(request)
         if request.method == "POST" and not session.has_csrf(_csrf(request, form)):

@@ -24,7 +24,8 @@ logger = logging.getLogger("moldau.registry")
 
 BLOCK_S: Final = 2.0
 _POLL_S: Final = 0.1  # the retry delay for callers while a request is running
-# For this long after a schema was confirmed missing, another "not found" response is believed without a second check.
+# A "not found" response normally needs a second request to confirm it. That request is skipped if an earlier confirmed
+# "not found" expired at most this long ago.
 _VERDICT_S: Final = 10.0
 _MISSING: Final = (40401, 40402, 40403)  # the error codes for an unknown subject, version and schema
 _FINAL: Final = (409, 413, 422)  # These HTTP statuses mean that the request is invalid, so no other registry is tried.

@@ -57,7 +57,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
     stopped Apache Kafka. Backups share closed segments as hard links, but each is complete, so you can delete any of
     them. The next backup or broker start cleans up after a killed backup.
 
-    In the folder of a running platform, the default is the data of that platform's broker.
+    If you run it in a folder where `moldau up` is running, it backs up that broker's data by default.
 
     \b
     Examples:

@@ -56,8 +56,8 @@ def make_plan(
 ) -> None:
     """Plan a reassignment that balances the brokers. It changes nothing.
 
-    In this order, the plan respects racks and cordons, relieves full disks, and evens out each topic's replicas, the
-    bytes, the traffic and the leaders. It uses the balancer's tolerances, and gives a reason for each move.
+    The plan's goals, in order of priority: respect racks and cordons; relieve full disks; then even out each topic's
+    replicas, the bytes, the traffic and the leaders. It uses the balancer's tolerances, and explains each move.
 
     It moves all replicas off a broker that is not running, with a warning. For a reassignment in progress, it starts
     from the target replicas.

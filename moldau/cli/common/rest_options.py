@@ -75,8 +75,8 @@ def rest_options(
 def rest_target(login: RestLogin, section: str, default_url: str) -> tuple[str, dict[str, str]]:
     """Return the URL and the client settings for a schema registry or a Connect worker.
 
-    `section` is "registry" or "connect". The URL comes from the options, the profile, this folder's platform or
-    `default_url`, in this order.
+    `section` is "registry" or "connect". The URL is taken from the first of these that has one: the options, the
+    profile, `moldau up` in this folder, and `default_url`.
     """
     profile = profile_for(login.url, login.profile)
     settings = client_settings(profile, login.command_config, login.settings)
@@ -103,7 +103,8 @@ def rest_target(login: RestLogin, section: str, default_url: str) -> tuple[str, 
 def profile_for(url: str | None, name: str | None) -> Profile:
     """Return the profile to use for a REST API.
 
-    With an explicit URL, only a named profile applies, so that the current profile's credentials are not sent there.
+    If `url` is given, a profile is used only if `name` is given too. This keeps the current profile's credentials from
+    being sent to another server.
     """
     return Profile() if url and name is None else active_profile(Path.cwd(), name)
 

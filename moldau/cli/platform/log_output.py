@@ -1,4 +1,7 @@
-"""The output of `moldau up` without a terminal: the lines of all parts, each prefixed with its part's name."""
+"""Prints the output of `moldau up` when there is no terminal.
+
+A part is a process that `moldau up` runs, such as the broker. Each line is prefixed with the name of its part.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +14,8 @@ from contextlib import suppress
 
 LINES_MAX = 10_000  # the most lines that are buffered for a slow reader
 
-# Matches the startup lines of the parts' commands. They are hidden, so that a script does not mistake them for the line
-# `ready` that `moldau up` prints.
+# Matches the startup messages of the child processes. They are hidden, so that a script does not mistake them for the
+# line `ready` that `moldau up` prints.
 _GREETING = re.compile(r"moldau is ready: |Ctrl-C stops (it|them)\)?$")
 _ROUTINE = re.compile(r"\S+ +(\S+ +)?(INFO|DEBUG) ")
 _STANDARD_OUTPUT = 1
@@ -30,9 +33,9 @@ def is_routine(part: str, line: str) -> bool:
 
 
 class LogOutput:
-    """Writes the parts' lines to standard output from a separate thread.
+    """Writes the output lines of child processes to standard output, from a separate thread.
 
-    So `moldau up` keeps supervising its parts even if the program that reads its output stalls or exits.
+    The thread lets `moldau up` keep supervising the processes even if the reader of its output stalls or exits.
     """
 
     def __init__(self, names: Sequence[str], *, is_brief: bool = False) -> None:
@@ -46,7 +49,7 @@ class LogOutput:
         self._thread.start()
 
     def write(self, part: str, lines: Sequence[str]) -> None:
-        """Queue a part's lines for output. Lines that do not fit into the buffer are skipped and counted."""
+        """Queue output lines of the process `part`. Lines that do not fit into the buffer are skipped and counted."""
         if self._is_brief:
             lines = [line for line in lines if not is_routine(part, line)]
         shown = [f"{part:<{self._width}} | {line}" for line in without_greetings(lines)]
@@ -57,7 +60,7 @@ class LogOutput:
             self._changed.notify()
 
     def announce(self, text: str) -> None:
-        """Queue a line without a part's prefix. It is printed even if the buffer is full."""
+        """Queue a line without a process name in front. It is printed even if the buffer is full."""
         with self._changed:
             self._lines.append(text)
             self._changed.notify()

@@ -25,8 +25,8 @@ from moldau.core.base.errors import ErrorCode
 
 _RETRY_S = 0.25
 _DEFAULT = -1
-# These errors are ignored when a linking topic is created. The part that needs the topic may run as another user, and
-# reports a missing right itself.
+# These errors are ignored when creating a topic that connects two of the platform's services. The services may run as a
+# user with other rights, and they report an authorization error themselves.
 _TOLERATED = (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
 
 
@@ -41,8 +41,9 @@ def wait_for_cluster(connection: Connection) -> None:
 def apply_resources(connection: Connection, wanted: DeclaredState, links: Collection[str]) -> list[str]:
     """Create and update the declared resources as `moldau apply` does, and return a line for each change.
 
-    Nothing is deleted. `links` are topics that one part writes and another reads; missing ones are created with the
-    broker's defaults. Raise PlanRejected or KafkaException if the changes cannot be made.
+    Nothing is deleted. `links` names the topics that one of the platform's services writes and another reads. If such a
+    topic is missing, it is created with the broker's defaults. Raise PlanRejected or KafkaException if the changes
+    cannot be made.
     """
     if not wanted.items and not links:
         return []
@@ -53,8 +54,8 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     planned = plan(wanted.items, current, ())
     if planned.problems:
         raise PlanRejected("\n  ".join(["no topic, user, ACL or quota was changed:", *planned.problems]))
-    # Pass no ledger. Unrecorded resources are never pruned, so `moldau apply --prune` cannot delete the platform's
-    # resources.
+    # Do not record these resources in the ledger of `moldau apply`. `moldau apply --prune` deletes only recorded
+    # resources, so it cannot delete the platform's.
     applier = Applier(connection, cluster, None, None)
     applier.check(planned.changes)
     done = [f"skipped: {difference}" for difference in planned.skipped]

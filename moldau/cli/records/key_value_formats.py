@@ -50,9 +50,9 @@ def registry_login(url: str | None) -> RestLogin:
 class OutputDecoder:
     """Decodes the keys and values of records in place, for `consume`. Invalid data is reported and left as it is.
 
-    A key or value without a format is decoded only with `detect`, and only if it has a schema id. A format with a
-    schema waits up to `timeout_s` for the registry, and calls `check` meanwhile. Use the decoder as a context manager,
-    which closes the registry client.
+    If no format is given, data is decoded only if `detect` is set and the data has a schema id. For a format that needs
+    a schema, the decoder waits up to `timeout_s` for the registry, and calls `check` while it waits. Use the decoder as
+    a context manager, which closes the registry client.
     """
 
     def __init__(

@@ -28,7 +28,7 @@ _POLL_S = 0.2
 class _TailSearch:
     """The backward search for the last records of one partition.
 
-    `missing` records are still needed before `end`. The range [start, end) is read next.
+    `missing` is the number of records that must still be found before `end`. The range [start, end) is read next.
     """
 
     low: int
@@ -47,7 +47,10 @@ class _TailSearch:
         return offset < self.end - 1
 
     def advance(self) -> int | None:
-        """Return the wanted start offset after a range was read, or step back to an earlier range and return None."""
+        """Finish the range that was just read, and return the start offset if the search is over.
+
+        Otherwise, select an earlier range and return None.
+        """
         if len(self.offsets) >= self.missing:
             return self.offsets[-self.missing]
         if self.start == self.low:

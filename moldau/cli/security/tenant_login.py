@@ -3,8 +3,8 @@
 The file has mode 600. It contains the login, the cluster's addresses and the trusted certificates, under the setting
 names of Java clients.
 
-The file is written before the user is created, so a password is never lost. An existing file is replaced only if an
-interrupted run wrote it but did not create its user.
+The file is written before the user is created, so a password is never lost. An existing file is not replaced, with one
+exception: an interrupted run has written the file, but has not created the user.
 """
 
 from __future__ import annotations

@@ -12,16 +12,17 @@ _NOT_REPEATED = ("rebuild", "rebuild_all", "keep_state")
 
 
 def edit_commands(section: str = "") -> dict[str, str]:
-    """Map the generic rebuild, keep-state and reset commands in messages to commands that a user can paste.
+    """Return the exact rebuild, keep-state and reset commands for the running stream program.
 
-    The commands repeat the running command's options. Under `moldau up`, `section` is the program's section.
+    The result is keyed by the generic commands that error messages contain. The exact commands repeat the current
+    command line's options. Under `moldau up`, `section` names the program's section in platform.toml.
     """
     from moldau.streams.editing.errors import KEEP_STATE, REBUILD, RESET
 
     context = click.get_current_context()
     program = context.params["program"]
     reset = ["moldau", "streams", "reset", program]
-    if section:  # Under `moldau up`, add no connection options: with -b, the reset would not get the platform's login.
+    if section:  # Under `moldau up`, do not add -b to the reset command, which would then not use the platform's login.
         run = ["moldau", "up", "--set"]
         rebuild, keep_state = f"{section}.rebuild=true", f"{section}.keep-state=true"
     else:

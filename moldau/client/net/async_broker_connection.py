@@ -101,7 +101,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
                 self._flush()
         deadline = self._loop.time() + self._timeout_s + extra_s
         self._in_flight.append((awaited, response, future, deadline))
-        # Restart the timer if it was set for an earlier request whose deadline is later than this one.
+        # Restart the timer if this request's deadline comes before the timer would fire.
         if self._timer is None or (len(self._in_flight) == 1 and deadline < self._timer_deadline):
             self._set_timer(deadline)
         return future

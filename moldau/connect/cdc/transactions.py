@@ -25,7 +25,8 @@ _VALUE = connector_struct(
 class TransactionMetadata:
     """Counts the changes of the current transaction.
 
-    The counts are not stored. To resume inside a transaction, build its earlier records again and discard them.
+    The counts are not stored. A connector that resumes inside a transaction must therefore count from the transaction's
+    start: it builds the earlier records again, but does not send them.
     """
 
     def __init__(self, connector: CaptureSource) -> None:

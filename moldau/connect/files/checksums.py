@@ -1,7 +1,7 @@
 """Detects changes anywhere in a data file, with a checksum of all bytes that were read from it.
 
-A log only grows, so its first bytes and its last line identify it. An exported data file can differ from the previous
-export in any row, and is then read again from its beginning.
+A log only grows, so its first bytes and its last line are enough to identify it. A data file that is exported again can
+differ in any row. If it does, it is read again from its beginning.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Checksum(NamedTuple):
 
 
 class ContentChecksums:
-    """Keeps a checksum of the bytes that were read from each file generation.
+    """Keeps a checksum of the bytes that were read from each generation (one version of a file).
 
     Methods that take a descriptor may raise OSError.
     """
@@ -46,10 +46,10 @@ class ContentChecksums:
             self.by_generation[block.generation] = Checksum(end, zlib.crc32(unsummed, crc))
 
     def matches(self, generation: str, files: LogFiles, handle: int, stat: FileStat) -> bool:
-        """Return False if the checksum shows that a file differs from what was read from a generation.
+        """Return False if a file no longer begins with the bytes that were read earlier.
 
-        The comparison is skipped if the file is unchanged or too short, or if it is large and was verified a moment
-        ago.
+        `generation` identifies the version of the file that was read. Return True without comparing if the file is
+        unchanged, is too short, or is large and was verified a moment ago.
         """
         checksum, verified = self.by_generation.get(generation), self._verified.get(generation)
         if checksum is None or stat == verified or stat.size < checksum.length:
@@ -67,7 +67,7 @@ class ContentChecksums:
 
 
 def _has_just_grown(stat: FileStat, verified: FileStat) -> bool:
-    """Return whether a large file was verified so recently before it grew that another verification can wait."""
+    """Return whether a large file has grown shortly after its last verification. The next one can then wait."""
     is_recent = 0 <= stat.modified_ns - verified.modified_ns < verified.size * _PAUSE_NS_PER_BYTE
     return is_recent and verified.id == stat.id and stat.size > verified.size > _SMALL_BYTES
 

@@ -1,4 +1,4 @@
-"""Finds the files of a journal, and reads from their headers how far each is written.
+"""Finds the files of a systemd journal, and reads the range of entries from each file's header.
 
 The header is part of systemd's documented file format. The entries are read by journalctl.
 """
@@ -52,7 +52,7 @@ class JournalLocation(NamedTuple):
     folders: Sequence[str]
 
     def paths(self) -> list[str]:
-        """Return the paths of the journal files, and of folders that the process has no permission to list."""
+        """Return the paths of the journal files. Also include each folder that may not be listed."""
         if self.patterns:
             return [path for pattern in self.patterns for path in glob.glob(pattern)]
         folders = (*self.folders, *(os.path.join(folder, REMOTE_FOLDER) for folder in self.folders))
@@ -68,7 +68,7 @@ class JournalLocation(NamedTuple):
     def scan(self) -> tuple[dict[str, JournalFile], dict[str, str]]:
         """Return the journal files by id, and an error message by path for each unreadable file.
 
-        Among copies with the same id, the longest one is used.
+        If several files have the same id, they are copies of each other, and the longest is used.
         """
         files: dict[str, JournalFile] = {}
         problems = {}

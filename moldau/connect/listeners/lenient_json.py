@@ -1,4 +1,4 @@
-"""Splits JSON that a strict decoder rejects into its values, so that each can be repaired separately.
+"""Splits malformed JSON into its values, so that each value can be repaired separately.
 
 Only quotes, brackets and commas are examined, in one pass without recursion. This is the slow path of the listeners.
 """

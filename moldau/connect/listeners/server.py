@@ -37,7 +37,7 @@ T = TypeVar("T")
 
 _DRAIN_S = 2.0  # how long open connections are still read after a stop
 _TICK_S = 0.5
-_ACCEPTS = 1024  # the maximum number of connections accepted in one round
+_ACCEPTS = 1024  # the most connections that one call of `_accept` takes
 
 
 @dataclass(frozen=True)
@@ -58,9 +58,9 @@ class Handlers:
 
     `serve` handles a connection. `unpack` turns UDP datagrams into queue items.
 
-    `release` queues data that the protocol holds back, such as partial lines. The server calls it periodically with the
-    elapsed milliseconds. Time in which the queue was full is not counted. After the last connection has closed, the
-    server calls it once more with None.
+    Some protocols buffer incomplete data, such as partial lines. `release` moves that data to the queue. The server
+    calls it periodically with the elapsed milliseconds, not counting time in which the queue was full. After the last
+    connection has closed, the server calls it once more with None.
     """
 
     serve: Callable[[Server, Connection], Awaitable[None]]
@@ -134,7 +134,7 @@ class Server(TaskResource):
     def put_awaited(
         self, items: Sequence[bytes], sender: str, *, is_resent: bool = True
     ) -> tuple[Entry, asyncio.Event]:
-        """Queue one or more items, and return their entry with an event that is set once they are committed.
+        """Add items to the queue. Return their queue entry, and an event that is set once they are committed.
 
         `is_resent` says whether the sender will resend the items if they are not committed.
         """
@@ -174,7 +174,10 @@ class Server(TaskResource):
             self._decoder.shutdown(wait=False)
 
     async def _run(self) -> None:
-        """Serve the sockets until a stop is requested. Then finish the open connections and queue held data."""
+        """Serve the sockets until a stop is requested.
+
+        Then wait for the open connections to end, and move any buffered partial lines to the queue.
+        """
         for endpoint, bound in self._streams:
             self._watch(endpoint, bound)
         for reader in self._readers:
@@ -189,7 +192,7 @@ class Server(TaskResource):
         await releasing
         while self._connections:
             await asyncio.wait(self._connections.values(), timeout=_TICK_S)
-            # A connection may be unable to send its acknowledgement until the held data is queued.
+            # Keep moving buffered data to the queue, because a connection may be waiting to acknowledge it.
             if self._handlers.release is not None:
                 async with self.decoding:
                     await self._handlers.release(self, 0)
@@ -197,12 +200,13 @@ class Server(TaskResource):
             await self._handlers.release(self, None)
 
     async def _release_regularly(self) -> None:
-        """Call the protocol's `release` handler periodically until the server stops, so that held data expires."""
+        """Call the protocol's `release` handler periodically, so that partial lines are not buffered forever."""
         while self._handlers.release is not None and not self._drain_requested.is_set():
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._drain_requested.wait(), _TICK_S)
             async with self.decoding:
-                # Time with a full queue does not count, because the missing parts may be waiting unread in a socket.
+                # Do not count time in which the queue is full. Sockets are not read then, so the rest of a line may
+                # already have arrived.
                 if self.room.is_set() and not self._drain_requested.is_set():
                     await self._handlers.release(self, int(_TICK_S * 1000))
 

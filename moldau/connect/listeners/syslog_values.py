@@ -47,8 +47,8 @@ _ENCODE = msgspec.json.Encoder().encode
 class SyslogValues:
     """Converts raw syslog messages to record values.
 
-    If `has_parser` is true, `parser` also parses the text after the header. The argument `own` has the fields that the
-    listener adds.
+    If `has_parser` is true, the text after the syslog header is parsed with `parser`. In the methods, the argument
+    `own` holds the extra fields that the listener adds to each value.
     """
 
     def __init__(self, times: TimestampParser, parser: ValueParser, has_parser: bool, counts: Counter[str]) -> None:
@@ -116,8 +116,8 @@ class SyslogValues:
                 return None
             fields = {"host": hosts, "app": apps, "pid": pids}
         severities = map(_SEVERITIES.__getitem__, priorities)
-        # A message that describes a failure gets a higher severity. Test the whole batch once with INFO: if INFO would
-        # not be raised, no other severity would be.
+        # A message that describes a failure gets a higher severity. To save time, first test all texts together, as if
+        # their severity were INFO. If that test finds no failure, no message needs a higher severity.
         if shows_failure("\n".join(texts), INFO):
             severities = map(raised_by_failure, severities, texts, repeat(own))
         return map(

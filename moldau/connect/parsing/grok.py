@@ -43,9 +43,9 @@ def grok_definitions(lines: Sequence[str]) -> dict[str, str]:
 class Expansion:
     """Expands a grok pattern to a regular expression, which it stores in `text`.
 
-    Groups get generated names, because field names need not be valid group names. If `known` is None, the source is a
-    plain regular expression. `is_onigmo` gives the syntax of the user's patterns; built-in patterns always use
-    Python's.
+    Groups get generated names, because field names need not be valid group names. `known` holds the named patterns. If
+    it is None, the source is a plain regular expression. `is_onigmo` means that the user's patterns are in Onigmo
+    (Ruby) syntax. Built-in patterns are always in Python syntax.
 
     The constructor raises BadSettings or ValueError for an invalid pattern.
     """
@@ -136,9 +136,9 @@ class Expansion:
 
 
 def _further_value(text: str | None, kind: str) -> Any:
-    """Convert an additional value of a field to its type, or keep it as text if that fails.
+    """Convert a field's second or later captured value to the field's type. Keep it as text if that fails.
 
-    Only a field's first value must have the right type for the line to match.
+    A wrong type makes the line fail to match only in the field's first value.
     """
     try:
         return typed(text, kind)

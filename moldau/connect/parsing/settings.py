@@ -24,7 +24,7 @@ from moldau.connect.patterns import timeout_setting
 from moldau.connect.settings import BadSettings, Setting, checking, declared
 
 NAMES = (*parsers.NAMES, "regex", "grok", "csv")
-# For each prefix of a setting's name, the parsers that use such settings. The first matching prefix wins.
+# Maps a prefix of setting names to the parsers that use those settings. The first matching prefix wins.
 _APPLIES_TO = {
     **dict.fromkeys(("parser.regex.timeout.ms", "parser.regex.syntax"), ("regex", "grok")),
     **dict.fromkeys(("parser.timestamp.", "parser.level."), ("auto", "json", "logfmt", "regex", "grok", "csv")),
@@ -39,7 +39,7 @@ class ParserSettings:
     """
 
     settings: Mapping[str, Any]
-    has_header_lines: ClassVar[bool] = False  # whether it passes each file's first lines to `with_header`
+    has_header_lines: ClassVar[bool] = False  # whether the class passes each file's first lines to `with_header`
 
     parser = Setting("parser", str, None, allowed=NAMES, doc="The format of the lines. Without it they are text.")
     parser_regex = Setting("parser.regex", str, None, doc="For parser=regex: (?<name>...) gives the field `name`.")

@@ -83,7 +83,10 @@ class TableReader(ABC):
         return f"SELECT {', '.join(expressions)} FROM {self.relation} WHERE ({self.condition}\n) AND ({condition})"
 
     def hashes(self, identity: Sequence[str], texts: Sequence[str], condition: str) -> Iterator[Sequence[Any]]:
-        """Query each matching row's `identity` columns as texts, followed by the hash of the expressions in `texts`."""
+        """Query the key and the hash of each matching row.
+
+        A result has the `identity` columns as text, and then the hash of the SQL expressions in `texts`.
+        """
         keys = [self.columns[name].text_sql for name in identity]
         return self.query(self.select([*keys, self.hash_sql(texts)], condition))
 
@@ -121,7 +124,7 @@ class TableReader(ABC):
             after = self.within(self.range_columns, KeyRange(low, None))
             last = f"SELECT {names} FROM {self.relation} WHERE {after} ORDER BY {names} LIMIT 1 OFFSET {rows - 1}"
             high = next(map(tuple, list(self.query(f"SELECT {texts} FROM ({last}) bound"))), None)
-            # No progress was made, because the key's text is not exact. Put all remaining rows in one range.
+            # The range did not advance, because the key lost precision as text. Put all remaining rows in one range.
             if high == low:
                 high = None
             yield KeyRange(low, high)
@@ -151,11 +154,11 @@ class TableReader(ABC):
     def lookups(
         self, names: Sequence[str | None], identities: Collection[Texts], rows: int
     ) -> Iterator[tuple[str, Collection[Texts]]]:
-        """Yield conditions that find the rows with these identities, each with the identities that it covers.
+        """Yield SQL conditions that find the rows with these identities.
 
-        A condition may also select other rows.
-
-        `names` has the column for each part of an identity, or None if it is not known.
+        An identity is a tuple of values that identifies a row. `names` has the column of each value, or None if the
+        column is unknown. Each condition is yielded with the identities that it searches for. It may also select other
+        rows.
         """
         searchable = {
             name: index

@@ -28,9 +28,9 @@ class SourceTable(Protocol):
     reader: TableReader
     names: Sequence[str]  # the column names, in the order of a row's values
     source_block: Source
-    unsupported: Sequence[str]  # the selected columns that records lack because of their type
-    generated: Sequence[str]  # the columns that snapshots have and changes lack
-    # The columns in which the connector replaces some of the values read so far, each with a description.
+    unsupported: Sequence[str]  # the selected columns that are left out of records because of their type
+    generated: Sequence[str]  # the columns that are in snapshot records, but not in change records
+    # The columns in which the connector has had to replace a value so far, each with a description.
     adjusted: dict[str, str]
     heirs: Sequence[str]  # the names of the child tables that inherit from this table
 
@@ -40,8 +40,8 @@ class SourceTable(Protocol):
     def rows(self, texts: Sequence[str], condition: str, limit: int | None = None) -> Iterator[SourceRow]:
         """Yield the rows that match a condition, together with the results of the SQL expressions in `texts`.
 
-        A value that the connector cannot convert is returned as its text instead of null. The null in the copy then
-        shows as a difference.
+        The connector writes null for a value that it cannot convert. This method returns the value's text instead, so
+        that the comparison reports the null in the target table as a difference.
         """
 
 

@@ -43,7 +43,9 @@ def count_records(
     *,
     fetch: bool = True,
 ) -> dict[PartitionKey, RecordCount]:
-    """Count the records between `starts` and `ends` in each partition of `topics` that has both offsets.
+    """Count the records of `topics` between the offsets in `starts` and `ends`.
+
+    Skip a partition that is missing from `starts` or from `ends`.
 
     `view` names the page whose cache is used. If `fetch` is False or fetching fails, each count is the difference of
     the offsets, which is an upper bound.

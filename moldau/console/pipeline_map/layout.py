@@ -111,7 +111,7 @@ class _Block(NamedTuple):
 
     @property
     def extent(self) -> _Extent:
-        """The space above and below the point where lines attach.
+        """The block's height above and below the point where lines attach.
 
         Lines attach to a bundle's first row, so that a tall bundle does not push its neighbours out of view.
         """
@@ -163,7 +163,10 @@ def components(nodes: Iterable[str], edges: Iterable[EdgeKey]) -> list[list[str]
 
 
 def _blocks(nodes: Sequence[str], edges: Sequence[EdgeKey], widths: Mapping[str, int]) -> list[_Block]:
-    """Group nodes into layout blocks. Many nodes with the same neighbours form one bundle, and the rest stay single."""
+    """Group nodes into layout blocks.
+
+    If many nodes have the same neighbours, they share one block. Every other node gets its own block.
+    """
     before, after = grouped((target, source) for source, target in edges), grouped(edges)
     alike = grouped(((tuple(before[node]), tuple(after[node])), node) for node in sorted(nodes))
     blocks = []
@@ -239,7 +242,7 @@ def _points(
 def _ports(graph: LayeredGraph, extents: Sequence[_Extent]) -> list[int]:
     """Return the y coordinate at which lines attach to each node.
 
-    Each node is placed as level with its neighbours as possible, without changing the order within its layer.
+    Each node is placed as close as possible to the height of its neighbours. The order within its layer is kept.
     """
     y = [0.0] * len(extents)
     both = [left + right for left, right in zip(graph.left, graph.right, strict=True)]

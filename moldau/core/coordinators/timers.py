@@ -1,7 +1,7 @@
 """Keeps deadlines by key for a coordinator shard, without reading a clock.
 
-Postponing a deadline, which every heartbeat does, only writes to a dictionary; the heap is corrected when the old
-deadline reaches its top. An earlier deadline gets a new heap entry.
+Every heartbeat postpones a deadline, so postponing is cheap: it only writes to a dictionary. The heap is corrected
+later, when the old deadline reaches its top. Moving a deadline to an earlier time adds a new heap entry.
 """
 
 from __future__ import annotations

@@ -40,7 +40,8 @@ OUT_OF_RANGE = Refusal(ErrorCode.OFFSET_OUT_OF_RANGE)
 class LogReader:
     """Reads a partition's log from its segments.
 
-    It tracks three end offsets, which are all batch boundaries: assigned, written and synced.
+    It tracks three end offsets: how far offsets are assigned, how far the log is written, and how far it is synced.
+    Each is a batch boundary.
 
     `start_offset` is where the local records begin. Clients see `earliest_offset`, which is lower if older records are
     in remote storage.
@@ -74,7 +75,8 @@ class LogReader:
         self.end_offset = self.written_offset = self.synced_offset = last.base_offset
         self.written_at: LogPosition = (last, last.size)
         self.synced_at: LogPosition = self.written_at
-        # Caches where reads started and ended, so that tailing consumers need no index lookup.
+        # Cache the file positions at which recent reads started and ended, so that tailing consumers need no index
+        # lookup.
         self._positions: dict[int, LogPosition] = {}
         self._opened: tuple[LogSegment, ...] = ()  # a tuple, because empty lists would cost memory for idle logs
         self.damage: Damage | None = None
@@ -82,7 +84,10 @@ class LogReader:
         self.gaps: tuple[tuple[int, int], ...] = ()
 
     def mark_damaged(self, reason: str, below: int | None = None) -> None:
-        """Record that a batch below the offset `below`, by default the log end, is unreadable. This is thread-safe."""
+        """Record that the log has an unreadable batch before the offset `below`.
+
+        `below` defaults to the log end. This method is thread-safe.
+        """
         if self.damage is None:
             end = self.end_offset if below is None else below
             self.damage = Damage(DamageKind.CORRUPT, self.start_offset, end, reason)
@@ -99,7 +104,7 @@ class LogReader:
             save_damage(self.files, self.directory, damage)
 
     def restore_damage(self) -> None:
-        """Load the record losses that were saved before the broker restarted."""
+        """Load the range of missing records that `mark_missing` saved before the broker restarted."""
         self.damage = load_damage(self.files, self.directory)
 
     def add_gap(self, start: int, end: int) -> None:
@@ -207,7 +212,9 @@ class LogReader:
     def _checked_slice(
         self, segment: LogSegment, proof: SegmentVerification, piece: FileSlice, offset: int
     ) -> FileSlice:
-        """Cut a slice before known corruption, and attach a check to it if its bytes are not verified yet.
+        """Shorten a slice so that it ends before any known corruption.
+
+        If its bytes are not verified yet, attach a pending check to the slice.
 
         Raise CorruptData if nothing is left of the slice.
         """
@@ -335,7 +342,8 @@ class LogReader:
         first = self.segments.index(old[0])
         self.segments[first : first + len(old)] = [new]
         if new.size and any(segment.verification is not None for segment in old):
-            # Compaction copies some transactions without reading their markers, so they still need verification.
+            # The new segment needs verification too, because compaction copies some transaction markers without reading
+            # them.
             new.verification = SegmentVerification(new.size, self.mark_damaged)
         following = self.segments[first + 1]
         if self.synced_at[0] in old:

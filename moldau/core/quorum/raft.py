@@ -4,7 +4,7 @@
          ^                    |  ^                      |                                           |
          +------- epoch ------+  +-- time -- FOLLOWER <-+-- another voter leads                     +--> UNATTACHED
 
-Each call may leave work for the driver, which `take` returns. It must be done in this order:
+A call may produce work for the caller. `take` returns that work, which must be done in this order:
 
     1. make `election` durable     2. append `opening`     3. let others see up to `high_watermark`     4. send
 
@@ -88,10 +88,11 @@ class RaftRequest(NamedTuple):
 
 @dataclass(slots=True)
 class RaftActions:
-    """The work that the driver must do for Raft, in the order of the fields."""
+    """The I/O that the caller of `Raft` must perform, in the order of the fields."""
 
     election: ElectionState | None = None
-    opening: tuple[int, ...] | None = None  # append the LeaderChange batch, with these granting voters
+    # Append a LeaderChange batch; these are the voters that voted for this leader.
+    opening: tuple[int, ...] | None = None
     high_watermark: int | None = None
     moved: bool = False  # the role, epoch or leader changed
     sending: list[RaftRequest] = field(default_factory=list)
@@ -114,8 +115,8 @@ class Raft:
         self.voters = voters  # the latest voter set, committed or not
         self.votes = voters.includes(me)
         self.alone = voters.is_alone(me)  # there is no other voter
-        # Whether this replica may become a candidate. A voter that is being removed may still be a candidate until its
-        # removal is committed, because no other log may have the removal record. Its own vote does not count then.
+        # Whether this replica may become a candidate. A voter that is being removed may do so until its removal is
+        # committed, because its log may be the only one with the removal record. Its own vote does not count then.
         self.may_be_candidate = self.votes
         self.election = election
         self.role = RaftRole.UNATTACHED
@@ -168,7 +169,8 @@ class Raft:
         elif election.leader_id == self.me.id:
             self._resign(now_ms)
         else:
-            # Do not resume a candidacy. The voters judged this log before the restart, which may have shortened it.
+            # Do not continue as a candidate. The votes were granted for the log as it was before the restart, and the
+            # log may be shorter now.
             leader = self.voters.find(election.leader_id)
             if leader is not None and leader.endpoints:
                 self._become_follower(election.epoch, leader.key.id, leader.endpoints, now_ms)
@@ -220,7 +222,10 @@ class Raft:
 
     @property
     def _has_missed_recovery(self) -> bool:
-        """Whether the quorum was forcibly recovered after this log's end, which makes the log's voter set obsolete."""
+        """Whether a forced recovery of the quorum happened after this log's last record.
+
+        The voter set in this log is then obsolete.
+        """
         return recovered_between(self._log_end().epoch, self.epoch)
 
     def _send_again(self, now_ms: int) -> None:
@@ -502,8 +507,8 @@ class Raft:
         """Schedule an early election after the leader has refused a connection, which means that it has exited.
 
         The other voters notice this too, so no pre-vote is needed. The voters become candidates one after another, to
-        avoid a split vote. A replica that never reached this leader does nothing, because its own configuration may be
-        wrong.
+        avoid a split vote. If this replica has never reached the leader, do nothing: the refusal may then be caused by
+        this replica's own configuration.
         """
         if self.role is not RaftRole.FOLLOWER or self._heard_ms == NEVER or not self.may_be_candidate:
             return

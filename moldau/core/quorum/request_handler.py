@@ -91,7 +91,10 @@ class QuorumRequestHandler:
         return _RESPONSES[kind](error_code=ErrorCode.BROKER_NOT_AVAILABLE) if self._quorum.halted else answer
 
     def _is_claim(self, request: Any, cluster_id: str) -> bool:
-        """Return whether the request shows that this node, which formatted its own disk, belongs to another cluster."""
+        """Return whether a request shows that this node should be a member of the sender's cluster.
+
+        This applies only to a node that formatted its own disk, and so may have started a new cluster by mistake.
+        """
         quorum = self._quorum
         if not quorum.self_formatted or quorum.halted:
             return False
@@ -208,15 +211,15 @@ class QuorumRequestHandler:
         return raft_messages.fetch_response(answer, quorum.leadership.as_reported_to(replica_id), listener, version)
 
     def _fill(self, answer: PartitionData, asked: FetchPartition, max_bytes: int) -> None:
-        """Fill in records, or the diverging epoch, or the snapshot that the replica needs first."""
+        """Fill in a Fetch response with records, a diverging epoch, or the id of a snapshot to download first."""
         quorum = self._quorum
         local, newest, oldest = quorum.log, quorum.snapshot, quorum.oldest
         offset, epoch = asked.fetch_offset, asked.last_fetched_epoch
         if newest is not None and oldest is not None and newest.offset > 0:
             if epoch > newest.epoch and 0 < offset <= local.start_offset:
-                # The end of the replica's log was never committed, so make the replica truncate it before sending a
-                # snapshot. The replica would not replace a log that has a newer epoch than the snapshot, and an Apache
-                # Kafka replica crashes in that situation.
+                # The replica needs the snapshot, but its log ends with uncommitted records of a newer epoch. Make it
+                # truncate them first. Otherwise a Moldau replica would not accept the snapshot, and an Apache Kafka
+                # replica would crash.
                 answer.diverging_epoch = fetch.EpochEndOffset(newest.epoch, newest.offset)
                 return
             outdated = offset < local.start_offset or (epoch < oldest.epoch and offset <= oldest.offset)
@@ -293,7 +296,7 @@ class QuorumRequestHandler:
             self._readers[key] = reader._replace(heard_ms=self._now_ms())
 
     def snapshots_in_use(self) -> set[SnapshotId]:
-        """Return the snapshots that replicas are catching up from. They and the log after them must be kept."""
+        """Return the snapshots that replicas are using to catch up. Keep these snapshots and the log after them."""
         least_ms = self._now_ms() - SNAPSHOT_READER_TIMEOUT_MS
         self._readers = {key: reader for key, reader in self._readers.items() if reader.heard_ms > least_ms}
         return {reader.id for reader in self._readers.values()}
@@ -334,8 +337,8 @@ def _replica_id(request: FetchRequest) -> int:
 def _is_valid(asked: AskedVote | BegunEpoch | EndedEpoch | FetchPartition | AskedSnapshot) -> bool:
     """Return whether the ids, epochs and offsets in a request's partition are possible."""
     if isinstance(asked, AskedVote):
-        # A candidate's log must end in an earlier epoch. A pre-vote does not raise the epoch, so the log may then end
-        # in the request's epoch.
+        # A candidate has raised the epoch, so its log must end in an epoch before the request's. A pre-vote does not
+        # raise the epoch, so the two epochs may then be equal.
         latest = asked.replica_epoch if asked.pre_vote else asked.replica_epoch - 1
         return asked.replica_id >= 0 and asked.last_offset >= 0 and 0 <= asked.last_offset_epoch <= latest
     if isinstance(asked, FetchPartition):

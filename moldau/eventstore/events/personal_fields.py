@@ -1,7 +1,7 @@
 """Finds and validates `Personal` markers in structs, dataclasses and pydantic models.
 
-Markers work in nested objects, optional fields, list items and mapping values. Masks are checked against their fields'
-types when the store is created.
+Markers work in nested objects, optional fields, list items and mapping values. A marker's mask is the value that
+replaces erased data. It is checked against the field's type when the store is created.
 
 A marker is never ignored, even in a subclass or inside an `Any` field: either the value is encrypted, or the append
 raises `InvalidEvent`.
@@ -26,7 +26,7 @@ Path = tuple[str | int, ...]
 
 
 class PersonalValue(NamedTuple):
-    """A marked value of one event. `value` and `mask` are untyped JSON."""
+    """A value of an event that is marked as `Personal`. `value` and `mask` are untyped JSON."""
 
     subject: str
     path: Path
@@ -40,7 +40,7 @@ class _Marked(NamedTuple):
 
 
 class _Items(NamedTuple):
-    """The rules for the items of a tuple, or one rule for all items or values of a collection."""
+    """Locates the markers in a collection. A tuple has a rule per item, and other collections have a single rule."""
 
     rules: tuple[_Rule, ...]
 
@@ -61,8 +61,8 @@ def personal_values(
 ) -> list[PersonalValue]:
     """Return an event's personal values and their paths in its parsed JSON, `tree`.
 
-    Raise JsonMismatch if a value cannot be located. With `stored`, a missing subject defaults to the stream's name,
-    because an old event may predate its subject field.
+    Raise JsonMismatch if a value cannot be located. Set `stored` for an event that is already in the log. Such an event
+    may be older than its subject field, which says whose data it is. The stream's name is then the subject.
     """
     search = _Search(stream, stored)
     search.visit(None, event, tree, path, ())
@@ -117,7 +117,10 @@ def _rule(owner: type, field: Field, annotation: Any) -> _Rule:
 
 
 def _checked_mask(owner: type, field: Field, annotation: Any, marker: Personal) -> Any:
-    """Return the marker's mask as parsed JSON. Raise TypeError if it does not fit the field."""
+    """Return a marker's mask (the replacement for erased data) as parsed JSON.
+
+    Raise TypeError if the mask does not fit the field.
+    """
     pydantic = is_pydantic(owner)
     try:
         data = TypedJson[Any](Any, discreet=False, pydantic=pydantic).encode_unchecked(marker.mask)
@@ -142,7 +145,10 @@ def _run_field_validators(owner: Any, name: str, mask: bytes) -> None:
 
 
 def _check_subjects(kind: type, outer: Mapping[str, _Rule], enclosing: frozenset[type]) -> None:
-    """Raise TypeError if a marker's subject is not an unencrypted field of this class or an enclosing one."""
+    """Check the `subject` of each `Personal` marker, which names the field that says whose data it is.
+
+    That field must be unencrypted, and must be in this class or an enclosing class. Otherwise, raise TypeError.
+    """
     rules = _rules(kind) or ()
     visible = {**outer, **{field.name: rule for field, rule in rules}}
     for field, _ in rules:
@@ -208,7 +214,11 @@ class _Search:
                 self._require_none(None, extra, owners)
 
     def _require_none(self, rule: _Rule, value: Any, owners: tuple[Any, ...]) -> None:
-        """Raise JsonMismatch if `value`, which a custom serializer has moved or omitted, holds personal data."""
+        """Raise JsonMismatch if `value` holds personal data.
+
+        This is for values that a custom serializer has moved or omitted. They cannot be found in the JSON and
+        encrypted.
+        """
         before = len(self.found)
         self.visit(rule, value, None, (), owners)
         if len(self.found) > before:

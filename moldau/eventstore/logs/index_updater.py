@@ -44,7 +44,7 @@ class IndexUpdater:
         self._log = log
         self._index = index
         self._locks = [asyncio.Lock() for _ in range(log.partitions)]
-        self._verified: dict[int, int] = {}  # the log's `interruptions` when a partition's history was checked
+        self._verified: dict[int, int] = {}  # by partition: the value of `log.interruptions` at the last `_verify`
         self._begun = [0] * log.partitions
         # For each partition, the sequence number and the error of the last finished catch-up. Cancelled catch-ups are
         # not recorded.

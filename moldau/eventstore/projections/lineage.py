@@ -1,4 +1,6 @@
-"""Defines a view's lineage: the record of its code, its stores, and the event types that it applied or skipped.
+"""Defines the lineage of a view, which describes how the view was built.
+
+It identifies the code, the event stores, and the event types that were applied or skipped.
 
 The lineage is stored as JSON in `moldau_projection_lineage`, in the transaction that moves the checkpoint.
 """
@@ -21,11 +23,12 @@ EXTENDED = "see-lineage"  # stored instead of the topic id if a view has several
 UNKNOWN = "moldau.unknown"
 DROPPED = "moldau.dropped"  # an upcaster returned no event
 
-# The number of write checksums kept per store, divided among its partitions. It is small, because each transaction
-# writes the whole lineage.
+# The number of recent offsets whose write id is remembered as a checksum. All partitions of a store share this number.
+# It is small, because each transaction rewrites the whole lineage.
 RECENT_OFFSETS = 400
 _RECENT_OFFSETS_MIN = 25  # for each partition
-_NOT_READ = "-" * CHECKSUM_LENGTH  # the placeholder checksum for a transaction marker or a deleted stream's event
+# The checksum for an unread offset, such as a transaction marker or an event of a deleted stream.
+_NOT_READ = "-" * CHECKSUM_LENGTH
 
 Offsets = dict[int, int]  # by partition
 TypeOffsets = dict[str, dict[str, Offsets]]  # by stored name, then by the name of the type that it was decoded to
@@ -36,14 +39,14 @@ class Source(msgspec.Struct, omit_defaults=True):
 
     Attributes:
         topic: The topic's name, for messages.
-        place: The text of the position, with the topic's id and the anchors.
+        place: The view's `Position` in the store, in its text form.
         began: The topic's end offsets when the view first ran. The view never saw streams deleted before then.
         applied: The last offset of each type that was passed to a handler.
         skipped: The first offset of each type that was skipped.
-        settled: The offset before which events may have been applied or parked. A rewind must not go further back.
+        settled: The lowest offset to which the view may rewind. Earlier events may already be applied or parked.
         unrecorded: The offset up to which an earlier release of Moldau may have read without recording types.
-        undelivered: The offset from which no `Deleted` was passed to a handler.
-        recent: For each partition, an end offset and the concatenated write checksums of the preceding records.
+        undelivered: The offset from which stream deletions (`Deleted`) were not passed to a handler.
+        recent: For each partition, an offset and the checksums of the write ids just before it, as one string.
         code: The fingerprints of the tables, handlers and upcasters that have built the view; see `edits.py`.
     """
 
@@ -77,9 +80,9 @@ class Source(msgspec.Struct, omit_defaults=True):
         offsets[partition] = min(offset, offsets.get(partition, offset))
 
     def note_writes(self, records: Sequence[StoredEvent], position: Position) -> None:
-        """Store checksums of the write ids at the last offsets before `position`, so that lost writes can be detected.
+        """Remember a checksum of the write id of each recent record before `position`.
 
-        The records must be from one partition.
+        `has_other_write` uses the checksums to detect lost writes. The records must be from one partition.
         """
         if not records:
             return
@@ -88,13 +91,14 @@ class Source(msgspec.Struct, omit_defaults=True):
         end = min(position.offsets[partition], records[-1].offset + 1)
         start = max(noted_end, end - kept)
         first, stop = (bisect_left(records, offset, key=lambda stored: stored.offset) for offset in (start, end))
-        # For a receipt, take the write's id from the stream name, because its id header may identify only one attempt.
+        # A receipt is a record that stores the result of a write. Take the write's id from the receipt's stream name,
+        # because its id header may differ between attempts.
         ids = {stored.offset: id_in_receipt(stored.stream) or stored.id for stored in records[first:stop]}
         text += "".join([id_checksum(ids[offset]) if offset in ids else _NOT_READ for offset in range(start, end)])
         self.recent[partition] = max(noted_end, end), text[-kept * CHECKSUM_LENGTH :]
 
     def has_other_write(self, write: Position) -> bool:
-        """Return whether the view read a different write at the offset where `write` ends.
+        """Return whether the record that the view read at the last offset of `write` came from another write.
 
         Two writes can have the same offset only if the log has lost one of them.
         """
@@ -129,8 +133,8 @@ class Lineage(msgspec.Struct, omit_defaults=True):
     def checkpoint(self) -> tuple[str, Position]:
         """Return the topic id and the position to store in the checkpoint's row.
 
-        With several stores or parked events, `EXTENDED` replaces the id. This stops earlier releases, which would
-        ignore both features.
+        If the view has several stores or parked events, return `EXTENDED` instead of the topic id. Earlier releases of
+        Moldau support neither feature, and the unknown id stops them from running the view.
         """
         topic = EXTENDED if self.parked or len(self.sources) > 1 else next(iter(self.sources))
         return topic, joined([source.position for source in self.sources.values()])

@@ -18,7 +18,7 @@ _COLUMN_TYPES = text(
 
 
 class RowSecurityMissing(StoreError):
-    """A table's replacement lacks its row-level security."""
+    """A table has row-level security, but its replacement does not."""
 
 
 def with_row_security(connection: Connection, tables: Sequence[Table]) -> set[str]:
@@ -29,7 +29,9 @@ def with_row_security(connection: Connection, tables: Sequence[Table]) -> set[st
 
 
 def require_same_types(connection: Connection, tables: Sequence[Table], owner: Hashable) -> None:
-    """Discard the connection and raise DatabaseUnavailable if the columns have changed since `owner` last used it.
+    """Check that the tables' column types are the same as when `owner` last used this connection.
+
+    If they differ, discard the connection and raise DatabaseUnavailable.
 
     A prepared statement keeps the old types of its parameters. After a column changed from integer to text, it would
     store "007" as 7. Call this after the writes, because their locks prevent further type changes until the commit.

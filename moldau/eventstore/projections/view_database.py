@@ -54,7 +54,8 @@ class ViewDatabase:
     `lineage` records what the view was built from, as of the last commit. If `stores_lineage` is false, it exists only
     in memory.
 
-    `check_upgrade` is called with the live lineage and the build's lineage, if any. It may raise to prevent an upgrade.
+    `check_upgrade` is called with the lineage of the live version and, if it exists, the lineage of the new version. It
+    may raise to prevent an upgrade.
     """
 
     def __init__(
@@ -83,7 +84,9 @@ class ViewDatabase:
         self.building = False
 
     def open(self, unread: Lineage, *, rebuild: bool, revert: bool = False, parks: bool = False) -> None:
-        """Create any missing tables, and read the checkpoint. `unread` is the initial lineage for a new view.
+        """Create any missing tables, and read the checkpoint.
+
+        A new view starts with `unread` as its lineage (the record of what it was built from).
 
         Raise Superseded if another version has replaced this one, and EventsLost if the view must be rebuilt. Raise
         StoreError if the tables or the stores do not belong to this view.
@@ -121,7 +124,8 @@ class ViewDatabase:
     def position(self, topic_id: str) -> Position:
         """Return the view's checkpoint for one store.
 
-        The checkpoint row takes precedence over the lineage, because earlier releases update only that row.
+        The position is also stored in the lineage table. The checkpoint row takes precedence, because earlier releases
+        update only that row.
         """
         topic, position = self._checkpoint
         return position if topic == topic_id else self.lineage.sources[topic_id].position
@@ -149,10 +153,11 @@ class ViewDatabase:
         self.lineage, self._checkpoint = changed
 
     def switch(self, catch_up: Callable[[Mapping[str, Position]], Change]) -> None:
-        """Make the build the live version, in one transaction.
+        """Make the newly built version of the view the live version, in one transaction.
 
-        The live version is locked, and `catch_up` gets its positions by topic id, to supply the missing events. Readers
-        therefore never see older data, and a slightly faster live version cannot delay the switch forever.
+        First the live version is locked. Then `catch_up` is called with the live positions by topic id, and supplies
+        the events that the new version still lacks. So readers never see the data go back in time, and the live version
+        cannot stay ahead forever.
         """
         with self.database.transaction() as connection:
             live = self._locked_live(connection, is_mine=False)
@@ -181,7 +186,7 @@ class ViewDatabase:
                     )
 
     def mark_lost(self) -> None:
-        """Mark this version as built from lost events, so that it stops until it is rebuilt.
+        """Record that this version has applied events that the log has since lost. It stops until it is rebuilt.
 
         Raise CheckpointConflict if another process has changed the view, perhaps by rebuilding it.
         """
@@ -210,7 +215,7 @@ class ViewDatabase:
             return existed
 
     def _open_build(self, unread: Lineage, *, rebuild: bool, revert: bool) -> bool:
-        """Start or resume a build beside the live version. Return False if the view must be replaced in place."""
+        """Start or resume building this version beside the live one. Return False if it must be replaced in place."""
         self._create(VERSIONS)
         with self.database.transaction() as connection:
             live = self._locked_live(connection, is_mine=False)
@@ -234,7 +239,10 @@ class ViewDatabase:
             self._check_upgrade(theirs, built)
 
     def _resume(self, connection: Connection, checkpoint: Checkpoint, unread: Lineage) -> None:
-        """Load the lineage for a stored checkpoint. Raise StoreError if the view was built from other stores."""
+        """Load the view's lineage (the record of what it was built from) for a stored checkpoint.
+
+        Raise StoreError if the view was built from other stores.
+        """
         topic, position = checkpoint
         if topic == LOST:
             raise lost_events(self._name)
@@ -262,7 +270,7 @@ class ViewDatabase:
         self.lineage, self._checkpoint = lineage, checkpoint
 
     def _reset(self, connection: Connection, lineage: Lineage) -> None:
-        """Replace the lineage, and derive the checkpoint from it."""
+        """Replace the view's lineage (the record of what it was built from), and derive the checkpoint from it."""
         if self.stores_lineage:
             self._lineage_row.reset(connection, lineage)
         self.lineage, self._checkpoint = lineage, lineage.checkpoint()
@@ -277,8 +285,8 @@ class ViewDatabase:
                 with self._version.redirected(connection) if self.building else nullcontext(), guarding(connection):
                     self._apply(connection, events)
                     require_same_types(connection, self._tables, (self._name, self._version.number, self.building))
-            # Write the lineage and the checkpoint last. These writes then fail if a handler has ignored an error that
-            # aborted the transaction.
+            # Write the lineage and the checkpoint last. If a handler has caught an error that aborted the transaction,
+            # these writes fail and reveal it.
             if revision and not self._lineage_row.write(connection, revision, lineage):
                 raise TransactionEnded
             self._move_checkpoint(connection, self._checkpoint, checkpoint)
@@ -291,7 +299,9 @@ class ViewDatabase:
         return lineage, checkpoint
 
     def _claim(self, connection: Connection) -> str:
-        """Lock the checkpoint, and return the lineage's next revision, or "" if the lineage is not stored.
+        """Lock the checkpoint, and return the next revision of the view's row in the lineage table.
+
+        Return "" if that table is not used.
 
         Raise CheckpointConflict if another process has changed the view.
         """
@@ -314,7 +324,10 @@ class ViewDatabase:
         return {f"{prefix}topic": versioned(topic, number), f"{prefix}position": position}
 
     def _lock(self, connection: Connection) -> None:
-        """Lock the view's row against the live version's transactions. On SQLite, this also makes DDL transactional."""
+        """Lock the view's checkpoint row, so that the live version cannot commit.
+
+        On SQLite, this also makes DDL transactional.
+        """
         connection.execute(self._update.values(topic=PROJECTIONS.c.topic))
 
     def _locked_live(self, connection: Connection, *, is_mine: bool) -> Live:
@@ -378,7 +391,8 @@ class ViewDatabase:
         try:
             require_unused(connection, self._name, self._tables)
         except StoreError:
-            # Some databases cannot roll back. A leftover row would make the next run treat the table as its own.
+            # Delete the row, because some databases cannot roll back. Otherwise, the next run would assume that the
+            # tables belong to this view.
             connection.execute(PROJECTIONS.delete().where(self._row))
             raise
 
@@ -400,7 +414,7 @@ class ViewDatabase:
     def _replace_tables(self, connection: Connection, *, rebuild: bool) -> None:
         """Drop and recreate the view's tables.
 
-        If a table would lose its row-level security, raise RowSecurityMissing, or only warn with `rebuild`.
+        If a table would lose its row-level security, raise RowSecurityMissing. With `rebuild`, log a warning instead.
         """
         exists = inspect(connection).has_table
         replaced = [table.name for table in self._tables if exists(table.name, connection.schema_for_object(table))]

@@ -51,7 +51,7 @@ class StateCodec:
 
 
 def difference(state: Any, copy: Any) -> str:
-    """Describe how a decoded copy differs from a state, or return "" if it is exact.
+    """Describe how a decoded copy differs from the original state, or return "" if there is no difference.
 
     Unlike `==`, this also compares types and the order of dicts, and reports shared mutable objects.
     """

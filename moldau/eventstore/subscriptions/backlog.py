@@ -1,7 +1,12 @@
-"""Tracks events that the committed offset has passed, but that must still be delivered.
+"""Tracks events that lie before the committed offset, but must still be delivered.
 
-There are two kinds. Held events wait for a parked event. Skipped events have a type that the running release does not
-know, and a later release with a handler for that type catches up on them, out of order.
+There are two kinds:
+
+- Held events wait behind a parked event, which is an event that was set aside because its handler failed.
+- Skipped events have a type that the running program does not know. A later version with a handler for that type gets
+  them, out of order.
+
+In this module, a process is one instance of a process manager's workflow, such as one order.
 
 The entries are in the table `NAME/TOPIC_ID/PARTITION/backlog` of `TOPIC-parked`. They cannot share the table of parked
 events, because earlier releases reject unknown entries and drop unknown fields there. An entry is stored before the
@@ -29,9 +34,9 @@ _CHANGES_PER_APPEND = 100
 
 
 class Hold(msgspec.Struct, frozen=True, tag="hold"):
-    """Records that a process waits for the parked event with the same key.
+    """Records that a parked event blocks a process (a workflow instance). It is stored under the parked event's key.
 
-    If the event's real process is unknown, `unrouted_type` holds the event's type.
+    If it is unknown which process the event belongs to, `unrouted_type` holds the event's type.
     """
 
     process: str
@@ -41,7 +46,10 @@ class Hold(msgspec.Struct, frozen=True, tag="hold"):
 
 
 class Held(msgspec.Struct, frozen=True, tag="held"):
-    """Records the process in which an event waits, so that a replay finds it even if `correlate` has changed."""
+    """Records which process (workflow instance) a waiting event belongs to.
+
+    A replay then finds the event even if `correlate` has changed.
+    """
 
     process: str
     offset: int
@@ -76,7 +84,7 @@ class Backlog:
     def __init__(self, run: RunContext, partition: int) -> None:
         self._run = run
         self._table = backlog_table(run, partition)
-        # For each blocked stream or process: the offset and part of each parked event that blocks it, by key.
+        # The parked events that block each stream or process; see `holders`.
         self._holds: dict[str, dict[str, tuple[int, int]]] = {}
         self._due: dict[tuple[str, str, str], int] = {}  # the first offset to catch up on, by type, stream and process
         self._end = 0
@@ -97,7 +105,7 @@ class Backlog:
         for key, hold in list(self._table.items()):
             if isinstance(hold, Hold) and ledger.get(key):
                 self._holds.setdefault(hold.process, {})[key] = hold.offset, hold.part
-            # The event is no longer parked, but a crash or an earlier release left its hold behind.
+            # The event is no longer parked, but a crash or an earlier release has left its `Hold` entry behind.
             elif isinstance(hold, Hold):
                 await self._add(Skipped(hold.offset + 1, process=hold.process))
                 await self._store({key: None})
@@ -129,10 +137,11 @@ class Backlog:
             await self.skip_held(stored)
 
     async def skip_held(self, stored: StoredEvent) -> None:
-        """Record a held event of an unknown type as skipped.
+        """Record that an event is skipped because its type is unknown, after it has waited behind a parked event.
 
-        For a subscription, the entry covers only the event's stream, because another release may already have handled
-        this type in other streams. For a process manager, it covers all streams, because repeated events are ignored.
+        A subscription will later catch up on this type only in the event's own stream. In other streams, another
+        version of the program may already have handled it. A process manager catches up in all streams, because it
+        ignores repeated events.
         """
         skipped = Skipped(stored.offset, self._run.parts.codec.type_of(stored))
         if not self._covers(skipped):
@@ -176,11 +185,14 @@ class Backlog:
     # -- held events
 
     def holders(self, lane: str) -> Mapping[str, tuple[int, int]]:
-        """Return the offset and part of each parked event that blocks a stream or process, by key."""
+        """Return the parked events that block `lane`, which is a stream or a workflow instance.
+
+        The result maps each event's key to its offset and its index within the record.
+        """
         return self._holds.get(lane, {})
 
     async def note_held(self, delivery: Delivery) -> None:
-        """Record the process in which an event is held.
+        """Record which process (workflow instance) an event belongs to while it waits behind a parked event.
 
         At most `buffer` entries are stored. A replay finds further events by computing their process id again.
         """
@@ -188,17 +200,17 @@ class Backlog:
             await self._store({_held_key(delivery): Held(delivery.lane, delivery.stored.offset)})
 
     def as_held(self, delivery: Delivery) -> Delivery:
-        """Return the delivery, assigned to the process in which it was held, if any."""
+        """Return the delivery, assigned to the process (workflow instance) that `note_held` recorded for it, if any."""
         held = self._table.get(_held_key(delivery))
         return delivery if held is None else delivery._replace(lane=held.process)
 
     def with_process(self, entry: Parked) -> Parked:
-        """Return the parked entry with `process` set to the process that it blocks."""
+        """Return a parked event's entry, with `process` set to the workflow instance that the event blocks."""
         hold = self._table.get(entry.key)
         return entry if hold is None else msgspec.structs.replace(entry, process=hold.process)
 
     async def hold(self, entry: Parked, delivery: Delivery | None = None) -> None:
-        """Record that a parked event blocks the later events of its stream or process."""
+        """Record that a parked event blocks the later events of its stream or workflow instance."""
         if entry.holds_stream:
             entry = self.with_process(entry)
             if entry.process:
@@ -207,7 +219,7 @@ class Backlog:
             self._holds.setdefault(entry.lane, {})[entry.key] = entry.order
 
     async def release(self, entry: Parked) -> None:
-        """Record that a parked event no longer blocks its stream or process."""
+        """Record that a parked event no longer blocks its stream or workflow instance."""
         await self._store({entry.key: None})
         holders = self._holds.get(entry.lane, {})
         if holders.pop(entry.key, None) and not holders:
@@ -215,7 +227,7 @@ class Backlog:
             await self._forget_released()
 
     async def _forget_released(self) -> None:
-        """Delete the entries of held events whose process is no longer blocked."""
+        """Delete the `Held` entries of the workflow instances that no parked event blocks any more."""
         held = ((key, entry) for key, entry in self._table.items() if isinstance(entry, Held))
         await self._store({key: None for key, entry in held if entry.process not in self._holds})
 

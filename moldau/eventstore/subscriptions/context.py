@@ -30,7 +30,8 @@ class RunContext:
     skip_deleted: bool
     is_private: bool  # whether to omit error messages, which may quote personal values
     basis: Basis
-    process_id: Callable[[Recorded], str | None] | None  # maps an event to its process; only for process managers
+    # Maps an event to the id of its workflow instance. Only process managers have it.
+    process_id: Callable[[Recorded], str | None] | None
     offsets: dict[int, int] = field(default_factory=dict)  # the oldest unfinished offset in each owned partition
     calls: set[asyncio.Future[None]] = field(default_factory=set)  # one future for each running handler call
 
@@ -40,7 +41,7 @@ class RunContext:
 
     @property
     def prefix(self) -> str:
-        """The prefix of this subscription's stream names in the parking topic."""
+        """The prefix of this subscription's stream names in the topic that holds parked (failed) events."""
         return f"{self.name}/{self.parts.log.identity}"
 
     async def has_reached(self, end: Sequence[int]) -> bool:

@@ -1,7 +1,7 @@
 """Defines a delivery: one event on its way to a handler.
 
-Each delivery belongs to a lane, within which events stay in order. A subscription's lanes are streams, and a process
-manager's lanes are processes.
+Each delivery belongs to a lane, within which events stay in order. For a subscription, a lane is a stream. For a
+process manager, it is a process (one instance of the workflow, such as one order).
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from moldau.eventstore.logs.log import StoredEvent
 
 
 class Delivery(NamedTuple):
-    """One event to pass to a handler, in order within `lane`, which is a stream or a process.
+    """One event to pass to a handler. Events with the same `lane` (a stream or a workflow instance) stay in order.
 
-    `part` is the event's index among the `parts` of a split record, or None for a whole record. `is_late` means that
-    later events may already have been handled. If `is_routed` is false, the process is unknown, and the lane is the
-    stream.
+    An upcaster can split a record into several events. `parts` is then their number, and `part` is this event's index.
+    `part` is None if the record was not split. `is_late` means that later events may already have been handled. If
+    `is_routed` is false, the workflow instance is unknown, and the lane is the stream.
     """
 
     stored: StoredEvent

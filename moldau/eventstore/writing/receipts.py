@@ -26,7 +26,10 @@ def receipt_write(name: str, versions: Mapping[str, int]) -> StreamWrite:
 
 
 def versions_in(receipt: StreamPage) -> dict[str, int]:
-    """Return the stream versions in a receipt. Raise EventsDeleted if its record was deleted from the topic."""
+    """Return the stream versions from a receipt, which is the stored result of an earlier write.
+
+    Raise EventsDeleted if the receipt was deleted from the topic.
+    """
     if not receipt.events:
         raise EventsDeleted("a write with this id has taken effect before, but its result was deleted from the topic")
     return _DECODER.decode(receipt.events[0].data).versions

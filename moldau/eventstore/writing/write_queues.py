@@ -27,7 +27,7 @@ class WriteQueues:
 
     @asynccontextmanager
     async def take(self, stream: str) -> AsyncIterator[None]:
-        """Wait for the stream's earlier writers, and hold its turn during the block.
+        """Wait for the stream's earlier writers, and make later writers wait until the `with` block ends.
 
         If an earlier writer fails with Unreachable, the waiting writers fail too, so that timeouts do not add up.
         """

@@ -21,7 +21,7 @@ _LINE = re.compile(rb'(?P<said>\{.*,"sequence":"(?P<sequence>[0-9]{20})"),"chain
 
 
 class AuditLine(NamedTuple):
-    """A parsed line. `said` is the part that the hash covers."""
+    """A parsed line of the audit log. The field `said` holds the bytes that the hash covers."""
 
     sequence: int
     said: bytes

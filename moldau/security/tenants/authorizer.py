@@ -72,9 +72,9 @@ class _TenantRules:
 
 
 def _narrowed(tenant: Tenant, acl: AclBinding) -> AclBinding:
-    """Return the ACL, or a copy that matches nothing if it covers only resources outside the tenant.
+    """Return the ACL, or a copy that matches nothing if the ACL covers only resources outside the tenant.
 
-    Otherwise such an ACL would count in `allows_any_resource`.
+    This keeps `allows_any_resource` from counting resources that the tenant cannot use.
     """
     if acl.resource not in _PREFIXED_TYPES or acl.name.startswith(tenant.prefix):
         return acl
@@ -177,7 +177,10 @@ class TenantAuthorizer(Authorizer):
         return rules.index.allows_any_resource(principal, host, operation, resource, groups)
 
     def reaches(self, principal: str, operation: int, resource: int, name: str) -> bool:
-        """Return whether the principal's cluster-wide rights apply to this resource, given its tenant's boundaries."""
+        """Return whether the principal's cluster-wide rights apply to this resource.
+
+        For a tenant's principal, they apply only to resources that the tenant may use.
+        """
         rules = self._rules_of(principal)
         return rules is None or rules.name_to_check(operation, resource, name) is not None
 
@@ -205,9 +208,9 @@ class TenantAuthorizer(Authorizer):
 def _regrouped(
     by_owner: dict[str, dict[bytes, AclBinding]], before: Mapping[bytes, AclBinding], acls: Mapping[bytes, AclBinding]
 ) -> dict[str, dict[bytes, AclBinding]]:
-    """Group `acls` by the tenant name in their principal.
+    """Group `acls` by the tenant of their principal.
 
-    `by_owner` is the grouping of the earlier ACLs `before`. Its unchanged groups are reused.
+    `before` holds the previous ACLs, and `by_owner` holds their groups. Unchanged groups are reused.
     """
     if acls is before:
         return by_owner

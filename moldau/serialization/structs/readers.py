@@ -200,8 +200,8 @@ class _Adapters:
 def _unset_test(info: mi.Type) -> Callable[[Any], bool]:
     """Return a function that tests whether a Protobuf field's value means "not set".
 
-    Protobuf reads an unset field as a zero value, such as 0 or "". That means "not set" only if it is invalid for the
-    Python type, as "" is for a UUID.
+    Protobuf reads an unset field as a zero value, such as 0 or "". A zero value counts as "not set" only if the Python
+    type cannot hold it. For example, "" is not a valid UUID.
     """
     if values := shapes.choices(info):
         return lambda value: value not in values and (not value or str(value).endswith(shapes.UNSPECIFIED))

@@ -1,7 +1,7 @@
 """Finds the steps that read the timestamp or the headers of a table's rows. Does not import polars.
 
-To retract a row, these steps must see the row's original metadata, not the metadata of the change that replaces it. A
-table therefore stores with each row the metadata that later steps read; see `state/formats/metadata_format.py`.
+When a row is replaced, its retraction must carry the old row's metadata, not the new row's. So if later steps read
+metadata, the table stores it with each row; see `state/formats/metadata_format.py`.
 
 The rows of aggregations and joins have a wall-clock timestamp that is not stored. A step that filters, routes, groups
 or re-keys by that timestamp is rejected.
@@ -107,7 +107,7 @@ def _check_clock_columns(table: Step, step: Step, columns: set[str]) -> None:
 
 
 def selectors_of(step: Step) -> Iterable[object]:
-    """Return the expressions or functions that give a stateless step's conditions, key, topic or columns."""
+    """Return the expressions or functions with which a stateless step computes conditions, keys, topics or columns."""
     match step.what:
         case (
             FilterNode(predicate=selector)
@@ -130,7 +130,7 @@ def _columns_read(step: Step) -> set[str]:
             node = operator.what.stored if isinstance(operator.what, GroupVersionsNode) else operator.what
             if isinstance(node, StoredAggregationNode):
                 return set(map(_untyped, node.aggregation.columns))
-            # To retract a left row, a table join evaluates its foreign key again, so it reads those columns.
+            # Include the foreign key of a table join, because the join evaluates it again to retract a left row.
             return _columns_of(node.on if isinstance(node, TableJoinNode) and index == 0 else by)
     return _columns_of(selectors_of(step))
 

@@ -1,11 +1,10 @@
 """Adds stream-table joins to the topology. Does not import polars.
 
-Such a join, also called a lookup, finds the table row that was valid at each record's time. A stream record waits until
-the table has caught up, that is, until the table's topic has been read up to where it ended when the record was
-fetched.
+Such a join, also called a lookup, finds the table row that was valid at each record's time. When a stream record is
+fetched, the end offsets of the table's topic are noted. The record waits until the table has been read that far.
 
-A topic's table is looked up by a `JoinNode`, usually in an internal copy of the topic that keeps the history. A table
-that the program stores is looked up by a `TableLookupNode`.
+There are two kinds of lookup. A `JoinNode` is for a table that is read directly from a topic. It usually searches an
+internal copy of that topic, which keeps old row versions. A `TableLookupNode` is for a table in the program's state.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ class GlobalTable:
     """
 
     source: TableSource
-    read: Callable[[], Step]  # adds the topic as a stored table, for a join with another table
+    read: Callable[[], Step]  # adds a step that stores the topic's rows, for a join with another table
 
 
 @dataclass(frozen=True, eq=False)
@@ -136,7 +135,7 @@ def _history_limits(history: timedelta | None, rows: int | None) -> tuple[int, i
 
 
 def join_table(stream: Step, table: TableSource, options: JoinOptions, register: Callable[[str], None]) -> Step:
-    """Add a step that joins each stream record with its row in a topic's table, and return the step."""
+    """Add and return a step that looks up each stream record in a table that is read from a topic."""
     by, (value, combine) = _checked(stream, table.value, options, ())
     name = registered_name(options.name, checked_name(f"{table.topic}-join", "a join"), register)
     step = stream.then(JoinNode(name, table, by, options.how == "left", combine, is_named=bool(options.name)), value)
@@ -145,7 +144,7 @@ def join_table(stream: Step, table: TableSource, options: JoinOptions, register:
 
 
 def join_computed_table(stream: Step, table: Step, options: JoinOptions, register: Callable[[str], None]) -> Step:
-    """Add a step that joins each stream record with its row in a stored table, and return the step."""
+    """Add and return a step that looks up each stream record in a table that the program stores."""
     how, history, as_of = options.how, options.history, options.as_of
     history_ms, history_rows = _history_limits(*history)
     if history[0] is None:
@@ -210,7 +209,7 @@ def _with_memory(join: Step, stream: Step, history_ms: int, register: Callable[[
 def insert_memory(join: Step) -> None:
     """Insert the step that stores a lookup's results, if a later step needs their retractions.
 
-    Call this after the whole topology is built, because only then are the later steps known.
+    Call this after the whole topology is built, because the later steps are unknown until then.
     """
     if join.memory is None or not any(map(needs_retractions, join.next)):
         return

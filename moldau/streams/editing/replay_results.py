@@ -1,7 +1,7 @@
 """Collects the records that a replay writes, and finds which of them the output topics lack.
 
-A table's output needs the rows that differ, and tombstones for the keys that are gone. A stream's output keeps its
-records, and needs only the results whose key and timestamp it does not have yet.
+If an output topic holds a table, it needs the changed rows and tombstones for the removed keys. If it holds a stream,
+its existing records stay. A result is then added only if no record has the same key and timestamp.
 
 Everything is kept in the `ReplayStore`. Each key there starts with its kind and a topic:
 
@@ -40,7 +40,7 @@ _TABLE, _OUTPUT, _RESULT, _COUNT, _INDEX, _PLACED = b"t", b"o", b"r", b"n", b"i"
 class ReplayResults:
     """Holds the state and the results of a replay, and compares the results with the output topics.
 
-    `tables` and `streams` are the output topics, including the topics that routes have chosen.
+    `tables` and `streams` are the output topics. They include topics whose names were computed from the records.
     """
 
     def __init__(self, scope: RebuildScope, store: ReplayStore) -> None:
@@ -64,9 +64,9 @@ class ReplayResults:
         return self._position.outputs - self.tables
 
     def forget_passed(self, since: Mapping[str, int | None]) -> None:
-        """Discard a stream output's collected results if they are all older than its time in `since`.
+        """Discard replayed stream results that the old version of the program has written in the meantime.
 
-        The old version of the program has written those results in the meantime.
+        `since` has a time for each output. An output's results are discarded if all of them are older than that time.
         """
         for topic in self.streams:
             time = since[output := self._output(topic)]
@@ -130,8 +130,8 @@ class ReplayResults:
     def gone_rows(self, topic: str, *, own: bool = True) -> Iterator[Write]:
         """Yield tombstones for the keys that are in the output topic, but not in the rebuilt table.
 
-        `own` selects the keys that this program wrote last. If it is false, the keys of other producers are selected.
-        Each tombstone goes to the partition that holds the row, even if added partitions have moved the key.
+        If `own` is true, include only keys whose last record is from this program. Otherwise, include only the other
+        keys. Each tombstone goes to the partition that holds the row, even if the key now hashes to another partition.
         """
         for entry, writer in self._store.entries(_PLACED, topic):
             if (writer == _OWN) == own and self._store.get(topic_prefix(_TABLE, topic) + entry[8:]) is None:
@@ -200,7 +200,7 @@ class ReplayResults:
                 self._store.put(count_key, encode(max(0, decode(written) + sign)))
 
     def _output(self, topic: str) -> str:
-        """Return the output to which a topic belongs: the topic itself, or ANY_TOPIC if a route chose it."""
+        """Return `topic` if it is a declared output, or ANY_TOPIC if its name was computed from a record."""
         return topic if topic in self._declared else ANY_TOPIC
 
 

@@ -52,9 +52,10 @@ class ProcessOperator:
         self._ctx = CallContext(node, context.plan.step.value)
         self._is_tolerant = any(map(context.is_tolerant, context.plan.inputs))
         self._rows: OrderedRows | None = None
-        self._fence = (NEVER, b"")  # the last loaded timer, if more timers may be due in the store
-        self._most = self._fired = 0  # the limit and the count of timers in the current call of `_work`
-        # Limit the outputs per round separately, because later steps may run slow user functions on each output.
+        self._fence = (NEVER, b"")  # the last timer that was loaded; set only if the store may have more due timers
+        self._most = self._fired = 0  # how many timers may fire, and have fired, in this call of `_work`
+        # Also limit the outputs of each call of `_work`, because later steps may run slow user functions on each
+        # output.
         self._calls_functions = any(map(calls_functions, context.plan.step.next))
         self._most_outputs = 1 if self._calls_functions else NEVER
 
@@ -87,8 +88,8 @@ class ProcessOperator:
             self._buffer.consume(done)
         if not self._context.clock.once:
             self._fire_wall_timers(max(progress.combined.shown, 0))
-        # Save the states if timers or a time to live are used, because the next round reads their indexes from the
-        # store. Otherwise keep the decoded states in memory until there are too many.
+        # Timers and expiry times are looked up in the store, so save the states now if either is used. Otherwise keep
+        # the decoded states in memory until there are too many.
         has_indexes = has_timers or self._fired or self._node.on_timer is not None or self._node.ttl_ms is not None
         if has_indexes or len(self.states.loaded) >= _LOADED_KEYS:
             self._save()
@@ -131,8 +132,8 @@ class ProcessOperator:
             if (due and due[0][0] <= stream_time and not self._fire_due(stream_time)) or stream_time >= fence:
                 return row
             entry = states[key]
-            # Stream time never exceeds the clock, but a record's timestamp can. Fire the key's timers up to that
-            # timestamp first.
+            # A record with a future timestamp is ahead of stream time, which never exceeds the wall clock. Before
+            # processing such a record, fire its key's timers up to its timestamp.
             while time > stream_time and entry.timers and min(entry.timers.values())[0] <= time:
                 self._fire(key, entry, stream_time)
             ctx.row, ctx.time, ctx.stream_time = row, time, stream_time
@@ -198,7 +199,7 @@ class ProcessOperator:
         ctx.timer = None
 
     def _is_full(self) -> bool:
-        """Return whether the current round of work has reached its limit on time, timers or outputs."""
+        """Return whether the current call of `_work` has reached its limit on time, timers or outputs."""
         is_spent = self._fired > 0 and self._context.clock.budget.is_spent
         return is_spent or self._fired >= self._most or len(self._ctx.outputs) >= self._most_outputs
 

@@ -83,7 +83,8 @@ def type_fingerprint(annotation: object) -> str:
 def _fingerprint(describe: Callable[[_Description], str], *, is_type: bool) -> str:
     """Build a description with `describe`, and return its hash.
 
-    Start again if the described code turns out to call a function that was assumed to run only at import.
+    The description assumes that some functions run only at import. If the described code turns out to call such a
+    function, the description is built again without that assumption.
     """
     running: set[ast.AST] = set()
     while True:
@@ -107,7 +108,7 @@ class _Description:
         self.attributes: set[str] = set()
         self.keywords: set[str | None] = set()
         self.functions: set[ast.AST] = set()
-        self.step_function: object = None  # called by position, so its parameter names do not matter
+        self.step_function: object = None  # its arguments are passed by position, so its parameter names do not matter
         self.setup = SetupCode(running, self._is_users)
         self._parameters: list[tuple[str, str]] = []  # pairs of ("function(position)", parameter name)
         self._open_variables: set[tuple[Holder, ...]] = set()
@@ -183,7 +184,10 @@ class _Description:
         return self._library_callable(value) if callable(value) else _NOT_LOGIC
 
     def member(self, owner: UsedValue, name: str, *, is_key: bool) -> UsedValue | None:
-        """Return an attribute or dict entry of `owner`, or None if it cannot be described without its owner."""
+        """Return an attribute or dict entry of `owner`.
+
+        Return None if the whole `owner` must be fingerprinted instead.
+        """
         value = owner.value
         if _is_proxy(value) or _varies(value, self.setup.traits(owner)):
             return None
@@ -262,7 +266,8 @@ class _Description:
         package = _package(getattr(value, "__module__", None) or "builtins").lstrip("_")
         if isinstance(value, FunctionType) and "<" in value.__qualname__ and name == value.__code__.co_name:
             # The names of a library's inner functions change between versions, so describe only the user functions that
-            # they wrap. A closure that was explicitly renamed, as `explode` does, is described by its name instead.
+            # they wrap. If the library has given the closure an explicit name, as `explode` does, use that name
+            # instead.
             cells = [outer_value(value, cell).value for cell in value.__code__.co_freevars]
             return package + self.value(
                 [cell for cell in cells if isinstance(cell, FunctionType) and self._is_users(cell.__globals__)]
@@ -372,7 +377,10 @@ class _Description:
         ]
 
     def _class_members(self, used: UsedValue) -> list[tuple[str, UsedValue]]:
-        """Return the methods and constants that the user wrote, including overridden ones, which `super` may call."""
+        """Return the methods and constants that the user wrote in a class and its bases.
+
+        Overridden methods are included, because they can be called through `super`.
+        """
         cls = used.value if isinstance(used.value, type) else used.value.__class__
         classes = self._user_classes(cls)
         owner, fields = used.with_classes(classes), {field.name for field in declared_fields(cls) or ()}
@@ -410,7 +418,7 @@ class _Description:
         return ""
 
     def _queue_used_members(self) -> None:
-        """Queue the descriptions of the deferred members that the described code may use."""
+        """Add the class members whose names occur in the fingerprinted code to the queue of things to describe."""
         members, self._members = self._members, []
         for label, name, member in members:
             is_implied = self._uses_getattr or _is_special(name) or is_hook(name)
@@ -472,7 +480,7 @@ def _subclasses(cls: type) -> list[type]:
 def _is_data_class(cls: type) -> bool:
     """Return whether a class is described by its fields or enum members.
 
-    Built-in enums such as `HTTPStatus` are not, because their members depend on the Python version.
+    The result is False for built-in enums such as `HTTPStatus`, because their members depend on the Python version.
     """
     return has_structure(cls) and not (issubclass(cls, Enum) and _is_built_in(_namespace(cls)))
 

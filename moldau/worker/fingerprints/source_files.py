@@ -53,7 +53,7 @@ class Trait(Flag):
 
 
 class Variable(NamedTuple):
-    """A name in a scope, followed by attributes and constant keys. `self.x` is `x` in the scope of the class."""
+    """Identifies a variable by its scope and a path such as `a.b["c"]`. `self.x` is `x` in the scope of the class."""
 
     scope: ast.AST
     path: tuple[str, ...]
@@ -70,7 +70,8 @@ class SourceFile:
             self.tree = ast.parse(text)
             self._compiled = set(_nested_code(compile(text, "", "exec", dont_inherit=True)))
         self.imports: dict[Variable, tuple[str, str]] = {}  # the module and the name in it
-        # Each change has the node that makes it, or None if it can happen at any time.
+        # Each change is stored with the syntax node that makes it. The node is None if the change can happen at any
+        # time.
         self.changes = defaultdict[Variable, list[tuple[Trait, ast.AST | None]]](list)
         self.any_element = Variable(self.tree, ("*",))  # stands for objects that have no variable of their own
         self.parents = {child: node for node in ast.walk(self.tree) for child in ast.iter_child_nodes(node)}
@@ -161,21 +162,24 @@ class SourceFile:
         return [value for value in values if isinstance(value, ast.expr) and self.block(value) is self.tree]
 
     def argument_origins(self, function: ast.AST) -> Trait:
-        """Return the combined traits of the arguments with which the node `function` is called."""
+        """Return flags for what the arguments in a call of `function` depend on, such as the clock."""
         call = self.parents[function]
         return self._content_origins([*call.args, *call.keywords] if isinstance(call, ast.Call) else [], set())
 
     def _content_origins(self, nodes: list[ast.AST], seen: set[Variable]) -> Trait:
-        """Return the combined traits of expressions whose values are put into a collection."""
+        """Return flags for what a collection's contents depend on, such as the clock. `nodes` are its elements."""
         traits = Trait.NONE
         for node in nodes:
             traits |= self._origins(node, seen)
-        # Elements are not tracked separately. If one depends on the module's name, treat the whole collection as
-        # varying.
+        # Elements are not tracked separately. So if one element depends on the module's name, assume that the whole
+        # collection can differ between processes.
         return traits | Trait.PER_PROCESS if Trait.MODULE_NAME in traits else traits
 
     def origins(self, variable: Variable) -> Trait:
-        """Return the traits of everything that is assigned or added to a variable."""
+        """Return flags for what a variable's value depends on, such as the clock or a file's location.
+
+        Every expression that is assigned or added to the variable is examined.
+        """
         traits = self._content_origins(self._filled.get(variable, []), {variable})
         for value in self._assigned.get(variable, ()):
             # Do not follow the entries of a dict literal, because they are tracked as separate variables.
@@ -183,7 +187,7 @@ class SourceFile:
         return traits
 
     def _origins(self, node: ast.AST, seen: set[Variable]) -> Trait:
-        """Return an expression's traits, such as a dependence on the clock, following the variables that it reads."""
+        """Return flags for what an expression depends on, such as the clock. Follow the variables that it reads."""
         traits, called = Trait.NONE, last_name(node.func) if isinstance(node, ast.Call) else None
         if called in _PER_PROCESS_CALLS or (called in _CLOCKS_WITHOUT_ARGUMENTS and _has_no_arguments(node)):
             traits |= Trait.PER_PROCESS
@@ -331,7 +335,7 @@ class SourceFile:
             )
             if is_parameter or site is None or not self._initializes(site, variable):
                 self.changes[variable].append((Trait.MUTATED, site))
-            # If a function mutates its parameter, attribute the change to the place where the function is called.
+            # If a function mutates its parameter, treat the change as happening where the function is called.
             is_at_call = is_parameter and site is not None and self.block(site) is variable.scope
             for value in self._assigned.get(variable, ()):
                 self._mutate(value, value if is_at_call else site, seen)
@@ -341,7 +345,10 @@ class SourceFile:
             self._mutate(node.func.value, site, seen)
 
     def _initializes(self, node: ast.AST, variable: Variable) -> bool:
-        """Return whether a write is initialization: at module level, in the variable's scope, or in its constructor."""
+        """Return whether the write at `node` only initializes a variable.
+
+        That is true for a write at module level, directly in the variable's own scope, or in its class's constructor.
+        """
         block = self.block(node)
         is_constructor = getattr(block, "name", "") in CONSTRUCTORS and self._scope[block] is variable.scope
         return is_constructor or block in (variable.scope, self.tree)

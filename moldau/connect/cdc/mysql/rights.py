@@ -3,8 +3,8 @@
 The catalog hides the tables and columns that the user may not read, but the binlog has their changes. A snapshot would
 therefore leave them out without an error.
 
-If the user lacks SELECT on all databases, the offset records what was readable. When a later GRANT makes a table
-readable, the connector takes a snapshot of it.
+If the user has no global SELECT privilege, the connector stores the readable tables in its offset. When a later GRANT
+makes another table readable, the connector takes a snapshot of that table.
 """
 
 from __future__ import annotations
@@ -79,8 +79,9 @@ class Rights:
     def _lacks_columns(self, table: TableId) -> bool:
         """Return True only if it is certain that the user may not read one of the table's captured columns.
 
-        The catalog hides the names of unreadable columns. If the column lists might exclude these columns, return
-        False. The check is then repeated at the table's first change, because the binlog has all column names.
+        The catalog hides the names of unreadable columns. With `column.include.list` or `column.exclude.list`, it may
+        therefore be unknown whether they are captured. In that case, return False. The check is repeated at the table's
+        first change, because the binlog has all column names.
         """
         settings, server = self._settings, self._server
         if server.may_read(table):
@@ -130,7 +131,7 @@ class Rights:
 def require_readable(settings: BinlogSettings, server: Server, table: TableId, unseen: Iterable[str]) -> None:
     """Raise ConfigError if a change has captured columns that the user may not read.
 
-    `unseen` names the columns that the binlog has and the catalog does not show.
+    `unseen` names the columns that are in the binlog, but are missing from the catalog.
     """
     captured = [name for name in unseen if settings.columns.match(f"{table}.{name}")]
     if captured and _needs_rows(settings, table) and not server.may_read(table, ", ".join(map(quoted, captured))):

@@ -1,4 +1,4 @@
-"""Builds the messages that tell an administrator how to set up PostgreSQL for capture, or how to recover.
+"""Builds the messages that tell an administrator how to set up or repair change data capture in PostgreSQL.
 
 Managed services have no superuser, so the advice also names the parameters to set there in place of `ALTER SYSTEM`.
 """

@@ -29,7 +29,8 @@ from moldau.connect.files.records.stack_traces import MultilineRule
 
 logger = logging.getLogger("moldau.connect")
 
-# One file may hold back this many times the maximum record size, or twice the maximum line size if that is more.
+# The buffer of one file is limited to this many records of the maximum size. It always has room for two lines of the
+# maximum size.
 _HELD_RECORDS = 8
 _HELD_FILES = 8  # all files together hold back at most this many times the limit of one file
 
@@ -64,7 +65,7 @@ class Joined:
 class Released(NamedTuple):
     """Finished records and the file positions after them, which must be committed together.
 
-    `positions` is keyed by generation, oldest first.
+    `positions` is keyed by generation (one file between two rotations), oldest first.
     """
 
     key: str
@@ -111,7 +112,7 @@ class RecordJoiner:
 
     @property
     def generations(self) -> set[str]:
-        """The file generations that have lines held back."""
+        """The ids of the generations that have buffered lines. A generation is one file between two rotations."""
         return {block.generation for file in self._files.values() for block, _, _ in file.blocks}
 
     def add(self, block: LineBlock, now_ms: int) -> Iterator[Released]:
@@ -128,8 +129,8 @@ class RecordJoiner:
         file.end += count
         file.size += len(block.data)
         self._size += len(block.data)
-        # End a multiline record if the log's own timestamps show that its stream has been quiet for long enough. The
-        # wall clock cannot show this while old lines are being read quickly.
+        # End a multiline record if the log's own timestamps show a long enough pause after it. The wall clock would
+        # miss such a pause, because old lines are read much faster than they were written.
         for record in list(file.multiline.values()):
             quiet_ms = file.time_ms - record.last_ms if file.time_ms and record.last_ms else 0
             if quiet_ms > self.limits.multiline_wait_ms and record.stream not in file.partial:
@@ -160,9 +161,10 @@ class RecordJoiner:
             yield from self.end(key)
 
     def _fragments(self, file: _File, block: LineBlock) -> Iterator[Fragment]:
-        """Yield a fragment for each line of a block, with the container runtime's envelope removed.
+        """Yield the content of each line in a block, without the container runtime's metadata.
 
-        The later pieces of an overlong line have no envelope, and inherit the stream and time of the first piece.
+        An overlong line is read in several pieces, and only the first has the metadata. The later pieces inherit its
+        stream and time.
         """
         lines, unwrap = block.lines(), self.unwrap
         if unwrap is None:
@@ -207,7 +209,7 @@ class RecordJoiner:
             self._end_line(file, record, is_whole=not continues)
 
     def _mark_piece(self, key: str, record: Joined, *, is_too_long: bool, continues: bool) -> None:
-        """Give all pieces of an overlong line the same `long_line` id, and report the line at its first piece."""
+        """Give all records that were split from one overlong line the same `long_line` id. Report the line once."""
         record.long_line = self._long_lines.pop((key, record.stream), None)
         if is_too_long and not record.long_line:
             record.long_line = object()
@@ -273,8 +275,8 @@ class RecordJoiner:
     def _count_before_cut(self, file: _File) -> int:
         """Return how many of a file's held records can be released as the next batch.
 
-        A batch must end at a cut, which is a place that no record spans. Use the last cut within `batch_size` records.
-        If there is none, use the first cut after them.
+        A batch may end only between two lines that no record spans. Use the last such place within `batch_size`
+        records. If there is none, use the first such place after them.
         """
         count, reach = 0, -1
         for number, record in enumerate(file.records):
@@ -289,7 +291,10 @@ class RecordJoiner:
         return count if count and len(file.records) > self.limits.batch_size else len(file.records)
 
     def _advance(self, file: _File, cut: int) -> dict[str, FilePosition]:
-        """Drop the held lines before line number `cut`, and return the new position of each generation."""
+        """Drop the buffered lines before line number `cut`, and return the new read positions.
+
+        There is a position for each generation (one file between two rotations), because a record can span a rotation.
+        """
         positions = {}
         while file.cut < cut:
             block, count, read_ms = file.blocks.popleft()

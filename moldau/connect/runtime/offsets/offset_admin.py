@@ -1,7 +1,7 @@
 """Lists, alters and resets connector offsets, with Kafka Connect's formats and error messages.
 
-A source has an offset per source partition. A sink has its consumer group's offsets, and perhaps its own in the target
-system. Only a stopped connector's offsets can be changed.
+A source has an offset per source partition. A sink has the offsets of its consumer group, and may also store offsets in
+the target system. Only a stopped connector's offsets can be changed.
 """
 
 from __future__ import annotations
@@ -166,8 +166,8 @@ def _change_sink(
     assert isinstance(sink, SinkConnector)
     try:
         sink.start()
-        # Change the group first, because the cluster may reject the change. The offsets in the target must then stay
-        # unchanged: they take precedence, and they show whether the topic has lost records.
+        # Change the group first, so that the target's offsets stay unchanged if the cluster rejects the change. The
+        # target's offsets matter more: the sink resumes from them, and uses them to detect lost records.
         _change_group(config.name, connection, offsets)
         sink.change_offsets(offsets)
     finally:

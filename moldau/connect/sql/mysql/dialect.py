@@ -176,8 +176,8 @@ class MySQL(MySQLWrites):
 
         They cannot be filtered by table, because MySQL does not show which tables a transaction writes to.
 
-        If the user lacks the PROCESS privilege, warn once. For an incrementing column, placeholder ids are then
-        returned, which make the caller wait a fixed time.
+        Without the PROCESS privilege, the transactions are invisible, and a warning is logged once. If `counting` names
+        an incrementing column, return placeholder ids that make the caller wait a fixed time. Otherwise return no ids.
         """
         del name
         with self.transaction():
@@ -199,8 +199,8 @@ class MySQL(MySQLWrites):
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
         """Return the time up to which rows are safe to read, by the server's clock and in the column's zone."""
         [(now, *offsets_s)] = self.query(_CLOCK)
-        # Stay behind by one unit of the column's precision, such as a second. Rows that are written later can still be
-        # truncated to the current second.
+        # Subtract one unit of the column's precision. For example, with whole seconds, more rows can still get the
+        # current second as their time, so that second is not safe to read yet.
         unit = timedelta(microseconds=10 ** (6 - (getattr(column, "fsp", 0) or 0)))
         until: datetime = now - timedelta(milliseconds=delay_ms) - unit
         if getattr(column, "timezone", False):

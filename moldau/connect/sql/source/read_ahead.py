@@ -1,4 +1,4 @@
-"""A read-ahead buffer for polling by a column without an index.
+"""Buffers rows for a source that polls a table by an unindexed column.
 
 Such a query scans and sorts the whole table, however few rows it requests. Each query therefore requests several times
 as many rows as the last one, up to a memory limit.
@@ -45,7 +45,7 @@ class ReadAheadBuffer:
         self.limit = max(self._batch, min(_TIMES_MORE * self.limit, _BYTES * len(sample) // size))
 
     def take(self, most: int) -> Rows:
-        """Remove and return up to `most` rows. A larger group of rows that must stay together is returned whole."""
+        """Remove and return up to `most` rows. Return more only to avoid splitting rows that must stay together."""
         rows, first = self._rows, self._taken
         end = min(first + most, len(rows))
         if self._together and end < len(rows):

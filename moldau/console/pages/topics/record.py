@@ -115,7 +115,8 @@ def download(context: PageContext) -> Response:
 def _origin(context: PageContext, record: DisplayRecord) -> DeadLetterOrigin | None:
     """Return where a dead letter came from, or None for an ordinary record.
 
-    A share group's headers lack the tenant prefix, so it is added for an operator.
+    A share group's dead letter names the original topic and group without their tenant prefix. An operator sees full
+    names, so the prefix is added for an operator.
     """
     origin = origin_of(record)
     if origin is None or not origin.group:

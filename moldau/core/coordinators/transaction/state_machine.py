@@ -195,7 +195,7 @@ def end_needs_id(old: TransactionMetadata | None, caller: ProducerIdAndEpoch, ve
 
 
 def _is_beyond_last_epoch(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
-    """Return whether the caller was fenced in its last epoch without getting a new producer id.
+    """Return whether the caller was fenced at epoch LAST_EPOCH and did not get a new producer id.
 
     Only earlier releases and Apache Kafka write this state. The stored epoch is then above LAST_EPOCH, and must not be
     given to a producer.

@@ -45,8 +45,8 @@ ProducerUndo = tuple[
 
 OPEN = -1
 
-# A special value of `ProducerTxnState.first_offset`. The log has a marker of the producer but none of its records, so
-# the producer may continue with any sequence number.
+# A special value of `ProducerTxnState.first_offset`. It means that the log has a transaction marker for the producer,
+# but no records from it. The producer may therefore continue with any sequence number.
 ANY_SEQUENCE = -2
 
 _NO_BATCH: BatchMetadata = (0, 0, -1, -1)
@@ -69,7 +69,7 @@ class ProducerTxnState(NamedTuple):
 
     @property
     def restarts_sequence(self) -> bool:
-        """Whether the producer's next sequence must be 0 if the log has none of its batches."""
+        """Whether the producer must start again at sequence 0. This applies only if it has no batch in the log."""
         return self.coordinator_epoch >= 0 and self.first_offset != ANY_SEQUENCE
 
 
@@ -92,7 +92,8 @@ class DuplicateBatch(NamedTuple):
 class ProducerStateManager:
     """Tracks the epoch, latest batches and open transaction of each producer of a partition.
 
-    `undo` holds the state that each unwritten batch replaced, oldest first.
+    `undo` has an entry for each batch that is not written yet, oldest first. The entry holds the state from before the
+    batch.
 
     `gaps` allows skipped sequences. That is safe for conditional topics, where each record has a version, and lets a
     producer continue after a rejected batch.
@@ -102,8 +103,8 @@ class ProducerStateManager:
 
     def __init__(self) -> None:
         self._states: dict[int, ProducerStateEntry] = {}
-        # A number that changes whenever a producer writes, as of the last expiration check. It is the base offset of
-        # the producer's latest batch, or the inverted timestamp of its marker if the producer has no batch.
+        # Each producer's latest write, as seen by the last expiration check. A write is identified by its batch's base
+        # offset. If the producer has no batch, the inverted timestamp of its marker is used.
         self._newest: Mapping[int, int] = _NOTHING
         self._looked_ms: int | None = None
         self.gaps = False
@@ -124,8 +125,8 @@ class ProducerStateManager:
     def newest(self, below: int = LONG_MAX) -> Iterator[tuple[int, int, int]]:
         """Yield each producer's id, its epoch, and the last offset of its latest data batch (-1 if it has none).
 
-        Batches at or after `below` are ignored, as are producers that have only such batches. In a log from another
-        broker, a producer's latest batches may be markers.
+        Batches at or after the offset `below` are ignored. A producer is skipped if all its data batches are ignored.
+        Markers do not count as data batches, although state from another broker may list them.
         """
         for producer_id, (epoch, batches) in self._states.items():
             written = [batch for batch in batches if batch[0] >= 0]
@@ -265,7 +266,7 @@ class ProducerStateManager:
         return next((first for first, end in self.unstable.items() if end == OPEN), None)
 
     def take_undo(self) -> list[ProducerUndo]:
-        """Return the undo entries and forget them: their batches are being written."""
+        """Return and clear the undo entries. Call this when their batches are about to be written."""
         undo, self.undo = self.undo, []
         return undo
 

@@ -4,8 +4,8 @@ With this file, a starting broker knows the log start offset without asking the 
 
     <partition>/moldau-remote-start, one line:   <log start offset> <local log start offset>
 
-The file is written before any local segment is deleted. For an empty log, the content "0 0" means that the bucket had
-no records either.
+The file is written before any local segment is deleted. If the local log is empty, the content "0 0" says that the
+object store had no records for the partition either.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The writer of one log directory: one write per partition and loop turn.
+"""Writes the logs of one directory, with one write per partition in each iteration of the event loop.
 
 The writer decides when buffered appends are written, and whether on the loop or on the write thread. It also handles
 failed writes. A log has at most one write on the thread, and later appends wait for that write, so files grow in offset
@@ -68,7 +68,8 @@ class LogWriter:
         self._holds: dict[PartitionLog, int] = {}
         self._asked: dict[PartitionLog, Callable[[], None]] = {}  # callbacks to run between two writes
         self._unsynced_max = config.unsynced_bytes_max
-        self._tight = config.scan_bytes_max // 2  # with more uncheckpointed bytes, each write checks the scan limit
+        # Above this number of bytes since the last checkpoint, each write is checked against `scan_bytes_max`.
+        self._tight = config.scan_bytes_max // 2
         self._batch_bytes = config.checkpoint_batch_bytes
         self._warnings = LogLimiter(logger, interval_ms=_WARN_INTERVAL_MS)
         self.offline = False
@@ -82,7 +83,8 @@ class LogWriter:
         self.on_truncate: Callable[[PartitionLog, int], None] = _not_open
         self.on_truncate_async: Callable[[PartitionLog, int], None] = _not_open
         self.on_start_moved: Callable[[PartitionLog, list[LogSegment]], None] = _not_open
-        self.on_epoch: Callable[[PartitionLog], None] = do_nothing  # saves the leader epochs of a page-cache log
+        # Saves the leader epochs of a log with `moldau.durability=page-cache`.
+        self.on_epoch: Callable[[PartitionLog], None] = do_nothing
         self.on_idle: Callable[[], None] | None = None  # set during shutdown
         self.on_disk_failure: Callable[[str], None] = logger.critical
         self.on_backpressure: Callable[[], None] = do_nothing  # called when `backpressure` changes
@@ -97,7 +99,7 @@ class LogWriter:
         return not self._dirty and not self._held and not self._in_flight
 
     def mark_dirty(self, log: PartitionLog) -> None:
-        """Write `log` at the end of this loop turn."""
+        """Schedule a write of `log` for the end of this event loop iteration."""
         self._dirty.append(log)
         if not self._scheduled:
             self._scheduled = True
@@ -108,7 +110,7 @@ class LogWriter:
         self.newest = newest
 
     def write_at_once(self, append: Callable[[], T]) -> T:
-        """Call `append` and write its batches immediately instead of at the end of the loop turn."""
+        """Call `append`, and write its batches at once instead of at the end of the event loop iteration."""
         if self._scheduled:
             return append()
         self._scheduled = True  # keeps `mark_dirty` from scheduling a flush
@@ -126,14 +128,14 @@ class LogWriter:
         self.on_truncate_async(log, offset)
 
     def start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
-        """Persist the advanced start offset of `log` and delete the segments `gone`, in the background."""
+        """Store the new start offset of `log`, and delete the segments in `gone`. Both happen in the background."""
         self.on_start_moved(log, gone)
 
     def mark_offline(self, problem: str) -> None:
         self.on_disk_failure(problem)
 
     def request_sync(self, log: PartitionLog) -> None:
-        """Sync the written bytes of `log`, in the next round."""
+        """Include the written bytes of `log` in the next group of syncs."""
         rounds = self.durable_rounds if log.durable else self.background_rounds
         rounds.request(log)
         rounds.start()
@@ -171,7 +173,9 @@ class LogWriter:
             self.mark_dirty(log)
 
     def flush(self) -> None:
-        """Write the buffers: up to `inline_write_bytes` in total on the loop, the rest on the thread.
+        """Write the buffered appends.
+
+        The event loop writes up to `inline_write_bytes` in total, and the write thread writes the rest.
 
         A write that creates a file also uses the thread, because a new file takes about 0.3 ms and a new partition
         directory about 0.6 ms.
@@ -184,7 +188,7 @@ class LogWriter:
         room = self._config.inline_write_bytes
         durable = self.durable_rounds
         if durable.running is not None and durable.age_ms() > self._config.slow_sync_ms:
-            room = 0  # use the thread for all writes, because the slow sync could block them
+            room = 0  # use the write thread, because a write could block the loop until the slow sync ends
         exposed = self.uncheckpointed.cost - self.uncheckpointed.checkpointed + self._in_flight_bytes
         elsewhere: dict[PartitionLog, PendingWrite] = {}
         written_logs: list[PartitionLog] = []
@@ -307,7 +311,7 @@ class LogWriter:
         return True
 
     def release_held(self) -> None:
-        """Write the logs that waited for a sync round or a checkpoint."""
+        """Write the logs that were waiting for a sync or a checkpoint."""
         if self._held:
             held, self._held = self._held, []
             for log in held:

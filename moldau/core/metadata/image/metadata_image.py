@@ -82,7 +82,7 @@ class PartitionImage(NamedTuple):
     eligible: tuple[int, ...] = ()
     last_known_eligible: tuple[int, ...] = ()
     recovery_state: int = 0
-    original: tuple[int, ...] = ()  # the replicas before the reassignment in progress, in their order, if known
+    original: tuple[int, ...] = ()  # the replica list from before the current reassignment, if known
     last_move: LastMove | None = None  # None if Apache Kafka or an earlier release began the move
 
     @property
@@ -95,9 +95,11 @@ class PartitionImage(NamedTuple):
     def min_isr_cap(self) -> int:
         """The upper bound of the partition's effective `min.insync.replicas`.
 
-        Replicas that are being added do not count. Otherwise, moving a partition with one replica would block writes to
-        it. The leader and the controller must agree on the minimum, so added replicas are excluded only if a Moldau
-        controller began the reassignment.
+        The bound is the number of replicas, without the replicas that a reassignment is adding. Otherwise, moving a
+        partition with one replica would block writes until the new replica is in sync.
+
+        There is one exception, because the leader must compute the same minimum as the controller. If Apache Kafka or
+        an earlier release began the reassignment, all replicas count.
         """
         is_known = self.last_move is not None and self.last_move.state is MoveState.RUNNING
         return max(1, len(self.replicas) - is_known * len(self.adding))
@@ -155,10 +157,10 @@ class BrokerImage:
 class MetadataImage:
     """The cluster's metadata up to and including `offset`, which is -1 for an empty image.
 
-    `configs` is keyed by (resource type, name), and omits resources without configs. `similar_names` maps a name with
-    '.' replaced by '_' to the topics that collide on it. `acls` is keyed by record id. `kept` holds the records that
-    are stored verbatim: SCRAM credentials, delegation tokens, controllers and shadow topic configs. `tenants` is
-    derived from `configs`.
+    `configs` is keyed by (resource type, name), and omits resources without configs. `similar_names` groups the topics
+    whose names are equal once '.' is replaced by '_'. `acls` is keyed by record id. `kept` holds the records that are
+    stored verbatim: SCRAM credentials, delegation tokens, controllers and shadow topic configs. `tenants` is derived
+    from `configs`.
     """
 
     cluster_id: str = ""

@@ -114,7 +114,7 @@ class TenantTopicPolicy:
     def _bound_local_retention(
         self, tenant: Tenant, settings: dict[str, str], before: Mapping[str, str] | None
     ) -> Refusal | None:
-        """Apply a tenant's bounds to a local retention of -2, which means the total retention.
+        """Check a `local.retention.*` of -2 against a tenant's bounds. -2 means "the same as `retention.*`".
 
         If the value is out of bounds and the topic sets it explicitly, return an error. If it is only the default, put
         the nearest bound into `settings`.

@@ -1,6 +1,7 @@
 """Handles CreateTopics: validates the topics, applies defaults and places the replicas.
 
-The messages and the order of the checks follow Kafka. If a topic has several problems, both report the same error.
+The messages and the order of the checks follow Kafka. So for a topic with several problems, Moldau reports the same
+error as Kafka.
 """
 
 from __future__ import annotations

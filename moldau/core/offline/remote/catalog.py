@@ -104,7 +104,8 @@ class Catalog:
 def key_names(manifest: Manifest, abandoned: Iterable[Manifest] = ()) -> list[str]:
     """Return the names of the master keys that are needed to read a partition.
 
-    This includes the keys of the segments that were kept from `abandoned` manifests.
+    `abandoned` holds earlier manifests of the partition. If `manifest` keeps some of their segments, the keys of those
+    segments are included too.
     """
     keys = {*(segment.key for segment in manifest.segments), *(run.key for run in manifest.runs)}
     keys.update(segment.key for old in abandoned for segment in old.segments if segment.name in manifest.kept)

@@ -74,14 +74,15 @@ class Balancer:
         self._down_since: dict[tuple[int, int], int] = {}  # by broker id and epoch
         self._unreported_since: dict[int, int] = {}  # when each broker's load report was first missed
         self._due_ms = 0
-        self._generation = 0  # rises whenever a plan would be outdated
+        self._generation = 0  # incremented to invalidate a planning run in progress
         self._is_planning = False
         self._waiting: list[Pending[bool]] = []
 
     def tick(self, now_ms: int) -> None:
         """Track the brokers' states and, on the active controller, plan and start moves.
 
-        Standby controllers also record when each broker went down, so that a failover does not restart those timers.
+        Standby controllers also record when each broker went down, so that a broker's downtime still counts after a
+        failover.
         """
         brokers = self.controller.latest.brokers.values()
         down = ((broker.id, broker.epoch) for broker in brokers if not broker.live)
@@ -124,7 +125,7 @@ class Balancer:
         return [broker.id for broker in self.controller.latest.live_brokers() if loads.of(broker) is None]
 
     def _note_unreported(self, now_ms: int) -> None:
-        """Record since when each broker's load report has been missing.
+        """Record the time at which each broker's load report was first missed.
 
         These times are kept when a plan is dropped. Otherwise, each restart in a rolling upgrade would reset them.
         """

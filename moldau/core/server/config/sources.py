@@ -83,7 +83,7 @@ def load(
     sources: dict[str, str] = {}
     problems: list[str] = []
     for layer in layers:
-        # Within a layer the main key wins over its aliases; across layers the later layer wins.
+        # Within one source, the main key wins over its aliases. A later source wins over an earlier source.
         for key, given in _resolve_aliases(options, layer).items():
             try:
                 try:

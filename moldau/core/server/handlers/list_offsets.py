@@ -182,7 +182,7 @@ class ListOffsetsQuery(NamedTuple):
     def _answer_after_search(
         self, topic: str, part: ListOffsetsPartition, answer: ListOffsetsPartitionResponse
     ) -> None:
-        """Repeat a lookup once the leader knows whether its empty log has records in remote storage.
+        """Repeat a lookup after the leader has searched remote storage for the records of a locally empty log.
 
         Give up after a short time, because the store may be down.
         """
@@ -217,7 +217,8 @@ class ListOffsetsQuery(NamedTuple):
         """Search the local log by timestamp, and wait for uncommitted records if they could match."""
         search = partial(_search, partition, (timestamp, self.version, self.isolation_level), answer)
         all_committed = partition.high_watermark >= partition.log.end_offset
-        # The first match of a timestamp is final, but the maximum timestamp may be in uncommitted records.
+        # A committed match for a timestamp cannot change, so it needs no wait. The maximum timestamp may still be in an
+        # uncommitted record.
         is_answered = search() if all_committed or timestamp != MAX_TIMESTAMP else False
         if not is_answered and not all_committed:
             self.pending.wait(partition, answer, search)

@@ -117,10 +117,12 @@ class SaslSession(ClientSession):
     def _session_expired(self) -> None:
         """Allow only SASL requests, because the client did not re-authenticate in time.
 
-        As in Kafka, earlier requests still get their responses, because the client's SaslHandshake may be queued after
-        a waiting JoinGroup. But if a Fetch or ShareFetch is waiting, close the connection, because it would deliver
-        records without valid credentials. This never affects a client that re-authenticates in time, because its
-        fetches end before the session does.
+        As in Kafka, earlier requests still get their responses, because the client's SaslHandshake may be queued behind
+        a waiting JoinGroup.
+
+        A waiting Fetch or ShareFetch is the exception. It would deliver records without valid credentials, so the
+        connection is closed. A client that re-authenticates in time is not affected, because its fetches end before the
+        session expires.
         """
         self._shut_gate()
         if any(endpoint and endpoint.api.key in (FETCH, SHARE_FETCH_KEY) for _, _, endpoint in self._responses.queue):

@@ -1,7 +1,7 @@
-"""Keeps a node without an authorizer out of a cluster with tenants, whose data it would serve to anyone.
+"""Keeps a node without an authorizer out of a cluster with tenants. The node would serve their data to anyone.
 
-The controller rejects such a node's registration. The node also makes the check itself, for two cases in which no other
-node would: a voter takes part in the quorum without registering, and a single node is its own controller.
+The controller rejects such a node's registration. That is not enough in two cases, so the node also checks itself. A
+voter takes part in the quorum without registering, and a single node is its own controller.
 """
 
 from __future__ import annotations

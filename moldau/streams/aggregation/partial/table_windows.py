@@ -1,4 +1,7 @@
-"""Manages the windows of a table of partial aggregates: maps them to panes, emits results and logs changes."""
+"""Manages the windows of a table of partial aggregates: emits their results and writes the changelog.
+
+Aggregates are stored per pane, which is a time slice that overlapping windows share.
+"""
 
 from __future__ import annotations
 
@@ -76,11 +79,15 @@ class TableWindows:
         return parts
 
     def _add(self, parts: pl.DataFrame) -> pl.DataFrame:
-        """Merge parts, and emit the results that do not wait for a window to close. Return the changed rows."""
+        """Merge partial aggregates into the stored rows, and return the changed rows.
+
+        Also emit the results that are due on every change, such as revisions of closed windows.
+        """
         revisable, emitting = self._closings.revisable, []
         if revisable or self._group.early_ms == 0:
             emitting = sorted(filter(self.rules.emits_changes, self._view.windows_of(parts[WINDOW])))
-        # Each revised window has headers of its own. Adjacent open windows are emitted together.
+        # Emit each revision of a closed window separately, because it has its own headers. Adjacent open windows are
+        # emitted together.
         runs = [list(run) for _, run in groupby(emitting, lambda window: window if window in revisable else None)]
         needs_old = self._rows.emits_old_values
         olds = [self._touched(parts, run) if needs_old or run[0] in revisable else None for run in runs]
@@ -96,14 +103,14 @@ class TableWindows:
         return changed
 
     def _touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
-        """Return the window rows that are affected by the groups and panes in `keys`.
+        """Return the window rows that combine any of the (group, time slice) pairs in `keys`.
 
         Only windows whose start time is in `starts` are included.
         """
         return self._combined(self._view.touched(keys, starts))
 
     def _combined(self, rows: pl.DataFrame) -> pl.DataFrame:
-        """Merge the rows of panes into one row per group and window."""
+        """Merge the rows of panes (time slices of windows) into one row per group and window."""
         return self._rows.combined(rows, self._view.combine)
 
     def _in_pieces(self, work: Callable[[int], int]) -> bool:
@@ -134,7 +141,7 @@ class TableWindows:
         return [ClosedRows(0)]
 
     def _small_windows(self, starts: Sequence[int], most_rows: int) -> Sequence[int]:
-        """Return the longest prefix of `starts` whose windows are in memory and can be closed in one step."""
+        """Return as many of the first windows in `starts` as are in memory and can be closed in one step."""
         for count, start in enumerate(starts):
             panes = self._view.panes(start)
             rows = max(map(self._store.memory_rows, panes), default=0)
@@ -144,7 +151,7 @@ class TableWindows:
         return starts
 
     def _emit_results(self, rows: pl.DataFrame) -> pl.DataFrame:
-        """Merge the rows of panes into window rows, emit their final results, and return the window rows."""
+        """Merge the rows of time slices into one row per group and window. Emit them as final, and return them."""
         rows = self._combined(rows)
         self._rows.emit(rows if self._group.early_ms == 0 else None, rows)
         return rows
@@ -162,7 +169,10 @@ class TableWindows:
         self._log.save_closing(window, closing)
 
     def retire(self, since: int, before: int) -> None:
-        """Schedule the deletion of panes that no window needs. Panes that were never logged are removed at once."""
+        """Schedule the deletion of the panes (time slices) that no window needs any more.
+
+        A pane that was never written to the changelog is removed at once.
+        """
         for pane in self._view.unused_panes(since, before):
             if pane in self._unlogged:
                 self._store.remove(pane)
@@ -174,7 +184,9 @@ class TableWindows:
         return bool(self._store.retired)
 
     def delete_retired(self, most_rows: int) -> int:  # noqa: ARG002 - a page is small enough
-        """Write tombstones for the next page of a retired pane. Return the work done in rows, or 0 if none is left.
+        """Write tombstones for the next page of a pane (a time slice) that no window needs any more.
+
+        Return the work done in rows, or 0 if there is nothing left to delete.
 
         A pane stays in the store, and therefore in snapshots, until the changelog has all its tombstones.
         """

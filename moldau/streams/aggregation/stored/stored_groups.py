@@ -39,7 +39,7 @@ class GroupChange(NamedTuple):
     """Summarizes the rows that a batch has for one group.
 
     `number` is the group's number in the batch, and `cells` holds the values that it is grouped by. `rows` is the
-    number of inserts minus retractions. `final_at` is the highest FINAL_AT of the rows.
+    number of inserts minus retractions. `final_at` is the watermark after which none of the rows can be retracted.
     """
 
     group: bytes
@@ -52,8 +52,9 @@ class GroupChange(NamedTuple):
 class PreparedBatch(NamedTuple):
     """The changes of a batch, ready to be written to the store.
 
-    `old` holds each group's stored row, and `new` holds its updated row. Tallies that write their own store entries are
-    not updated in `new` until `apply` runs. `changes` holds each tally's changes by group number.
+    `old` holds each group's stored row, and `new` holds its updated row. Some aggregates write store entries of their
+    own, and their states in `new` are updated only by `apply`. `changes` holds each aggregate's changes by group
+    number.
     """
 
     groups: Sequence[GroupChange]
@@ -97,7 +98,7 @@ class StoredGroups:
         self._has_entries = layout.is_edited or any(tally.has_entries for tally in self._tallies)
 
     def changes(self, rows: GroupedRows) -> list[Mapping[int, Any]]:
-        """Return each tally's changes by group number. Raise if a value is too large for the changelog."""
+        """Return each aggregate's changes by group number. Raise if a value is too large for the changelog."""
         changes = [tally.changes(rows) for tally in self._tallies]
         for tally, by_group in zip(self._tallies, changes, strict=True):
             if tally.has_entries:
@@ -151,7 +152,7 @@ class StoredGroups:
                 self._store.put(_GROUP + delta.group, self._encode(row), expires_ms)
 
     def _schedule(self, group: bytes, number: bytes, change: Mapping[int | None, Mapping[bytes, int]]) -> None:
-        """Record at which watermark each added element becomes final, for `finalize`."""
+        """Record the watermark after which each added value can no longer be retracted, for `finalize`."""
         for time, counts in change.items():
             if time is not None and time != NEVER:
                 Multiset(self._store, _FINAL + time_key(time) + len(group).to_bytes(4) + group + number).add(counts)
@@ -160,9 +161,10 @@ class StoredGroups:
         return any(self._store.range(_FINAL, _FINAL + time_key(watermark)))
 
     def finalize(self, watermark: int, expires_ms: int | None, most: int | None = None) -> int:
-        """Discard elements that can no longer be retracted and rank too low to matter.
+        """Discard stored values that ranking aggregates such as `max` no longer need.
 
-        No result changes. Return the number of elements handled.
+        A value is kept in case better values are retracted. Once the watermark rules that out, the value can be
+        discarded without changing any result. Return the number of values handled.
         """
         due: dict[tuple[bytes, bytes], dict[bytes, int]] = {}
         entries = list(islice(self._store.range(_FINAL, _FINAL + time_key(watermark)), most))
@@ -183,7 +185,7 @@ class StoredGroups:
     def result(self, group: bytes, row: list[Any] | None, failed: OnFailure | None = None) -> Any:
         """Return the result of a group's stored row, or None if the group is missing or was deleted.
 
-        The result also reads the group's multisets, so `row` must match the current state of the store.
+        Some aggregates also read the group's values from the store, so `row` must match the store's current state.
         """
         if row is None or (row[1] <= 0 and not self._keeps_empty):
             return None
@@ -221,7 +223,7 @@ class StoredGroups:
     def expire(self, now_ms: int, watermark: int, renewed_ms: int) -> list[tuple[bytes, Any]]:
         """Delete the groups whose time to live has passed, and return their last results.
 
-        A group is kept until `renewed_ms` instead if one of its rows may still be retracted.
+        If one of a group's rows may still be retracted, the group is not deleted, and expires at `renewed_ms` instead.
         """
         expired = []
         for key, stored in self._store.expire(now_ms):

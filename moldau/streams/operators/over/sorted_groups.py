@@ -69,7 +69,8 @@ class SortedGroups:
         for _, row in changed:
             row.revision = revision
         for key, row in new:
-            # Without retractions, a row beyond the rank limit can never move back within it, so it need not be stored.
+            # In a top-N, a row outside the first N can return only if another row is retracted. So if the input has no
+            # retractions, the row need not be stored.
             is_kept = row.results is not None or self._node.takes_retractions
             self._store.put_or_delete(key, encode_row(row) if is_kept else None)
         return GroupUpdate(outdated, changed, revision)
@@ -124,7 +125,10 @@ class SortedGroups:
         return old, new
 
     def _leading(self, group: bytes, added: list[Entry], kind: str, limit: int) -> tuple[list[Entry], list[Entry]]:
-        """Recompute the rows that are or were within the rank limit. Return their old and new versions."""
+        """Recompute the rows that are in the top `limit` before or after a change.
+
+        Return their old and new versions.
+        """
         which, new, old = RANKS.index(kind), dict(added), []
         leading: list[Row] = []
         previous = None
@@ -158,7 +162,7 @@ def _with_number(prefix: bytes, number: int) -> bytes:
 
 
 def _within(entries: Iterator[Entry], edge: Row, reach: Reach, *, one_more: bool) -> list[Entry]:
-    """Return the entries within `reach` of the row `edge`, given entries ordered by their distance from it.
+    """Return the entries within `reach` of the row `edge`. `entries` must be sorted by distance, nearest first.
 
     With `one_more`, also include the first entry beyond the reach.
     """

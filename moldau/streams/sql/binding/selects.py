@@ -128,7 +128,7 @@ class SelectBinder:
         return [equality.this for equality in self._correlations]
 
     def _where(self) -> None:
-        """Apply WHERE. Conditions that use the outer query are set aside as correlations."""
+        """Apply WHERE. Conditions that refer to the outer query are saved for the join with that query."""
         local: list[exp.Expr] = []
         for condition in self._conditions("where"):
             reject_calls(condition, "WHERE")

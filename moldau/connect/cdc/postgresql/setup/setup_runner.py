@@ -24,7 +24,8 @@ _EXCLUSIVE_PAUSE_S = 0.25
 class SetupRunner:
     """Runs setup statements with short lock timeouts.
 
-    Each method returns a list of the statements that an administrator has to run instead. It is empty on success.
+    Each method returns an empty list on success. If the connector may not run a statement, the method returns the SQL
+    for an administrator to run.
     """
 
     def __init__(self, connection: Connection, settings: PostgresSettings) -> None:

@@ -97,18 +97,19 @@ class GoneRows:
         self._store = SnapshotTables(database, tables, connector)
         self._has_store = False
         self._obstacle = None if options.deletes or options.truncates else "delete.enabled is false"
-        self._copies: set[Copy] = set()  # the copies that get captured records
-        # The source tables that this task has seen for each copy.
+        self._copies: set[Copy] = set()  # the (table, topic) pairs that get records from a capture connector
+        # The source tables that this task has seen for each (table, topic) pair.
         self._sources: dict[Copy, set[object]] = defaultdict(set)
-        # The copies whose table was found dropped. They are remembered until the commit, because in MySQL the batch is
-        # retried after the table is created again.
+        # The (table, topic) pairs whose table has been dropped. They are remembered until the commit, because in MySQL
+        # the batch is retried after the table is created again.
         self._dropped: set[Copy] = set()
         self._warnings = LogLimiter(logger)
         self._partitions: dict[str, int] = defaultdict(int)  # the lowest possible partition count of each topic
         self._followed: dict[Copy, _Followed] = {}
         # The last committed progress that this task saw. Another task may have changed it since.
         self._committed: dict[Copy, SnapshotProgress | None] = {}
-        # For each untracked copy: the id of the last snapshot that a warning was logged for.
+        # For each (table, topic) pair whose snapshots are not tracked: the id of the last snapshot that caused a
+        # warning.
         self._ignored: dict[Copy, int] = {}
         self._ignoring: dict[Copy, int] = {}  # the additions to `_ignored` from this batch
         self._incomplete: set[tuple[int, str]] = set()  # the snapshots with a rejected record, by id and topic
@@ -133,8 +134,8 @@ class GoneRows:
                 continue
             for source, record in dict(zip(map(source_of, of_topic), of_topic, strict=True)).items():
                 if event_kind(record) is not EventKind.METADATA:
-                    # Skip records whose table cannot be named. A tombstone has no source, and other such records are
-                    # rejected later.
+                    # Skip a record if its target table cannot be determined. That is normal for a tombstone, which
+                    # names no source. Any other such record is rejected later.
                     with suppress(ValueError):
                         name = self._tables.name_for(topic, record.value["source"] if source[1] else None)
                         sources[Copy(name, original or topic)].add(source)
@@ -146,13 +147,13 @@ class GoneRows:
                 self._has_store = True
             except CannotCreate as error:
                 self._obstacle = f"{error}; let its user create tables, restart it, and {_READ_AGAIN}"
-                # Start over, so that each copy is registered again, now as untracked.
+                # Start over, so that all tables are registered again, this time without snapshot tracking.
                 self._writers = TableWriters(self._db, self._connector)
         options = self._options
         may_collide = options.insert_mode == "upsert" and options.pk_mode != "kafka" and not options.shares_tables
-        # Check only for accidental sharing, where source tables in different schemas have the same name. With a fixed
-        # table name or a router, sharing is intended. An upgraded sink skips the check, because earlier releases did
-        # not register their sources.
+        # Check only for accidents: source tables in different schemas that have the same name, and so get the same
+        # target. With a fixed table name or a router, a shared target is intended. A sink that was created by an
+        # earlier release skips the check, because its source tables were not registered.
         if may_collide and options.is_new and self._tables.by_source and "${source.table}" in options.table_format:
             for copy in {copy.table: copy for copy in sources if sources[copy] - self._sources[copy]}.values():
                 # Errors are ignored here, because the write reports them.
@@ -167,8 +168,8 @@ class GoneRows:
     def _require_own_rows(self, copy: Copy, records: Sequence[SinkRecord]) -> None:
         """Raise UnusableTable if a new source table would overwrite a row from another source table.
 
-        Stored rows do not record their source. The check therefore works only for a source table's first batch, when
-        any existing row must have come from another source.
+        Stored rows do not record their source. The check therefore works only for a source table's first batch. At that
+        time, every existing row must have come from another source.
         """
         known = self._writers.source_tables(copy.table)
         has_other_rows = bool(known) and not self._writers.older_rows(copy, is_routed=False)
@@ -228,8 +229,8 @@ class GoneRows:
             had_rows = tracking is Tracking.UNMARKED or (progress is not None and bool(progress.keys))
             if copy in self._dropped or (had_rows and self._tables.get(copy.table) is None):
                 self._dropped.add(copy)
-                # Remove the record's snapshot mark. A snapshot that begins with this very record then counts as
-                # repairing the table.
+                # Report the record without its snapshot header. If a snapshot begins with this record, it then counts
+                # as starting after the drop, and so as repairing the table.
                 self._rows.wrong.add(copy.table, "dropped_copies", structs.replace(batches[copy][0], headers=[]), 1)
 
     def _by_copy(self, name: TableName, records: Sequence[SinkRecord]) -> Iterable[tuple[Copy, list[SinkRecord]]]:
@@ -278,8 +279,8 @@ class GoneRows:
             else:
                 self._follow(self._followed[copy], of_copy, write)
             if copy in self._copies and not (copy in self._followed and self._followed[copy].noting):
-                # Mark the table as repaired at a snapshot's last record. `_remove` does this too, but not for tables
-                # whose stale rows are kept.
+                # A complete snapshot repairs the table. `_remove` records that too, but only for tables whose stale
+                # rows are deleted.
                 for mark in (find_mark(headers) for headers, _ in groupby(of_copy, _HEADERS)):
                     if mark is not None and mark.state is SnapshotState.LAST:
                         self._rows.wrong.repaired(name, mark.id)
@@ -298,7 +299,7 @@ class GoneRows:
             write(kept)
 
     def _without_repeats(self, copy: Copy, records: list[SinkRecord], *, is_log: bool = False) -> list[SinkRecord]:
-        """Filter out the rows that the source has automatically sent again, if the table would store them twice."""
+        """Drop rows that the capture connector has sent a second time, if they would become duplicates in the table."""
         is_appended = partial(appends, self._options, event_fields=self._origins.event_fields, is_log=is_log)
         if not records or not is_appended(records[0]):
             return records
@@ -307,7 +308,7 @@ class GoneRows:
         kept: list[SinkRecord] = []
         for (headers, _), grouped in groupby(records, lambda record: (record.headers, record.key is None)):
             mark, run = find_mark(headers), list(grouped)
-            # Unlike the first record, these records have a key, so they cannot create duplicates.
+            # These records are written by key, so repeating them creates no duplicates.
             if not is_appended(run[0]):
                 kept += run
             elif REPEATED_TABLE in headers and not (mark is not None and mark.id == emptied and _may_empty(mark)):
@@ -383,8 +384,8 @@ class GoneRows:
     def _begin(self, followed: _Followed, record: SinkRecord, mark: SnapshotMark, *, is_proof: bool) -> None:
         """Start tracking a new snapshot or truncate, and decide whether it may delete rows.
 
-        `is_proof` says that this record is the very first record of the snapshot, or is the truncate event itself. The
-        sink then knows that it has not missed the beginning.
+        `is_proof` means that the sink has certainly not missed the beginning: this record is the snapshot's very first
+        record, or the truncate event itself.
         """
         copy, options, was_tracked = followed.copy, self._options, followed.tracking is not Tracking.NONE
         progress = followed.progress = SnapshotProgress(mark.id, Phase.NOTING, record.timestamp, is_moved=mark.moved)
@@ -410,7 +411,7 @@ class GoneRows:
             self._keep(followed, reason)
         elif is_empty and not is_proof:
             table = self._tables.get(copy.table)
-            # The table can be emptied at once, because none of its rows is newer than the mark.
+            # The table can be emptied at once, because all its rows are older than this snapshot or truncate.
             if was_tracked or table is None or not self._db.has_rows(table.name):
                 self._remove(followed)
             elif options.pk_mode != "record_value" and (options.pk_mode != "record_key" or record.key is None):
@@ -436,14 +437,17 @@ class GoneRows:
         return self._writers.sharing(copy, may_write)
 
     def _add(self, followed: _Followed, records: Sequence[SinkRecord], write: Write, *, notes: bool) -> None:
-        """Queue records for writing. `notes` says whether their keys must be noted for the current snapshot."""
+        """Add records to the pending writes.
+
+        With `notes`, their keys are stored so that the snapshot keeps their rows.
+        """
         if notes != followed.notes_pending:
             self._flush(followed, write)
             followed.notes_pending = notes
         followed.pending += records
 
     def _flush(self, followed: _Followed, write: Write) -> None:
-        """Write the queued records, and note their keys for the current snapshot if required."""
+        """Write the pending records. If required, store their keys so that the current snapshot keeps their rows."""
         records, followed.pending = self._without_repeats(followed.copy, followed.pending), []
         if not records:
             return
@@ -456,7 +460,7 @@ class GoneRows:
             self._rows.on_written, self._rows.primary_keys.sweep = None, Sweep()
 
     def _may_sweep(self, copy: Copy) -> bool:
-        """Return whether a snapshot would be allowed to delete the table's rows that its source lacks."""
+        """Return whether a snapshot may delete rows from the target table that are missing in the source table."""
         options = self._options
         is_enabled = options.removes_gone_rows and options.deletes and options.insert_mode == "upsert"
         return is_enabled and not (self._sharing(copy) or self._older_rows(copy))
@@ -469,7 +473,7 @@ class GoneRows:
         if (progress := followed.noting) is None or table.name != followed.copy.table:
             return
         types = {column: repr(table.columns[column]) for column in columns}
-        # Accept a different column name if the old column no longer exists, because it was then renamed.
+        # If a key column's old name no longer exists, the column was renamed. Accept its new name.
         names_fit = all(old == new or old not in table.columns for old, new in zip(progress.keys, types, strict=False))
         is_same = names_fit and list(types.values()) == list(progress.keys.values())
         if not columns or (progress.keys and not is_same):
@@ -486,7 +490,7 @@ class GoneRows:
             self._keep(followed, f"the table with the keys that were read is missing; {_READ_AGAIN}")
 
     def _remove(self, followed: _Followed) -> None:
-        """Finish a complete snapshot by deleting the rows whose keys it did not write, if that is still safe."""
+        """Finish a snapshot by deleting the rows that were not written during it, if that is still safe."""
         copy, progress = followed.copy, followed.noting
         if progress is None:
             return
@@ -603,10 +607,10 @@ def is_captured(record: SinkRecord) -> bool:
 
 
 def _has_repeats(records: Iterable[SinkRecord]) -> bool:
-    """Return whether a record has a header that marks it as a row that capture has sent again.
+    """Return whether any record has a header that says that the capture connector has sent its row again.
 
-    These headers are checked separately, because a transform may have removed all other signs of change capture from
-    the record.
+    This check is needed besides `is_captured`, because a transform may have removed all other signs of change data
+    capture.
     """
     return any(REPEATED_TABLE in headers or REPEATED_ROW in headers for headers in filter(None, map(_HEADERS, records)))
 
@@ -629,7 +633,8 @@ def _are_ordinary(
 def _is_overtaken(progress: SnapshotProgress, record: SinkRecord, mark: SnapshotMark) -> bool:
     """Return whether the record announces another snapshot, which makes the current one unnecessary.
 
-    The record may already have the next snapshot's primary key, so its key must not be noted.
+    The table's primary key may already have changed in such a record. Its key must therefore not be stored with the
+    keys of the current snapshot.
     """
     if AWAITS_SNAPSHOT not in record.headers or mark.is_counted:
         return False
@@ -637,7 +642,7 @@ def _is_overtaken(progress: SnapshotProgress, record: SinkRecord, mark: Snapshot
 
 
 def _may_empty(mark: SnapshotMark) -> bool:
-    """Return whether the mark is from a truncate or a snapshot without rows, which empties the table."""
+    """Return whether a snapshot header stands for a truncate or an empty snapshot. Both empty the table."""
     return not mark.rows and mark.state in (SnapshotState.READ, SnapshotState.TRUNCATED)
 
 

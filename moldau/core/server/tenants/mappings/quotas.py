@@ -1,7 +1,7 @@
 """Maps the client quota APIs for tenants. `moldau.core.metadata.security.tenant_quotas` has the stored form.
 
-A stored quota entity can have an extra part: a quota for a client id also gets a user part that identifies the tenant.
-Entities are therefore mapped as a whole instead of field by field.
+A tenant's quota for a client id is stored with an extra user component, which identifies the tenant. Quota entities are
+therefore mapped as a whole instead of field by field.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def _names(entry: Any) -> Names:
 
 
 def _with_entity(entry: Any, names: Names, part: type[Any]) -> Any:
-    """Return a copy of a quota entry whose entity is built from `names`, with parts of type `part`."""
+    """Return a copy of a quota entry with a new entity, built from `names`. `part` is the class of its components."""
     return changed(entry, entity=[part(*pair) for pair in parts_of(frozenset(names.items()))])
 
 
@@ -82,7 +82,7 @@ def _alter(scope: TenantScope, request: AlterClientQuotasRequest, serve: Serve) 
     def own_row(row: AlterResponseEntryData) -> Any:
         names = own_entity(tenant, _names(row))
         if names is None:
-            return row  # an invalid entity was not mapped in the request either
+            return row  # an invalid entity was passed on unchanged, so there is nothing to map back
         if row.error_message and row.error_message.startswith("Ignoring duplicate entity"):
             # Shorten the message, because it would reveal the entity's stored form.
             row = changed(row, error_message="Ignoring duplicate entity")

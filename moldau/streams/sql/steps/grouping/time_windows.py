@@ -1,4 +1,4 @@
-"""Adds the window bounds of `tumble` and `hop` to each row, if no aggregation computes them."""
+"""Adds the window bounds of `tumble` and `hop` to each row. Windowed aggregations compute their own bounds."""
 
 from __future__ import annotations
 
@@ -64,9 +64,9 @@ def slide_ms(window: Tumbling | Hopping) -> int:
 
 
 def timestamp_delay_ms(node: TimeWindows, window: Tumbling | Hopping | Session, relation: Relation) -> int | None:
-    """Return how many ms the record timestamp is after the window's time column, or None if unknown.
+    """Return the record timestamp minus the window's time column, in ms, or None if the difference is unknown.
 
-    The result is 0 if the two times can differ but always fall into the same window.
+    A difference that can never put the two times into different windows counts as 0.
     """
     if node.time is None:
         return 0

@@ -30,7 +30,8 @@ class WindowColumns(AggregateColumns):
     """
 
     def __init__(self, translation: Translation, order: Sequence[Ordering]) -> None:
-        # `has_event_time` selects the DSL's own `first` and `last`, which here follow the order of the frame.
+        # With `has_event_time`, SQL's `first` and `last` become the DSL aggregates of the same names. In an OVER step,
+        # these aggregates follow the order of the frame.
         super().__init__(translation, has_event_time=True)
         self.functions: dict[str, dsl.WindowFunction] = {}
         self.frame = WHOLE
@@ -57,7 +58,8 @@ class WindowColumns(AggregateColumns):
     def add_function(self, name: str, function: dsl.WindowFunction, kind: DuckDBPyType = BIGINT) -> exp.Column:
         """Add a window function, and return the field for its result.
 
-        The field is `name`, unless that field is already in use or has another type. Then a new field is created.
+        The result is stored in the field `name` if that field is unused and has the right type. Otherwise, a new field
+        is created.
         """
         if name in self.functions or self.translation.types[name] != kind:
             name = self.translation.new_field(f"{name}_{function.kind}", kind)
